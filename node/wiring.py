@@ -34,7 +34,7 @@ from node.ledger.statuses import TransferCode
 from node.payments.tariffs import TariffError, load_tariffs
 from node.replica import build_engine, die
 from node.service.admin_servicer import AdminServicer
-from node.service.bulk.book import BulkBook
+from node.service.bulk.batches import Batches
 from node.service.bulk.servicer import BulkServicer
 from node.service.calls.admission import Admission
 from node.service.calls.applied import AppliedSignal
@@ -51,7 +51,7 @@ from node.service.documents.rate_ages import RateAges
 from node.service.documents.refused_certificates import RefusedCertificates
 from node.service.documents.same_settings import PIN_KEY, SettingsCollector, settings_of
 from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffBook
+from node.service.documents.tariffs import TariffsInForce
 from node.service.feed.events import FeedReader
 from node.service.feed.servicer import FeedServicer
 from node.service.fraud.client import FraudClient
@@ -66,16 +66,16 @@ from node.service.limits import (
     QUEUED_TRANSFERS_MAX,
 )
 from node.service.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
-from node.service.payments.airtime import PROVIDERS
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
+from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.prospects import PaymentsLook
+from node.service.payments.providers import PROVIDERS
 from node.service.payments.requests_servicer import PayRequestsServicer
 from node.service.payments.servicer import PaymentsServicer
-from node.service.review.book import ReviewBook
-from node.service.review.desk import ReviewDesk
-from node.service.review.labels import LabelBook
+from node.service.payments.view import LedgerView
+from node.service.review.labels import Labels
+from node.service.review.queue import ReviewQueue
 from node.service.review.servicer import ReviewServicer
+from node.service.review.verdicts import Verdicts
 from node.service.runners import background
 from node.service.runners.airtime import AirtimeRunner
 from node.service.runners.expiry import Expiry
@@ -83,7 +83,7 @@ from node.service.runners.rules import RulesRunner
 from node.service.runners.scrubbing import ScrubThread
 from node.service.runners.stops import StopRunner
 from node.service.runners.vouchers import VoucherPayer
-from node.service.transfers.desk import ScoringPolicy, TransferDesk
+from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.service.transfers.servicer import LedgerServicer
 from node.storage.backup import last_backup_s
 from node.storage.books.day_maker import BYTES_PER_S, PASS_S_MIN, DayMaker
@@ -131,7 +131,7 @@ class Node:
         self._key_watch = PinKeyWatch(data.store, self._pin_key, config.pin_key_file)
         self._key_watch.check()
         self._settings = PeerSettings(settings_of(config, files, self._key_watch.own))
-        self._tariffs = TariffBook(self._store, files)
+        self._tariffs = TariffsInForce(self._store, files)
         self._store.on_failure = self._die
         self._scrubber = Scrubber(data.store.database, data.log)
         self._reports = ReportThreads()
@@ -211,20 +211,20 @@ class Node:
         thresholds = thresholds_in_force(self._store)
         fraud = build_fraud_client(config, metrics, thresholds)
         provider = PROVIDERS[config.airtime_provider]
-        book = PaymentBook(self._store, self._tariffs, self._pin_key, time_ns, airtime_waits=provider is not None)
+        view = LedgerView(self._store, self._tariffs, self._pin_key, time_ns, airtime_waits=provider is not None)
         in_flight, rules = InFlight(), rules_in_force(self._store, config.fraud_rules)
-        desk = PaymentDesk(
-            book, admission, fraud, metrics, unscored_allow_max_minor=config.unscored_allow_max_minor,
-            rules=rules, thresholds=thresholds, in_flight=in_flight, time_ns=time_ns,
+        pipeline = PaymentPipeline(
+            view, admission, fraud, metrics, unscored_allow_max_minor=config.unscored_allow_max_minor,
+            rules=rules, thresholds=thresholds, in_flight=in_flight,
         )  # fmt: skip
-        desk.on_storage_failure = self._die
+        pipeline.on_storage_failure = self._die
         policy = ScoringPolicy(config.scored_codes, config.unscored_allow_max_minor, rules)
         thread = ThreadPoolExecutor(1, "kibubu-features")
-        transfers = TransferDesk(
+        transfers = TransferPipeline(
             self._store, admission, fraud, metrics, policy,
-            in_flight=in_flight, listed=book.listed, thread=thread, time_ns=time_ns,
+            in_flight=in_flight, listed=view.parties.listed, thread=thread, time_ns=time_ns,
         )  # fmt: skip
-        self._runners = [VoucherPayer(self._engine, self._store, book, desk, time_ns).run()]
+        self._runners = [VoucherPayer(self._engine, self._store, view, pipeline, time_ns).run()]
         self._runners.append(RulesRunner(self._engine, self._store, admission, self._engine.rules_known).run())
         self._runners.append(StopRunner(self._engine, self._store, admission, time_ns).run())
         self._runners.append(
@@ -234,11 +234,11 @@ class Node:
                 admission,
                 self._key_watch,
                 self._all_have_the_key,
-                lambda: book.pin_was_right,
+                lambda: pipeline.rounds.pin_was_right,
             ).run()
         )
         if provider is not None:
-            self._runners.append(AirtimeRunner(self._engine, self._store, book, admission, provider()).run())
+            self._runners.append(AirtimeRunner(self._engine, self._store, view, admission, provider()).run())
         server = grpc.aio.server(options=server_options())
         edges = EdgeWatch(config.edge_limits, metrics)
         services: Any = RoleChecks(server, RefusedCertificates(self._store), edges)  # stands for the server meanwhile
@@ -247,28 +247,28 @@ class Node:
             services,
         )
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
-            PaymentsServicer(book, desk, barrier, guard, admission, self._pin_key), services
+            PaymentsServicer(view, pipeline, barrier, guard, admission, self._pin_key), services
         )
-        requests = PayRequestsServicer(self._store, book, desk, admission, barrier, guard)
+        requests = PayRequestsServicer(self._store, view, pipeline, admission, barrier, guard)
         payments_pb2_grpc.add_PayRequestsServiceServicer_to_server(requests, services)
-        held = ReviewBook(self._store, self._tariffs, thresholds)
+        held = ReviewQueue(self._store, self._tariffs, thresholds)
         review = ReviewServicer(
-            held, admission, barrier, guard, book, desk, ReviewDesk(self._store, admission, thresholds),
-            LabelBook(self._store, held),
+            held, admission, barrier, guard, view, pipeline, Verdicts(self._store, admission, thresholds),
+            Labels(self._store, held),
         )  # fmt: skip
         review_pb2_grpc.add_ReviewServiceServicer_to_server(review, services)
         configuration = ConfigServicer(
             self._store, admission, barrier, guard, self._tariffs, time_ns, config.fraud_rules
         )
         config_pb2_grpc.add_ConfigServiceServicer_to_server(configuration, services)
-        bulk = BulkServicer(BulkBook(self._store, book), book, desk, admission, barrier, guard, time_ns)
+        bulk = BulkServicer(Batches(self._store, view), view, pipeline, admission, barrier, guard, time_ns)
         bulk_pb2_grpc.add_BulkServiceServicer_to_server(bulk, services)
-        # A book of its own, since threads read the feed.
-        reader = FeedReader(self._store, PaymentBook(self._store, self._tariffs, self._pin_key, time_ns))
+        # A view of its own, since threads read the feed.
+        reader = FeedReader(self._store, LedgerView(self._store, self._tariffs, self._pin_key, time_ns))
         self._feed = FeedServicer(self._store, reader, self._applied, self._engine, guard)
         feed_pb2_grpc.add_FeedServiceServicer_to_server(self._feed, services)
-        self._collect(admission, transfers, desk)
-        look = PaymentsLook(guard.is_ready, self._room, desk, self._tariffs, fraud, time_ns)
+        self._collect(admission, transfers, pipeline)
+        look = PaymentsLook(guard.is_ready, self._room, pipeline, self._tariffs, fraud, time_ns)
         self._add_operations(services, guard, admission, look)
         self._listen(server)
         return server, fraud
@@ -277,13 +277,13 @@ class Node:
         peers = [peer.node_id for peer in self._config.peers]
         return self._engine.rules_known() > 0 and self._settings.all_have(PIN_KEY, peers)
 
-    def _collect(self, admission: Admission, transfers: TransferDesk, desk: PaymentDesk) -> None:
+    def _collect(self, admission: Admission, transfers: TransferPipeline, pipeline: PaymentPipeline) -> None:
         """What is counted elsewhere, and read when Prometheus asks."""
 
         def queues() -> dict[str, tuple[int, int]]:
             return admission.queues | {
                 "scoring": (transfers.queue_length, QUEUED_TRANSFERS_MAX),
-                "payments": (desk.queue_length, QUEUED_PAYMENTS_MAX),
+                "payments": (pipeline.queue_length, QUEUED_PAYMENTS_MAX),
                 "feed": (self._feed.followers, FEED_FOLLOWERS_MAX),
             }
 

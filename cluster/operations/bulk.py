@@ -15,13 +15,13 @@ from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from cluster.calls import Caller, CallError, NotAppliedError, UnknownOutcomeError
 from cluster.money import AmountError, parse_amount_minor
 from node.ledger.currencies import Currency
+from node.ledger.records import REFERENCE_BYTES_MAX
 
 ROWS_MAX = 10_000
 PROBLEMS_MAX = 20
 FILE_BYTES_MAX = 2 << 20
 PAGE_ROWS = 100
 PATIENCE_S = 60.0  # without any progress; then the runner says how to go on
-REFERENCE_BYTES_MAX = 20
 _COLUMNS = ("phone", "amount", "reference")
 _PHONE = re.compile(r"\+?[0-9]{9,15}", re.ASCII)
 STATES = {

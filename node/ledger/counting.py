@@ -8,6 +8,7 @@ import numpy as np
 
 from node.ledger.compiled import njit
 from node.ledger.history import Int64s
+from node.ledger.layout import flags_of
 from node.ledger.records import OutcomeFlag, TransferFlag
 
 KINDS = ("single", "pending", "post", "void")  # by the flag that the transfer carries
@@ -24,7 +25,7 @@ def new_counts() -> Int64s:
 def count_transfers(words: Any, outcomes: Any, counts: Any) -> None:
     """Adds a batch to counts[kind, outcome]."""
     for i in range(words.shape[0]):
-        flags, outcome = (words[i, 11] >> 16) & 0xFFFF, outcomes[i, 0]
+        flags, outcome = flags_of(words, i), outcomes[i, 0]
         kind = 0
         if flags & _PENDING:
             kind = 1

@@ -70,6 +70,7 @@ from node.ledger.layout import (
     is_held,
 )
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_item, prefetch_row
+from node.ledger.records import OFFSET_BITS
 from node.ledger.retries import check_ids, copy_first_outcomes
 from node.ledger.rules import FRAUD_REFUSED, check_absent_pending, check_accounts, check_form, check_pending
 from node.ledger.tables import find_id, find_pending, insert_pending
@@ -159,7 +160,7 @@ def _apply_one(
         at = insert_pending(pending_keys, pending_rows, words[i, ID_LO], words[i, ID_HI])
         timeout_s = words[i, W_TIMEOUT_LEDGER] & 0xFFFFFFFF
         row = pending_rows[at]
-        row[P_STATE], row[P_REF] = ACTIVE, (position << 16) | i
+        row[P_STATE], row[P_REF] = ACTIVE, (position << OFFSET_BITS) | i
         row[P_DEBIT], row[P_CREDIT], row[P_AMOUNT] = debit, credit, amount
         row[P_EXPIRES_NS] = timestamp_ns + timeout_s * 1_000_000_000 if timeout_s != 0 else 0
         row[P_LEDGER], row[P_CODE] = columns[debit, LEDGER], code
@@ -209,7 +210,7 @@ def _finish_one(
     if ends:
         row = pending_rows[pending_at[i]]
         debit, credit = row[P_DEBIT], row[P_CREDIT]
-    ref = (position << 16) | i
+    ref = (position << OFFSET_BITS) | i
     outcomes[i, O_DEBIT_PREVIOUS] = columns[debit, LAST]
     outcomes[i, O_CREDIT_PREVIOUS] = columns[credit, LAST]
     columns[debit, LAST] = ref

@@ -19,7 +19,8 @@ Records = npt.NDArray[Any]  # a structured array of one of the dtypes below
 Words = npt.NDArray[np.uint64]  # the same bytes, shape (n, words), for the kernel
 
 BATCH_TRANSFERS_MAX = 8_190  # transfers in one call and in one log entry; keeps an entry near 1 MiB
-OFFSET_BITS = 16  # a reference is position << 16 | offset in the batch
+OFFSET_BITS = 16  # a reference is position << OFFSET_BITS | offset in the batch
+REFERENCE_BYTES_MAX = 20  # of the text in a payment's record
 AMOUNT_MINOR_MAX = (1 << 63) - 1
 _ANSWERED = 0x06B9_D2F4_1C58_A37E_1D09_B64F_2A7C_3851  # drawn once; its top bits are zero: legs differ there
 

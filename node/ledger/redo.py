@@ -20,6 +20,7 @@ from node.ledger.entry import Entry, decode_entry
 from node.ledger.features import is_bookkeeping, note_payee, note_payer
 from node.ledger.history import AppliedBatch, Int64s, Profile, Remembered, Reservation
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_row
+from node.ledger.records import OFFSET_BITS
 from node.ledger.state import ApplyVerdicts, verdicts_of, words_of
 from node.ledger.statuses import CommandStatus
 from node.ledger.tiers import Tiers
@@ -109,7 +110,7 @@ def _transfers_again(
                     count(columns, tiers, debit, amount, before)
                 if not is_bookkeeping(code):
                     note_payer(columns[debit], credit, amount, code, timestamp_ns)
-            columns[debit, _LAST] = (position << 16) | i
+            columns[debit, _LAST] = (position << OFFSET_BITS) | i
             marks[debit] = CHANGED
         if known[credit // chunk_rows] < position:
             if not is_end:
@@ -119,7 +120,7 @@ def _transfers_again(
                     give_back(columns, credit, amount, day_before, before)
                 if not is_bookkeeping(code):
                     note_payee(columns[credit], debit, amount, timestamp_ns)
-            columns[credit, _LAST] = (position << 16) | i
+            columns[credit, _LAST] = (position << OFFSET_BITS) | i
             marks[credit] = CHANGED
 
 

@@ -23,6 +23,7 @@ from node.ledger.layout import (
     W_TIMEOUT_LEDGER,
     is_held,
 )
+from node.ledger.records import OFFSET_BITS
 from node.ledger.statuses import Status
 
 ID_ZERO, ID_ONES = int(Status.ID_MUST_NOT_BE_ZERO), int(Status.ID_MUST_NOT_BE_ALL_ONES)
@@ -79,7 +80,7 @@ def check_ids(
         ref, same = known_refs[i], known_same[i] != 0
         if ref == 0:
             continue
-        if ref >> 16 == position:
+        if ref >> OFFSET_BITS == position:
             same = same_asked(words, i, scored, words, ref & 0xFFFF, scored)
         seen[i] = ref
         found += 1
@@ -90,7 +91,7 @@ def check_ids(
         return 1
     retried = found == end - start and not failed
     for i in range(start, end):
-        if seen[i] != seen[start] + (i - start) or (seen[i] >> 16 == position and (seen[i] & 0xFFFF) >= start):
+        if seen[i] != seen[start] + (i - start) or (seen[i] >> OFFSET_BITS == position and (seen[i] & 0xFFFF) >= start):
             retried = False
     if retried:
         for i in range(start, end):
@@ -108,7 +109,7 @@ def copy_first_outcomes(outcomes: Any, start: int, end: int, position: int) -> N
     """Retries of this very batch; those of earlier batches are filled in by the caller, who has them."""
     for i in range(start, end):
         ref = outcomes[i, O_ORIGINAL]
-        if ref >> 16 == position:
+        if ref >> OFFSET_BITS == position:
             j = ref & 0xFFFF
             outcomes[i, O_STATUS] = (outcomes[j, O_STATUS] & TOLD_AGAIN) | DUPLICATE
             for at in range(O_DEBIT_BALANCE, O_CREDIT_AVAILABLE + 1):

@@ -47,6 +47,7 @@ from node.ledger.layout import (
     W_TIMEOUT_LEDGER,
     flags_of,
 )
+from node.ledger.records import OFFSET_BITS
 from node.ledger.ruleset import RETURNS_AND_NUMBERS
 from node.ledger.statuses import Status, TransferCode
 from node.ledger.usage import TIER, TIER_MASK, check_limits, has_rules, is_counted
@@ -217,7 +218,7 @@ def check_pending(words: Any, i: int, row: Any) -> int:
 @njit
 def check_absent_pending(outcomes: Any, i: int, ref: int, position: int) -> int:
     """Why a post or void finds no such pending transfer. `ref` is where this very batch has the id, if it does."""
-    if ref == 0 or ref >> 16 != position:
+    if ref == 0 or ref >> OFFSET_BITS != position:
         return P_NOT_FOUND
     j = ref & 0xFFFF
     if j > i:  # a later member of the same chain: it is not there yet

@@ -27,7 +27,15 @@ from node.ledger.history import (
     Int64s,
     Reservation,
 )
-from node.ledger.records import BATCH_TRANSFERS_MAX, OUTCOME_WORDS, TRANSFER_WORDS, OutcomeFlag, Records, TransferFlag
+from node.ledger.records import (
+    BATCH_TRANSFERS_MAX,
+    OFFSET_BITS,
+    OUTCOME_WORDS,
+    TRANSFER_WORDS,
+    OutcomeFlag,
+    Records,
+    TransferFlag,
+)
 from node.ledger.row_memory import reserved
 from node.ledger.state_digest import StateDigest, digest_in_any_order
 from node.ledger.tables import PENDING_TABLE_MIN, IdTable, copy_pending, find_pending, insert_pending
@@ -155,7 +163,7 @@ class LedgerState:
 
     def _recall_pending(self, words: Int64s, history: History) -> None:
         """Bring the ended or wrong transfers that a post or void names into the table, for the kernel to judge."""
-        ends = np.flatnonzero((words[:, 11] >> 16) & _ENDS)
+        ends = np.flatnonzero((words[:, layout.W_CODE_FLAGS] >> 16) & _ENDS)
         if not len(ends):
             return
         named = words[ends]
@@ -176,15 +184,16 @@ class LedgerState:
         fields[layout.P_REF] = reference
         if int(first.outcome[0]) & 0xFFFF:
             fields[layout.P_STATE] = layout.REFUSED
-        elif not (int(first.words[11]) >> 16) & TransferFlag.PENDING:
+        elif not (int(first.words[layout.W_CODE_FLAGS]) >> 16) & TransferFlag.PENDING:
             fields[layout.P_STATE] = layout.NOT_PENDING
         else:
             state = history.pending_end(reference)
             if not state:
                 raise BrokenHistoryError(f"pending transfer {reference:#x} is neither waiting nor ended")
             fields[layout.P_STATE] = state
-        fields[layout.P_DEBIT], fields[layout.P_CREDIT] = first.words[2], first.words[3]
-        fields[layout.P_AMOUNT], fields[layout.P_LEDGER] = first.words[4], (int(first.words[10]) >> 32) & 0xFFFFFFFF
+        fields[layout.P_DEBIT], fields[layout.P_CREDIT] = first.words[layout.DEBIT], first.words[layout.CREDIT]
+        fields[layout.P_AMOUNT] = first.words[layout.AMOUNT]
+        fields[layout.P_LEDGER] = (int(first.words[layout.W_TIMEOUT_LEDGER]) >> 32) & 0xFFFFFFFF
         return fields
 
     # --- the next entry -------------------------------------------------------------------------------------------
@@ -278,7 +287,7 @@ class LedgerState:
         firsts: dict[int, FirstSeen] = {}
         if not refs.any():
             return same, firsts
-        for i in np.flatnonzero((refs != 0) & (refs >> 16 != position)).tolist():
+        for i in np.flatnonzero((refs != 0) & (refs >> OFFSET_BITS != position)).tolist():
             firsts[i] = first = history.first_seen(int(refs[i]))
             same[i] = retries.same_asked(first.words.reshape(1, -1), 0, int(first.scored), words, i, scored)
         return same, firsts
@@ -286,7 +295,7 @@ class LedgerState:
     def _note_pending(self, batch: AppliedBatch, words: Int64s, pending_at: Int64s) -> None:
         for i in np.flatnonzero(pending_at >= 0).tolist():
             row = self.pending_rows[pending_at[i]]
-            if (int(words[i, 11]) >> 16) & _ENDS:
+            if (int(words[i, layout.W_CODE_FLAGS]) >> 16) & _ENDS:
                 batch.ended.append((int(row[layout.P_REF]), int(row[layout.P_STATE])))
                 batch.released[int(row[layout.P_REF])] = _reservation(row)
             elif row[layout.P_EXPIRES_NS]:

@@ -10,6 +10,7 @@ import numpy.typing as npt
 
 from node.ledger.compiled import inlined, njit
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_item
+from node.ledger.records import OFFSET_BITS
 
 Int64s = npt.NDArray[np.int64]
 
@@ -86,7 +87,7 @@ def note_ids(slots: Any, ids: Any, refs: Any, top: Any, count: int, words: Any, 
         mark, at = np.int64(x >> np.uint64(33)), np.int64(x & np.uint64(0x7FFFFFFF)) & mask
         while slots[at] != 0:
             at = (at + 1) & mask
-        ids[count, 0], ids[count, 1], refs[count] = lo, hi, (position << 16) | i
+        ids[count, 0], ids[count, 1], refs[count] = lo, hi, (position << OFFSET_BITS) | i
         count += 1
         slots[at] = (mark << 32) | count
         if _is_above(lo, hi, top):

@@ -1,5 +1,5 @@
 """The kinds of payment, each described in one place: who pays and gets, who enters the PIN, what the legs are called,
-what the fraud model takes it for. The desk, the rules and the plan read these descriptions and know no kind by name."""
+what the fraud model takes it for. The stages of a payment read these descriptions and know no kind by name."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from enum import IntEnum
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 
+MERCHANT_KEYS = ("till", "paybill")
 _AGENT = frozenset({int(AccountKind.AGENT)})
 _MERCHANT = frozenset({int(AccountKind.TILL), int(AccountKind.PAYBILL)})
 # People, and shops by their phone number. What is in an agent's float came from another agent, or from a customer who
@@ -58,19 +59,19 @@ class KindTerms:
     moves_money: bool = True
     ends_abroad: bool = False  # the last leg is another currency's
     takes_temporary_pin: bool = False
-    has_more: bool = False  # the usual draft, and then more
-    only_in_batch: bool = False  # a row of what one person has ordered and another approved (bulk_book)
-    is_special: bool = False  # the draft is made by a module of its own: payment_reversals and the like
+    waits: bool = False  # its money is reserved until a voucher is redeemed, or a provider answers
+    only_in_batch: bool = False  # a row of what one person has ordered and another approved
+    reference_is_payment: bool = False  # the record names the payment that this one is about
 
     @property
     def may_be_held(self) -> bool:
         """Else what the fraud check would hold is refused: it cannot wait, or waits for something already."""
-        return not self.hands_over_at_once and not self.has_more
+        return not self.hands_over_at_once and not self.waits
 
     @property
     def may_be_asked(self) -> bool:
         """The payer is a person at a phone, and nothing else of the payment waits."""
-        return bool(self.scored_as) and self.signer is Signer.PAYER and not self.has_more and not self.payer_keys
+        return bool(self.scored_as) and self.signer is Signer.PAYER and not self.waits and not self.payer_keys
 
 
 def _by_agent(kind: PaymentKind, payee_key: str) -> KindTerms:
@@ -108,13 +109,13 @@ _PLAIN = (
     KindTerms(_K.CASH_OUT, "agent", agent=Agent.PAYEE, scored_as=_SEND, hands_over_at_once=True),
     _by_agent(_K.AGENT_FLOAT, "agent"),
     KindTerms(
-        _K.MERCHANT_PAYOUT, "msisdn", payee_is_number=True, payer_keys=("till", "paybill"), payer_kinds=_MERCHANT,
+        _K.MERCHANT_PAYOUT, "msisdn", payee_is_number=True, payer_keys=MERCHANT_KEYS, payer_kinds=_MERCHANT,
         not_of_payer_kind=PaymentStatus.PAYER_IS_NO_MERCHANT, payee_kinds=_NO_AGENT, scored_as=_SEND,
         stays_as_money=True,
     ),
     KindTerms(
         _K.SEND_TO_UNREGISTERED, "", payee_system="vouchers", payee_is_number=True, reference_is_payee=True,
-        code=TransferCode.VOUCHER, scored_as=_SEND, has_more=True,
+        code=TransferCode.VOUCHER, scored_as=_SEND, waits=True,
     ),
     # Not scored: two persons have looked at it, and no town has paid salaries that the model could have learned from.
     KindTerms(
@@ -127,14 +128,14 @@ _NO_MONEY = PaymentStatus.RECEIVER_HAS_NOT_THE_MONEY
 
 
 AIRTIME_WAITS_S = 7 * 24 * 3_600  # for a provider; then the payer has the money back and the operator a question
-AIRTIME_BY_PROVIDER = replace(next(terms for terms in _PLAIN if terms.kind is _K.BUY_AIRTIME), has_more=True)
+AIRTIME_BY_PROVIDER = replace(next(terms for terms in _PLAIN if terms.kind is _K.BUY_AIRTIME), waits=True)
 
 
 def _reversal(kind: PaymentKind, signer: Signer, keys: tuple[str, ...] = ()) -> KindTerms:
     """From the original's payee to its payer."""
     return KindTerms(
         kind, "msisdn", payer_keys=keys, signer=signer, code=TransferCode.REVERSAL, is_priced=False,
-        too_little=_NO_MONEY, id_is_used=PaymentStatus.ANOTHER_REVERSAL_CAME_BETWEEN, is_special=True,
+        too_little=_NO_MONEY, id_is_used=PaymentStatus.ANOTHER_REVERSAL_CAME_BETWEEN, reference_is_payment=True,
     )  # fmt: skip
 
 
@@ -145,8 +146,8 @@ def _redemption(signer: Signer) -> KindTerms:
         payee_kinds=_AGENT if signer is Signer.PAYEE else _NO_AGENT, signer=signer,
         agent=Agent.PAYEE if signer is Signer.PAYEE else Agent.NEITHER, is_priced=signer is Signer.PAYEE,
         too_little=PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY,
-        id_is_used=PaymentStatus.VOUCHER_ALREADY_REDEEMED, is_special=True, hands_over_at_once=signer is Signer.PAYEE,
-        stays_as_money=signer is Signer.NOBODY,
+        id_is_used=PaymentStatus.VOUCHER_ALREADY_REDEEMED, reference_is_payment=True,
+        hands_over_at_once=signer is Signer.PAYEE, stays_as_money=signer is Signer.NOBODY,
     )  # fmt: skip
 
 
@@ -154,7 +155,7 @@ def _pay_request(priced_as: PaymentKind, payee_key: str) -> KindTerms:
     """Paid as the merchant who asks is paid otherwise."""
     return KindTerms(
         _K.PAY_REQUEST, payee_key, priced_as=priced_as, scored_as=int(priced_as), payee_kinds=_NO_AGENT,
-        id_is_used=PaymentStatus.REQUEST_ALREADY_PAID, is_special=True, hands_over_at_once=priced_as is _K.PAY_TILL,
+        id_is_used=PaymentStatus.REQUEST_ALREADY_PAID, hands_over_at_once=priced_as is _K.PAY_TILL,
         stays_as_money=True,
     )  # fmt: skip
 
@@ -162,7 +163,7 @@ def _pay_request(priced_as: PaymentKind, payee_key: str) -> KindTerms:
 PAY_REQUEST_OF_TILL, PAY_REQUEST_OF_BILLER = _pay_request(_K.PAY_TILL, "till"), _pay_request(_K.PAY_BILL, "paybill")
 REMITTANCE = KindTerms(
     _K.REMITTANCE, "", payee_is_number=True, reference_is_payee=True, payee_kinds=_NO_AGENT, scored_as=_SEND,
-    ends_abroad=True, is_special=True,
+    ends_abroad=True,
 )  # fmt: skip
 VOUCHER_TO_ACCOUNT = _redemption(Signer.NOBODY)
 REVERSAL_BY_PAYER = _reversal(_K.REVERSAL, Signer.PAYEE)
@@ -178,7 +179,7 @@ KINDS: dict[int, KindTerms] = {
     for terms in (
         *_PLAIN,
         _reversal(_K.REVERSAL, Signer.PAYER, ("agent", "till", "paybill")),
-        _reversal(_K.REFUND, Signer.PAYER, ("till", "paybill")),
+        _reversal(_K.REFUND, Signer.PAYER, MERCHANT_KEYS),
         _redemption(Signer.PAYEE),
         PAY_REQUEST_OF_TILL,
         REMITTANCE,

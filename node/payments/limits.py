@@ -3,9 +3,12 @@ two can only differ by what comes in between."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from node.ledger import usage
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.records import AMOUNT_MINOR_MAX
 from node.ledger.statuses import COUNTED_CODES, PaymentStatus, Status
 from node.ledger.tiers import Tiers
 
@@ -20,6 +23,16 @@ BY_TRANSFER_STATUS = {
 }
 """What a leg was refused for, as its payment says it."""
 _OK = PaymentStatus.OK
+_NO_OVERDRAW = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
+_FLAGS, _OVERDRAFT = int(Column.FLAGS), int(Column.OVERDRAFT_LIMIT)
+_DEBITS, _CREDITS, _RESERVED = int(Column.DEBITS_POSTED), int(Column.CREDITS_POSTED), int(Column.DEBITS_PENDING)
+
+
+def available_minor(row: Sequence[int]) -> int:
+    """What the ledger would let out of the account with this row."""
+    if not row[_FLAGS] & _NO_OVERDRAW:
+        return AMOUNT_MINOR_MAX
+    return row[_CREDITS] - row[_DEBITS] - row[_RESERVED] + row[_OVERDRAFT]
 
 
 def limit_broken(

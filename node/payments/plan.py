@@ -7,15 +7,13 @@ import hashlib
 import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from node.ledger.records import TransferFlag, leg_id, split_id
-from node.ledger.statuses import Answer, FraudDecision, PaymentStatus, PinVerdict, Question, TransferCode
-from node.payments.kinds import KindTerms
+from node.ledger.statuses import TransferCode
 from node.payments.tariffs import Fee
 
 HOLD_TIMEOUT_S = 24 * 3_600  # a held payment that nobody decides ends by itself
-REFERENCE_BYTES_MAX = 20
 _LINKED, _PENDING = int(TransferFlag.LINKED), int(TransferFlag.PENDING)
 _FEE, _EXCISE_DUTY = int(TransferCode.FEE), int(TransferCode.EXCISE_DUTY)
 _PAYEE_FEE, _COMMISSION = int(TransferCode.PAYEE_FEE), int(TransferCode.COMMISSION)
@@ -23,7 +21,6 @@ _STOPPED, _NOT_STOPPED = b"stopped by its payer", b"not stopped in time"
 LEGS_MAX = 16  # of a payment (records.leg_id)
 VERDICT_LEG = 8  # the ids of a verdict's transfers begin here: one verdict a payment, for the second finds the id used
 _TRANSFER = struct.Struct("<QQQQqQQQQQIIHHI32s")  # the layout of records.TRANSFER
-_PAYMENT = struct.Struct("<QQQQqqqQIHHHBBIIBBBBII20sIHBB4x")  # the layout of records.PAYMENT
 
 
 class Parties(NamedTuple):  # of each payment one: a frozen dataclass takes four times as long to make
@@ -51,26 +48,6 @@ class Leg:
     transfer_id: int = 0  # 0 = the payment's own, by its place among the legs
     narrative: bytes = b""  # at most 32 bytes
     reference: int = 0  # of a reversal's principal: the payer's local day on which the original counted, + 1
-
-
-class Decided(Protocol):
-    """A payment as its record tells it, besides the parties."""
-
-    payment_id: int
-    terms: KindTerms
-    amount_minor: int
-    fee: Fee
-    content_hash: int
-    decision: FraudDecision
-    pin_verdict: PinVerdict
-    score_ppm: int
-    model_version: int
-    thresholds_version: int
-    reasons: tuple[int, ...]
-    tariff_version: int
-    reference: bytes
-    question: Question
-    answer: Answer
 
 
 def content_hash(kind: int, payer: str, payee: str, amount_minor: int, currency: str, reference: str) -> int:
@@ -144,7 +121,7 @@ def pack_verdict(payment_id: int, legs: int, analyst: bytes, *, release: bool, f
     first_id: of the first leg, 0 = the payment's own."""
     ends = [(leg_id(payment_id, VERDICT_LEG + number), leg_id(payment_id, number)) for number in range(legs)]
     ends[0] = (ends[0][0], first_id or ends[0][1])
-    return _pack_ends(ends, payment_id, _said(analyst, release=release), release=release)
+    return _pack_ends(ends, payment_id, _narrative(analyst, release=release), release=release)
 
 
 def stop_end_id(payment_id: int, number: int, leg: int = 0) -> int:
@@ -165,10 +142,10 @@ def pack_stop_end(payment_id: int, legs: int, *, stopped: bool, number: int = 0)
 def pack_chain_verdict(ids: Sequence[int], analyst: bytes, *, release: bool) -> bytes:
     """The same of raw transfers that were held together. Each verdict's id follows from its transfer's own."""
     ends = [(leg_id(number, VERDICT_LEG), number) for number in ids]
-    return _pack_ends(ends, ids[0], _said(analyst, release=release), release=release)
+    return _pack_ends(ends, ids[0], _narrative(analyst, release=release), release=release)
 
 
-def _said(analyst: bytes, *, release: bool) -> bytes:
+def _narrative(analyst: bytes, *, release: bool) -> bytes:
     return (b"release:" if release else b"refuse:") + analyst
 
 
@@ -189,18 +166,3 @@ def _pack_ends(
         )  # fmt: skip
         packed.append(record)
     return b"".join(packed)
-
-
-def pack_payment(
-    decided: Decided, parties: Parties, first_transfer: int, legs: int, status: PaymentStatus, stop_s: int
-) -> bytes:
-    """status: the leader's part of the outcome; stop_s: so long its payer may stop it."""
-    id_lo, id_hi = split_id(decided.payment_id)
-    reasons = (*decided.reasons, 0, 0, 0)[:3]
-    return _PAYMENT.pack(
-        id_lo, id_hi, parties.payer, parties.payee, decided.amount_minor, decided.fee.fee_minor,
-        decided.fee.excise_minor, decided.content_hash, first_transfer, decided.terms.kind, legs, status,
-        decided.decision, decided.pin_verdict, decided.score_ppm, decided.model_version, *reasons, decided.terms.signer,
-        decided.tariff_version, parties.ledger, decided.reference, decided.thresholds_version,
-        stop_s, decided.question, decided.answer,
-    )  # fmt: skip

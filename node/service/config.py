@@ -13,7 +13,7 @@ from node.ledger.scoring import SCORED_CODES_MAX
 from node.ledger.statuses import TransferCode
 from node.service.calls.edge_watch import EdgeLimits
 from node.service.fraud.rules import NO_LISTS, FraudRules, RulesError, rules_from
-from node.service.payments.airtime import PROVIDERS
+from node.service.payments.providers import PROVIDERS
 from node.storage.disk.room import MAP_GIB_DEFAULT
 
 

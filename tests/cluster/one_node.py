@@ -22,9 +22,9 @@ from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.calls.tls import load_server_credentials
 from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffBook
+from node.service.documents.tariffs import TariffsInForce
 from node.service.metrics import NodeMetrics
-from node.service.transfers.desk import ScoringPolicy, TransferDesk
+from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.service.transfers.servicer import LedgerServicer
 from tests.service.one_node import PIN_KEY, START_NS, OneNode
 
@@ -62,13 +62,13 @@ def _server(layout: Layout, node: OneNode) -> grpc.aio.Server:
     )
     guard, barrier = Guard(node, metrics, lambda: ""), ReadBarrier(node, lambda: "")
     admission = Admission(node, metrics, leader_address=lambda: "", time_ns=time_ns)
-    desk = TransferDesk(node.store, admission, None, metrics, ScoringPolicy())
+    pipeline = TransferPipeline(node.store, admission, None, metrics, ScoringPolicy())
     ledger_pb2_grpc.add_LedgerServiceServicer_to_server(
-        LedgerServicer(node.store, admission, barrier, guard, PIN_KEY, desk, time_ns),
+        LedgerServicer(node.store, admission, barrier, guard, PIN_KEY, pipeline, time_ns),
         RoleChecks(server),  # type: ignore[arg-type]
     )
     config_pb2_grpc.add_ConfigServiceServicer_to_server(
-        ConfigServicer(node.store, admission, barrier, guard, TariffBook(node.store, load_tariffs()), time_ns),
+        ConfigServicer(node.store, admission, barrier, guard, TariffsInForce(node.store, load_tariffs()), time_ns),
         RoleChecks(server),  # type: ignore[arg-type]
     )
     tls = tls_paths(layout.certificates, "node", "n1")

@@ -7,12 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from node.ledger.records import PAYMENT, TRANSFER, Records, TransferFlag, leg_id
-from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, PinVerdict, TransferCode
+from node.ledger.records import TRANSFER, Records, TransferFlag, leg_id
+from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KINDS
-from node.payments.plan import HOLD_TIMEOUT_S, Parties, content_hash, pack_legs, pack_payment
+from node.payments.plan import HOLD_TIMEOUT_S, Parties, content_hash, pack_legs
 from node.payments.tariffs import Fee, load_tariffs
-from node.service.payments.drafts import Draft
 
 PARTIES = Parties(payer=11, payee=12, fees=13, excise=14, ledger=404)
 KENYA = load_tariffs().dated[0]
@@ -86,25 +85,6 @@ def test_a_held_payment_reserves_all_of_it_for_a_day() -> None:
 
 def test_airtime_has_a_code_of_its_own() -> None:
     assert legs(5_000, Fee(0, 0), PaymentKind.BUY_AIRTIME)["code"].tolist() == [TransferCode.AIRTIME]
-
-
-def test_the_record_says_what_was_decided() -> None:
-    decided = Draft(
-        PAYMENT_ID, KINDS[PaymentKind.SEND_MONEY], 404, 11, 12, 50_000, b"ACC 9", (1 << 64) - 1, 11, fee=Fee(700, 91),
-        tariff_version=20230729, pin_verdict=PinVerdict.RIGHT, decision=FraudDecision.ALLOW, score_ppm=1_000_000,
-        model_version=0xDEADBEEF, thresholds_version=3, reasons=(1, 2),
-    )  # fmt: skip
-    record = np.frombuffer(pack_payment(decided, PARTIES, 5, 3, PaymentStatus.OK, 15), PAYMENT)[0]
-    expected = {
-        "id_hi": PAYMENT_ID >> 64, "payer_account": 11, "payee_account": 12, "amount_minor": 50_000, "fee_minor": 700,
-        "excise_minor": 91, "content_hash": (1 << 64) - 1, "first_transfer": 5, "kind": 1, "legs": 3, "status": 0,
-        "decision": 1, "pin_verdict": 1, "score_ppm": 1_000_000, "model_version": 0xDEADBEEF, "reason_1": 1,
-        "reason_2": 2, "reason_3": 0, "signer": 0, "tariff_version": 20230729, "ledger": 404, "thresholds_version": 3,
-        "question": 0, "answer": 0, "stop_s": 15,
-    }  # fmt: skip
-    assert {name: int(record[name]) for name in expected} == expected
-    assert bytes(record["reference"]).rstrip(b"\0") == b"ACC 9"
-    assert bytes(record["reserved"]) == bytes(4)
 
 
 def test_the_content_hash_sees_every_field_and_where_each_ends() -> None:

@@ -19,7 +19,7 @@ from kibubu_client import Client, TlsFiles
 from node.consensus.contract import LogEntry
 from node.ledger.generation import Generation, entry_of
 from node.payments.tariffs import load_tariffs
-from node.service.bulk.book import BulkBook
+from node.service.bulk.batches import Batches
 from node.service.bulk.servicer import BulkServicer
 from node.service.calls.admission import Admission
 from node.service.calls.applied import AppliedSignal
@@ -32,11 +32,12 @@ from node.service.documents.refused_certificates import RefusedCertificates
 from node.service.feed.events import FeedReader
 from node.service.feed.servicer import FeedServicer
 from node.service.metrics import NodeMetrics
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
+from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.requests_servicer import PayRequestsServicer
 from node.service.payments.servicer import PaymentsServicer
-from node.service.transfers.desk import ScoringPolicy, TransferDesk
+from node.service.payments.stages.who import order_of
+from node.service.payments.view import LedgerView
+from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.service.transfers.servicer import LedgerServicer
 from node.storage.books.ledger_store import EntryResult
 from node.warm_up import warm_up
@@ -63,30 +64,28 @@ class Books:
         self.now_ns = START_NS
         self.authority = authority
         metrics = NodeMetrics(CollectorRegistry())
-        self.book = PaymentBook(node.store, load_tariffs(), PIN_KEY, lambda: self.now_ns)
-        admission = Admission(node, metrics, leader_address=lambda: "", time_ns=lambda: self.now_ns)
-        self.desk = PaymentDesk(
-            self.book, admission, None, metrics, unscored_allow_max_minor=10**9, time_ns=lambda: self.now_ns
-        )
-        transfers = TransferDesk(node.store, admission, None, metrics, ScoringPolicy())
+        self.view = LedgerView(node.store, load_tariffs(), PIN_KEY, lambda: self.now_ns)
+        self.admission = admission = Admission(node, metrics, leader_address=lambda: "", time_ns=lambda: self.now_ns)
+        self.pipeline = PaymentPipeline(self.view, admission, None, metrics, unscored_allow_max_minor=10**9)
+        transfers = TransferPipeline(node.store, admission, None, metrics, ScoringPolicy())
         guard, barrier = Guard(node, metrics, lambda: ""), ReadBarrier(node, lambda: "")
         node.signal = AppliedSignal(lambda: node.store.applied_position)
-        self.feed = FeedServicer(node.store, FeedReader(node.store, self.book), node.signal, node, guard)
+        self.feed = FeedServicer(node.store, FeedReader(node.store, self.view), node.signal, node, guard)
         self.server = grpc.aio.server(options=server_options())
         self.edges = EdgeWatch()
         checked: Any = RoleChecks(self.server, RefusedCertificates(node.store), self.edges)
         feed_pb2_grpc.add_FeedServiceServicer_to_server(self.feed, checked)
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
-            PaymentsServicer(self.book, self.desk, barrier, guard, admission, PIN_KEY), checked
+            PaymentsServicer(self.view, self.pipeline, barrier, guard, admission, PIN_KEY), checked
         )
-        requests = PayRequestsServicer(node.store, self.book, self.desk, admission, barrier, guard)
+        requests = PayRequestsServicer(node.store, self.view, self.pipeline, admission, barrier, guard)
         payments_pb2_grpc.add_PayRequestsServiceServicer_to_server(requests, checked)
         ledger_pb2_grpc.add_LedgerServiceServicer_to_server(
             LedgerServicer(node.store, admission, barrier, guard, PIN_KEY, transfers), checked
         )
         bulk_pb2_grpc.add_BulkServiceServicer_to_server(
             BulkServicer(
-                BulkBook(node.store, self.book), self.book, self.desk, admission, barrier, guard, lambda: self.now_ns
+                Batches(node.store, self.view), self.view, self.pipeline, admission, barrier, guard, lambda: self.now_ns
             ),
             checked,
         )
@@ -122,9 +121,9 @@ class Books:
         return generation
 
     async def decide(self, number: int, payment: payments_pb2.Payment, *, secret: str = "") -> payments_pb2.Outcome:
-        draft = self.book.draft(number, payment, secret)
-        assert not isinstance(draft, int), draft
-        return await self.desk.decide(draft, PIN)
+        order = order_of(self.view, number, payment, secret)
+        assert not isinstance(order, int), order
+        return await self.pipeline.decide(order, PIN)
 
 
 _compiled = cache(warm_up)  # so that no payment of a test waits for a compiler until its outcome is unknown

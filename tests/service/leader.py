@@ -2,25 +2,51 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
+import numpy as np
 from kibubu.payments.v1 import payments_pb2
 from prometheus_client import CollectorRegistry
 
 from node.ledger.columns import Column
-from node.ledger.statuses import PaymentStatus
+from node.ledger.statuses import FraudDecision, PaymentStatus
 from node.payments.tariffs import SAMPLE_FOLDER, DatedTariffs, Tariffs, tariff_of
 from node.service.calls.admission import Admission
+from node.service.fraud.client import Scores
 from node.service.metrics import NodeMetrics
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
-from node.service.payments.outcomes import refusal
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.quotes import quote_of
+from node.service.payments.stages.outcome import refusal
+from node.service.payments.stages.who import order_of
+from node.service.payments.view import LedgerView
 from tests.service.one_node import PIN, PIN_KEY, START_NS, OneNode
 
 SENT = {
     "kind": payments_pb2.PAYMENT_KIND_SEND_MONEY, "payer_msisdn": "254712000001", "payee": "0712000002",
     "amount_minor": 50_000, "currency": "KES",
 }  # fmt: skip
+
+
+class Check:
+    """In the sidecar's place."""
+
+    decision = FraudDecision.ALLOW
+
+    async def score(self, rows: Any, meanwhile: Callable[[], None]) -> Scores:
+        meanwhile()
+        n = len(rows)
+        return Scores(
+            np.zeros(n, np.float32), np.zeros((n, 3), np.uint8), np.full(n, self.decision, np.uint8), 7,
+            challenges=np.zeros(n, np.uint8),
+        )  # fmt: skip
+
+
+def holding(view: LedgerView, admission: Admission) -> PaymentPipeline:
+    """Beside a leader's own: one whose fraud check holds everything."""
+    check: Any = Check()
+    check.decision = FraudDecision.HOLD
+    return PaymentPipeline(view, admission, check, NodeMetrics(CollectorRegistry()), unscored_allow_max_minor=0)
 
 
 class Leader:
@@ -30,22 +56,21 @@ class Leader:
     ) -> None:  # fmt: skip
         self.metrics = NodeMetrics(CollectorRegistry())
         self.now_ns = START_NS
-        self.book = PaymentBook(
+        self.view = LedgerView(
             node.store, tariffs or tariffs_with_stop(stop_s), PIN_KEY, lambda: self.now_ns, airtime_waits=airtime_waits
         )
         self.admission = Admission(node, self.metrics, leader_address=lambda: "", time_ns=lambda: self.now_ns)
-        self.desk = PaymentDesk(
-            self.book, self.admission, fraud, self.metrics, unscored_allow_max_minor=100_000,
-            time_ns=lambda: self.now_ns,
+        self.pipeline = PaymentPipeline(
+            self.view, self.admission, fraud, self.metrics, unscored_allow_max_minor=100_000,
         )  # fmt: skip
 
     async def pay(self, number: int, *, pin: str = PIN, secret: str = "", **changes: Any) -> payments_pb2.Outcome:
         """A payment of SENT with `changes`."""
-        draft = self.book.draft(number, payments_pb2.Payment(**(SENT | changes)), secret)
-        return refusal(draft) if isinstance(draft, PaymentStatus) else await self.desk.decide(draft, pin)
+        order = order_of(self.view, number, payments_pb2.Payment(**(SENT | changes)), secret)
+        return refusal(order) if isinstance(order, PaymentStatus) else await self.pipeline.decide(order, pin)
 
     def quote(self, **changes: Any) -> payments_pb2.QuotePaymentResponse:
-        return self.book.quote(payments_pb2.Payment(**(SENT | changes)))
+        return quote_of(self.view, payments_pb2.Payment(**(SENT | changes)))
 
 
 def tariffs_with_stop(stop_s: int) -> DatedTariffs:

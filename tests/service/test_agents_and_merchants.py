@@ -11,6 +11,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import PaymentStatus
+from node.service.payments.stored import StoredPayments
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN, OneNode
 
@@ -57,7 +58,7 @@ async def test_cash_in_moves_float_and_pays_the_agent(node: OneNode, people: dic
 
 async def test_an_agent_is_also_known_by_the_own_phone(node: OneNode, people: dict[str, int], leader: Leader) -> None:
     assert (await cash_in(leader, 1, payer="", payer_msisdn="0711000001")).status_name == "ok"
-    found = leader.book.stored.lookup(1).payment
+    found = StoredPayments(leader.view).lookup(1).payment
     assert (found.payer, found.payer_msisdn, found.payee) == ("20001", "254711000001", "254712000001")
 
 

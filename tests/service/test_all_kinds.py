@@ -18,7 +18,8 @@ from node.ledger.columns import Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentStatus, TransferCode
-from node.service.payments.airtime import SimulatedProvider
+from node.service.payments.providers import SimulatedProvider
+from node.service.payments.requests import PayRequests
 from node.service.runners.airtime import AirtimeRunner
 from node.service.runners.vouchers import VoucherPayer
 from tests.service.leader import Leader
@@ -75,9 +76,9 @@ class Life:
             self.node.set_pin(self.people[name], PIN)
         self.leader = Leader(self.node, airtime_waits=True)
         self.airtime = AirtimeRunner(
-            self.node, self.node.store, self.leader.book, self.leader.admission, SimulatedProvider(), self.now_s
+            self.node, self.node.store, self.leader.view, self.leader.admission, SimulatedProvider(), self.now_s
         )
-        self.vouchers = VoucherPayer(self.node, self.node.store, self.leader.book, self.leader.desk)
+        self.vouchers = VoucherPayer(self.node, self.node.store, self.leader.view, self.leader.pipeline)
         self.asked: dict[int, dict[str, Any]] = {}
         self.told: dict[int, payments_pb2.Outcome] = {}
         self.registered: set[str] = set()
@@ -134,12 +135,12 @@ class Life:
             fields["payer_msisdn"] = asked["payee"] if before % 2 else asked["payer_msisdn"]
             fields["payer"] = "" if before % 2 else asked.get("payer", "")
             if asked["kind"] == _P.PAYMENT_KIND_REVERSAL:  # whose money is reserved agrees
-                stored = self.leader.book.past.payment(original)
+                stored = self.leader.view.past.payment(original)
                 payer = int(stored.record["payer_account"]) if stored is not None else 0
-                fields["payer_msisdn"], fields["payer"] = self.leader.book.parties.handle_of(payer, "msisdn"), ""
+                fields["payer_msisdn"], fields["payer"] = self.leader.view.parties.handle_of(payer, "msisdn"), ""
 
     async def request(self, number: int, who: str, merchant: str, amount: int) -> bytes:
-        requests, asked = self.leader.book.requests, (10_000 + number).to_bytes(16, "big")
+        requests, asked = PayRequests(self.leader.view), (10_000 + number).to_bytes(16, "big")
         new = requests.checked(
             _P.RequestPaymentRequest(
                 pay_request_id=asked, merchant=merchant, payer_msisdn=who, amount_minor=amount, currency="KES"
@@ -152,11 +153,11 @@ class Life:
         return asked
 
     def decide(self, before: int, end: str) -> None:
-        stored = self.leader.book.past.payment(before)
+        stored = self.leader.view.past.payment(before)
         if stored is None or before not in self.told or self.told[before].status_name != "reversal_is_reserved":
             return
         flag = TransferFlag.POST if end == "post" else TransferFlag.VOID
-        packed = self.leader.book.past.pack_end(stored, b"approve:amina", flag, TransferCode.REVERSAL_END)
+        packed = self.leader.view.past.pack_end(stored, b"approve:amina", flag, TransferCode.REVERSAL_END)
         self.node.write(encode_entry(self.leader.now_ns, transfers=packed))
 
     def check(self) -> None:
@@ -165,13 +166,13 @@ class Life:
     def check_reversals(self) -> None:
         """Of no payment more came back than it was."""
         for number in self.told:
-            stored = self.leader.book.past.payment(number)
+            stored = self.leader.view.past.payment(number)
             if stored is not None:
-                reversals, taken_minor = self.leader.book.past.reversals(number)
+                reversals, taken_minor = self.leader.view.past.reversals(number)
                 amount_minor = int(stored.record["amount_minor"])
                 assert taken_minor <= amount_minor
                 paid_minor = self.told[number].commission_minor
-                back_minor = self.leader.book.past.commissions_returned_minor(number, reversals)
+                back_minor = self.leader.view.past.commissions_returned_minor(number, reversals)
                 # In proportion: parts whose reservation has ended leave at most a cent each behind.
                 assert paid_minor * taken_minor <= (back_minor + reversals) * amount_minor
                 assert back_minor <= paid_minor

@@ -11,12 +11,15 @@ import grpc
 import pytest
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from kibubu.payments.v1 import payments_pb2
+from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentStatus
-from node.service.bulk.book import BulkBook, row_id
+from node.service.bulk.batches import Batches, row_id
 from node.service.limits import BULK_ROWS_MAX
-from node.service.payments.drafts import Draft
+from node.service.payments.order import Order, Posting
+from node.service.payments.stages.who import order_of
+from node.service.payments.stored import StoredPayments
 from tests.service.books import Books, open_books
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN, raw
@@ -87,7 +90,7 @@ async def test_from_file_to_phones(books: Books) -> None:
         assert [(one.row.row, one.decided, one.row.reference) for one in shown.rows] == [
             (5, True, "PAY 5"), (6, True, "PAY 6"),
         ]  # fmt: skip
-    found = books.book.stored.lookup(row_id("salaries-11", 2))
+    found = StoredPayments(books.view).lookup(row_id("salaries-11", 2))
     assert found.payment.kind == payments_pb2.PAYMENT_KIND_BULK_PAYOUT
     assert (found.payment.payer, found.payment.payee, found.payment.reference) == ("888880", PAYEES[2], "PAY 2")
 
@@ -114,7 +117,7 @@ async def test_the_edge_and_the_payments_service_pay_no_row(books: Books) -> Non
     request = payments_pb2.Payment(
         kind=payments_pb2.PAYMENT_KIND_BULK_PAYOUT, payer="888880", payee=PAYEES[0], amount_minor=1_000, currency="KES"
     )
-    assert books.book.draft(1, request) is PaymentStatus.PAYMENT_ONLY_IN_A_BATCH
+    assert order_of(books.view, 1, request) is PaymentStatus.PAYMENT_ONLY_IN_A_BATCH
     async with books.stub(bulk_pb2_grpc.BulkServiceStub, "e1", role="edge") as stub:
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await stub.SubmitBatch(batch())
@@ -169,7 +172,7 @@ async def test_a_large_batch_is_kept_in_parts_and_survives(books: Books) -> None
     made = await approved(books, batch(count=BULK_ROWS_MAX))
     assert books.node.store.document("bulk", "salaries-11/rows/5") is not None
     books.node.store.checkpoint(wait=True)
-    fresh = BulkBook(books.node.store, books.book)
+    fresh = Batches(books.node.store, books.view)
     stored = fresh.find("salaries-11")
     assert stored is not None
     assert stored.batch == made
@@ -232,14 +235,14 @@ async def test_a_row_without_a_price_is_refused_before_anybody_approves_it(books
 async def test_a_row_that_an_earlier_version_refused_is_paid(books: Books) -> None:
     """It knew one id for a row, and no other try."""
     await approved(books, batch(count=1))
-    old = BulkBook(books.node.store, books.book)
+    old = Batches(books.node.store, books.view)
     stored = old.find("salaries-11")
     assert stored is not None
-    draft = old.draft(stored, 1, old.tries(stored, 1))
-    assert isinstance(draft, Draft)
-    draft.special = None
+    order = old.order(stored, 1, old.tries(stored, 1))
+    assert isinstance(order, Order)
+    order = replace(order, posting=Posting())
     books.node.set_flags(books.people["otieno"], AccountFlag.FROZEN | 1)
-    assert (await books.desk.decide(draft, "")).status_name == "payee_frozen"
+    assert (await books.pipeline.decide(order, "")).status_name == "payee_frozen"
     books.node.set_flags(books.people["otieno"], AccountFlag(1))
     async with books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as stub:
         for _ in range(2):
@@ -251,16 +254,16 @@ async def test_two_that_try_a_refused_row_at_once_pay_it_once(books: Books) -> N
     """One has not heard yet that the other's try was refused, or that it was not."""
     node, otieno = books.node, books.people["otieno"]
     await approved(books, batch(count=1))
-    stored = BulkBook(node.store, books.book).find("salaries-11")
+    stored = Batches(node.store, books.view).find("salaries-11")
     assert stored is not None
 
     async def try_it() -> asyncio.Future[payments_pb2.Outcome]:
         """By a leader of its own."""
         leader = Leader(node)
-        bulk = BulkBook(node.store, leader.book)
-        draft = bulk.draft(stored, 1, bulk.tries(stored, 1))
-        assert isinstance(draft, Draft)
-        decided = asyncio.ensure_future(leader.desk.decide(draft, ""))
+        bulk = Batches(node.store, leader.view)
+        order = bulk.order(stored, 1, bulk.tries(stored, 1))
+        assert isinstance(order, Order)
+        decided = asyncio.ensure_future(leader.pipeline.decide(order, ""))
         for _ in range(20):  # until it is proposed, if it is: what has been paid is only told again
             await asyncio.sleep(0)
         return decided

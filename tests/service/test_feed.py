@@ -16,10 +16,13 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu_client import AheadOfLogError, Client, InvalidRequestError, id_bytes, pack_transfer
 from node.consensus.contract import EngineStatus
 from node.ledger.entry import decode_entry, encode_entry
-from node.ledger.statuses import FraudDecision, PaymentStatus
+from node.ledger.statuses import PaymentStatus
 from node.payments.plan import HOLD_TIMEOUT_S, pack_verdict
 from node.service.feed.events import FeedReader, Page
+from node.service.payments.quotes import quote_of
+from node.service.payments.stages.who import order_of
 from tests.service.books import Books, open_books
+from tests.service.leader import holding
 from tests.service.one_node import PIN, START_NS
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
@@ -58,10 +61,9 @@ async def held(books: Books, number: int) -> None:
         kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn="254712000001", payee="254712000002",
         amount_minor=50_000, currency="KES",
     )  # fmt: skip
-    draft = books.book.draft(number, payment)
-    assert not isinstance(draft, PaymentStatus)
-    draft.hold, draft.decision = True, FraudDecision.HOLD
-    assert (await books.desk.decide(draft, PIN)).status_name == "held_for_review"
+    order = order_of(books.view, number, payment)
+    assert not isinstance(order, PaymentStatus)
+    assert (await holding(books.view, books.admission).decide(order, PIN)).status_name == "held_for_review"
 
 
 async def test_all_of_the_log_comes_once_and_from_anywhere(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -211,7 +213,7 @@ async def test_money_abroad_is_told_to_who_gets_it(books: Books) -> None:
         "kind": payments_pb2.PAYMENT_KIND_REMITTANCE, "payee": "+256772000001", "payee_currency": "UGX",
         "payer_msisdn": "254712000001", "amount_minor": 100_000, "currency": "KES",
     }  # fmt: skip
-    quote = books.book.quote(payments_pb2.Payment(**ask))
+    quote = quote_of(books.view, payments_pb2.Payment(**ask))
     await books.decide(1, payments_pb2.Payment(**ask, quote=quote.quote))
     async with books.client() as client:
         (told,) = [event.payment for event in await stored(client, transfers=False)]

@@ -37,7 +37,7 @@ async def books(tmp_path: Path) -> AsyncIterator[Books]:
 
 
 async def test_an_answer_is_counted_by_whose_fault_it_is(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
-    registry = books.desk._metrics.registry
+    registry = books.pipeline._metrics.registry
 
     def told(fault: str) -> float | None:
         return registry.get_sample_value("kibubu_payment_answers_total", {"fault": fault})
@@ -54,7 +54,7 @@ async def test_an_answer_is_counted_by_whose_fault_it_is(books: Books, monkeypat
         assert await pay(2, pin="1357") == "pin_wrong"
         assert await pay(3, currency="TZS") == "currency_differs"
         assert [told(fault) for fault in ("nobody", "customer", "operator")] == [1, 1, 1]
-        monkeypatch.setattr("node.service.payments.desk.QUEUED_PAYMENTS_MAX", 0)
+        monkeypatch.setattr("node.service.payments.pipeline.QUEUED_PAYMENTS_MAX", 0)
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await pay(4)
         assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
@@ -114,7 +114,7 @@ async def test_one_look_says_whether_payments_succeed(node: OneNode) -> None:
     is_ready = [True]
 
     def look(now_ns: int = START_NS) -> str:
-        parts: Any = (lambda: is_ready[0], room, leader.desk, tariffs, fraud, lambda: now_ns)
+        parts: Any = (lambda: is_ready[0], room, leader.pipeline, tariffs, fraud, lambda: now_ns)
         return PaymentsLook(*parts)()
 
     assert look() == "taken"
@@ -123,9 +123,9 @@ async def test_one_look_says_whether_payments_succeed(node: OneNode) -> None:
     assert look(now_ns=0) == "refused, no tariff is in force: `kibubu tariff load` puts one"
     for number in range(1, 3):
         assert (await leader.pay(number, pin="1357")).status_name == "pin_wrong"
-    assert list(leader.desk.last_pins) == [PinVerdict.WRONG] * 2  # two mistakes are no sign of a wrong key
+    assert list(leader.pipeline.rounds.last_pins) == [PinVerdict.WRONG] * 2  # two mistakes are no sign of a wrong key
     assert look().startswith("taken")
-    leader.desk.last_pins.extend([PinVerdict.WRONG] * 40)
+    leader.pipeline.rounds.last_pins.extend([PinVerdict.WRONG] * 40)
     assert look().startswith("refused for the most part, 42 of the last 64 PINs were wrong")
     room.room, room.shortage = Room.LOW, "the disk of data_dir is nearly full"
     assert look() == "refused, the disk of data_dir is nearly full"

@@ -14,9 +14,10 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.payments.receipts import place_of
 from node.payments.tariffs import SAMPLE_FOLDER, load_tariffs
-from node.service.documents.tariffs import TariffBook
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
+from node.service.documents.tariffs import TariffsInForce
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN_KEY, OneNode
 
@@ -50,11 +51,10 @@ class Clock:
         for key, body in (("KES/2023-07-29", OLD), ("KES/2027-01-01", NEW)):
             node.command(put_document=raft_pb2.PutDocument(kind="tariff", key=key, body=body, author="amina"))
         self.leader = leader = Leader(node)
-        tariffs = TariffBook(node.store, load_tariffs())
-        leader.book = PaymentBook(node.store, tariffs, PIN_KEY, lambda: leader.now_ns)
-        leader.desk = PaymentDesk(
-            leader.book, leader.admission, None, leader.metrics, unscored_allow_max_minor=10**9,
-            time_ns=lambda: leader.now_ns,
+        tariffs = TariffsInForce(node.store, load_tariffs())
+        leader.view = LedgerView(node.store, tariffs, PIN_KEY, lambda: leader.now_ns)
+        leader.pipeline = PaymentPipeline(
+            leader.view, leader.admission, None, leader.metrics, unscored_allow_max_minor=10**9,
         )  # fmt: skip
 
     async def pay(self, number: int, at_ns: int, **changes: Any) -> payments_pb2.Outcome:
@@ -100,7 +100,7 @@ async def test_receipts_of_both_sides_of_midnight_are_found(clock: Clock) -> Non
     for number, receipt in enumerate(receipts, 1):
         place = place_of(receipt)
         assert place is not None
-        found = clock.leader.book.stored.lookup_receipt(place, receipt)
+        found = StoredPayments(clock.leader.view).lookup_receipt(place, receipt)
         assert int.from_bytes(found.payment.payment_id, "big") == number
 
 

@@ -16,6 +16,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client import Client, InvalidRequestError
 from node.ledger.columns import AccountFlag, Column
+from node.service.payments.quotes import quote_of
 from tests.service.books import Books, open_books
 from tests.service.leader import SENT
 from tests.service.one_node import PIN, START_NS
@@ -80,7 +81,7 @@ def quote(books: Books, amount_minor: int) -> str:
         kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=WANJIKU, payee="0712000002",
         amount_minor=amount_minor, currency="KES",
     )  # fmt: skip
-    return books.book.quote(payment).status_name
+    return quote_of(books.view, payment).status_name
 
 
 # Limits
@@ -99,7 +100,7 @@ async def test_limits_are_told_before_the_pin_and_with_it(books: Books) -> None:
 
 async def test_a_limit_says_which_number_it_is_and_what_is_left_today(books: Books) -> None:
     def quoted(amount_minor: int) -> tuple[str, int, int]:
-        told = books.book.quote(payments_pb2.Payment(**(SENT | {"amount_minor": amount_minor})))
+        told = quote_of(books.view, payments_pb2.Payment(**(SENT | {"amount_minor": amount_minor})))
         return told.status_name, told.payer_limit_minor, told.payer_left_today_minor
 
     async def paid(amount_minor: int) -> tuple[str, int, int]:
@@ -290,7 +291,9 @@ async def test_a_biller_chooses_who_bears_the_charge(books: Books) -> None:
         return outcome.fee_minor, outcome.payee_fee_minor
 
     books.now_ns += 1
-    tariff = books.book.quote(payments_pb2.Payment(payer_msisdn=WANJIKU, amount_minor=20_000, currency="KES", **bill))
+    tariff = quote_of(
+        books.view, payments_pb2.Payment(payer_msisdn=WANJIKU, amount_minor=20_000, currency="KES", **bill)
+    )
     assert (tariff.fee_minor, await paid()) == (500, (500, 0))
     for bearer, told in (("business", (0, 500)), ("customer", (500, 0))):
         body = f'bearer = "{bearer}"'.encode()

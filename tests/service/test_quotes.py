@@ -12,6 +12,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import InvalidRequestError
 from node.service.limits import PAYMENTS_IN_CALL_MAX
+from node.service.payments.quotes import quote_of
 from tests.service.books import Books, open_books
 
 
@@ -39,7 +40,7 @@ async def test_each_quote_is_that_of_its_own_payment(books: Books, monkeypatch: 
     async with books.client("edge") as client:
         quotes = await asyncio.gather(*(client.quote(payment) for payment in wanted))
     assert len(rounds) == 1
-    assert quotes == [books.book.quote(payment) for payment in wanted]
+    assert quotes == [quote_of(books.view, payment) for payment in wanted]
     assert [quote.payee_name for quote in quotes[:2]] == ["Otieno", "Achieng"]
     assert len({quote.status_name for quote in quotes}) >= 3
 
@@ -50,7 +51,7 @@ async def test_an_amount_without_a_price_hears_the_nearest_that_has_one(books: B
     for amount_minor, nearest_minor in ((2_000, 5_000), (30_000_000, 25_000_000)):
         payment = asked(amount_minor=amount_minor)
         payment.MergeFrom(payments_pb2.Payment(**cash))
-        quote = books.book.quote(payment)
+        quote = quote_of(books.view, payment)
         assert (quote.status_name, quote.payer_limit_minor) == ("amount_outside_tariff", nearest_minor)
 
 
@@ -60,7 +61,7 @@ async def test_an_agent_hears_what_the_float_is_still_enough_for(books: Books) -
         kind=payments_pb2.PAYMENT_KIND_CASH_IN, payer="20001", payee="0712000002", amount_minor=5_000_100,
         currency="KES",
     )  # fmt: skip
-    quote = books.book.quote(deposit)
+    quote = quote_of(books.view, deposit)
     assert (quote.status_name, quote.payer_limit_minor) == ("agent_has_not_enough_float", 5_000_000)
 
 

@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
+from msgspec import structs
 
 from node.ledger.columns import AccountFlag
 from node.ledger.statuses import PaymentStatus
 from node.service.documents.kinds import KINDS
+from node.service.payments.order import Promise
+from node.service.payments.stages.who import order_of
+from node.service.payments.stored import StoredPayments
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import OneNode
 
@@ -60,7 +65,7 @@ async def test_it_arrives_as_quoted(bureau: Bureau) -> None:
     assert (again.duplicate, again.payee_amount_minor, again.payee_currency, again.payer_balance_minor) == (
         True, 28_450, "UGX", 898_700,
     )  # fmt: skip
-    found = bureau.leader.book.stored.lookup(1).payment
+    found = StoredPayments(bureau.leader.view).lookup(1).payment
     assert (found.payee, found.payee_currency, found.currency) == (NAKATO, "UGX", "KES")
 
 
@@ -113,13 +118,13 @@ async def test_a_rate_without_an_end_goes_on(bureau: Bureau) -> None:
 
 async def test_another_fee_than_was_promised_is_asked_about_anew(bureau: Bureau) -> None:
     quote = bureau.quote()
-    draft = bureau.leader.book.draft(1, payments_pb2.Payment(
+    order = order_of(bureau.leader.view, 1, payments_pb2.Payment(
         **(ASK | {"quote": quote.quote, "payer_msisdn": "254712000001", "currency": "KES"})
     ))  # fmt: skip
-    assert not isinstance(draft, PaymentStatus)
-    assert draft.special is not None
-    draft.special.fee_minor -= 1  # as if the tariff had changed at midnight
-    assert (await bureau.leader.desk.decide(draft, "2468")).status_name == "quote_has_expired"
+    assert not isinstance(order, PaymentStatus)
+    cheaper = replace(order.promise.quote, fee_minor=quote.fee_minor - 1)  # as if the tariff had changed at midnight
+    order = structs.replace(order, promise=Promise(quote=cheaper))
+    assert (await bureau.leader.pipeline.decide(order, "2468")).status_name == "quote_has_expired"
 
 
 async def test_liquidity_that_goes_meanwhile_moves_nothing_anywhere(bureau: Bureau) -> None:

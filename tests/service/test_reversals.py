@@ -20,12 +20,13 @@ from node.payments.tariffs import load_tariffs
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.fraud.thresholds import thresholds_in_force
+from node.service.payments.kinds.reversals import BY_PAYEE_MAX, BY_PAYER_MAX, RESERVED_S, WINDOW_S
 from node.service.payments.past import REVERSALS_OF_A_PAYMENT_MAX
-from node.service.payments.reversals import BY_PAYEE_MAX, BY_PAYER_MAX, RESERVED_S, WINDOW_S
-from node.service.review.book import ReviewBook
-from node.service.review.desk import ReviewDesk
-from node.service.review.labels import LabelBook
+from node.service.payments.stored import StoredPayments
+from node.service.review.labels import Labels
+from node.service.review.queue import ReviewQueue
 from node.service.review.servicer import ReviewServicer
+from node.service.review.verdicts import Verdicts
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN, START_NS, OneNode, raw
 from tests.service.served import channel_to
@@ -45,10 +46,10 @@ class Office:
         self.leader = Leader(node)
         guard, barrier = Guard(node, self.leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
         thresholds = thresholds_in_force(node.store)
-        held = ReviewBook(node.store, load_tariffs(), thresholds)
+        held = ReviewQueue(node.store, load_tariffs(), thresholds)
         self.servicer = ReviewServicer(
-            held, self.leader.admission, barrier, guard, self.leader.book, self.leader.desk,
-            ReviewDesk(node.store, self.leader.admission, thresholds), LabelBook(node.store, held),
+            held, self.leader.admission, barrier, guard, self.leader.view, self.leader.pipeline,
+            Verdicts(node.store, self.leader.admission, thresholds), Labels(node.store, held),
         )  # fmt: skip
         self.stub: Any = None
 
@@ -98,7 +99,7 @@ async def test_a_wrong_number_is_reserved_and_the_receiver_agrees(office: Office
     agreed = await office.take_back(3, 2, OTIENO)
     assert (agreed.status_name, agreed.payer_available_minor) == ("ok", 1_000_000)
     assert office.has("wanjiku", "otieno") == [before + 100_000, 1_000_000]
-    found = office.leader.book.stored.lookup(2)
+    found = StoredPayments(office.leader.view).lookup(2)
     assert (found.end, found.payment.original_payment_id) == (payments_pb2.PAYMENT_END_POSTED, raw(1))
     assert (await office.take_back(4, 2, OTIENO)).status_name == "original_is_not_reversible"
 
@@ -108,7 +109,7 @@ async def test_nobody_decides_and_the_money_is_free_again(office: Office) -> Non
     await office.take_back(2, 1, WANJIKU)
     office.later(RESERVED_S + 1)
     assert office.has("otieno") == [1_100_000]
-    assert office.leader.book.stored.lookup(2).end == payments_pb2.PAYMENT_END_EXPIRED
+    assert StoredPayments(office.leader.view).lookup(2).end == payments_pb2.PAYMENT_END_EXPIRED
     assert (await office.take_back(3, 2, OTIENO)).status_name == "original_is_not_reversible"
 
 

@@ -32,13 +32,15 @@ from node.service.fraud.rules import KIND as RULES
 from node.service.fraud.rules import NO_LISTS, FraudRules, Listed, Rule, rules_in_force
 from node.service.fraud.thresholds import KEY, KIND, thresholds_in_force
 from node.service.metrics import NodeMetrics
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
-from node.service.review.book import ReviewBook
-from node.service.review.desk import ReviewDesk
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.requests import PayRequests
+from node.service.payments.stages.who import order_of
+from node.service.payments.view import LedgerView
 from node.service.review.labels import KIND as LABELS
-from node.service.review.labels import LabelBook
+from node.service.review.labels import Labels
+from node.service.review.queue import ReviewQueue
 from node.service.review.servicer import ReviewServicer
+from node.service.review.verdicts import Verdicts
 from node.warm_up import warm_up
 from tests.ledger.building import transfer
 from tests.service.one_node import PIN, PIN_KEY, START_NS, OneNode
@@ -57,24 +59,23 @@ class Office:
         own = tls_paths(certificates, "node", "n1")
         self.fraud = FraudClient("127.0.0.1:1", own.ca, own.cert, own.key, 200, metrics)
         admission = Admission(node, metrics, leader_address=lambda: "", time_ns=lambda: START_NS)
-        self.book = PaymentBook(node.store, tariffs, PIN_KEY, lambda: START_NS)
-        self.desk = PaymentDesk(
-            self.book,
+        self.view = LedgerView(node.store, tariffs, PIN_KEY, lambda: START_NS)
+        self.pipeline = PaymentPipeline(
+            self.view,
             admission,
             self.fraud,
             metrics,
             unscored_allow_max_minor=100_000,
             rules=rules_in_force(node.store, rules),
-            time_ns=lambda: START_NS,
         )
         guard = Guard(node, metrics, lambda: "")
         barrier = ReadBarrier(node, lambda: "")
         thresholds = thresholds_in_force(node.store)
         self.admission = admission
-        held = ReviewBook(node.store, tariffs, thresholds)
+        held = ReviewQueue(node.store, tariffs, thresholds)
         self.servicer = ReviewServicer(
-            held, admission, barrier, guard, self.book, self.desk, ReviewDesk(node.store, admission, thresholds),
-            LabelBook(node.store, held),
+            held, admission, barrier, guard, self.view, self.pipeline, Verdicts(node.store, admission, thresholds),
+            Labels(node.store, held),
         )  # fmt: skip
         self.stub: Any = None
 
@@ -83,9 +84,9 @@ class Office:
             kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=payee, amount_minor=AMOUNT,
             currency="KES",
         )  # fmt: skip
-        draft = self.book.draft(number, payment)
-        assert not isinstance(draft, PaymentStatus)
-        outcome = await self.desk.decide(draft, PIN)
+        order = order_of(self.view, number, payment)
+        assert not isinstance(order, PaymentStatus)
+        outcome = await self.pipeline.decide(order, PIN)
         assert outcome.status_name == "held_for_review"
         return number.to_bytes(16, "big")
 
@@ -105,9 +106,9 @@ class Office:
             kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=payee, amount_minor=50_000,
             currency="KES",
         )  # fmt: skip
-        draft = self.book.draft(number, payment)
-        assert not isinstance(draft, PaymentStatus)
-        return await self.desk.decide(draft, PIN)
+        order = order_of(self.view, number, payment)
+        assert not isinstance(order, PaymentStatus)
+        return await self.pipeline.decide(order, PIN)
 
     async def set_thresholds(self, text: str) -> None:
         await self.put(KIND, text)
@@ -368,15 +369,15 @@ async def test_a_bad_verdict_names_its_field(
 
 
 async def test_an_ordinary_payment_is_not_an_analysts(office: Office) -> None:
-    draft = office.book.draft(
+    order = order_of(office.view,
         5,
         payments_pb2.Payment(
             kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn="254712000001", payee="0712000002",
             amount_minor=50_000, currency="KES",
         ),
     )  # fmt: skip
-    assert not isinstance(draft, PaymentStatus)
-    assert (await office.desk.decide(draft, PIN)).status_name == "ok"
+    assert not isinstance(order, PaymentStatus)
+    assert (await office.pipeline.decide(order, PIN)).status_name == "ok"
     assert not (await office.get((5).to_bytes(16, "big"))).found
 
 
@@ -391,9 +392,9 @@ async def test_a_rule_is_applied_and_is_the_first_reason(tmp_path: Path, certifi
             kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=payee, amount_minor=50_000,
             currency="KES",
         )  # fmt: skip
-        draft = office.book.draft(number, payment)
-        assert not isinstance(draft, PaymentStatus)
-        return await office.desk.decide(draft, PIN)
+        order = order_of(office.view, number, payment)
+        assert not isinstance(order, PaymentStatus)
+        return await office.pipeline.decide(order, PIN)
 
     assert (await pay(1, "254712000001", "254712000002")).decision == FraudDecision.ALLOW_UNSCORED
     assert (await pay(2, "254712000002", "254712000003")).status_name == "refused_by_fraud_check"
@@ -412,9 +413,9 @@ async def test_a_voucher_that_would_be_held_is_refused(office: Office) -> None:
         kind=payments_pb2.PAYMENT_KIND_SEND_TO_UNREGISTERED, payer_msisdn="254712000001", payee="0712000077",
         amount_minor=AMOUNT, currency="KES",
     )  # fmt: skip
-    draft = office.book.draft(9, payment)
-    assert not isinstance(draft, PaymentStatus)
-    outcome = await office.desk.decide(draft, PIN)
+    order = order_of(office.view, 9, payment)
+    assert not isinstance(order, PaymentStatus)
+    outcome = await office.pipeline.decide(order, PIN)
     assert (outcome.status_name, outcome.decision) == ("refused_by_fraud_check", FraudDecision.HOLD_UNSCORED)
     assert office.balance("wanjiku") == (1_000_000, 0)
 
@@ -425,9 +426,9 @@ async def test_a_deposit_is_watched_and_not_stopped(office: Office) -> None:
     payment = payments_pb2.Payment(
         kind=payments_pb2.PAYMENT_KIND_CASH_IN, payer="20001", payee="0712000001", amount_minor=AMOUNT, currency="KES"
     )
-    draft = office.book.draft(9, payment)
-    assert not isinstance(draft, PaymentStatus)
-    outcome = await office.desk.decide(draft, PIN)
+    order = order_of(office.view, 9, payment)
+    assert not isinstance(order, PaymentStatus)
+    outcome = await office.pipeline.decide(order, PIN)
     assert (outcome.status_name, outcome.decision) == ("ok", FraudDecision.ALLOW_UNSCORED)
     assert office.balance("wanjiku") == (1_000_000 + AMOUNT, 0)
 
@@ -448,9 +449,9 @@ COUNTERS = [
 @pytest.mark.parametrize(("kind", "payee"), COUNTERS)
 async def test_what_is_handed_over_at_once_is_refused_instead_of_held(office: Office, kind: Any, payee: str) -> None:
     office.node.agents()
-    draft = office.book.draft(9, at_a_counter(kind, payee))
-    assert not isinstance(draft, PaymentStatus)
-    outcome = await office.desk.decide(draft, PIN)
+    order = order_of(office.view, 9, at_a_counter(kind, payee))
+    assert not isinstance(order, PaymentStatus)
+    outcome = await office.pipeline.decide(order, PIN)
     assert (outcome.status_name, outcome.decision) == ("refused_by_fraud_check", FraudDecision.HOLD_UNSCORED)
     assert office.balance("wanjiku") == (1_000_000, 0)
     assert not (await office.queue()).payments
@@ -462,11 +463,11 @@ async def test_what_an_earlier_version_held_at_a_counter_can_only_go_back(
 ) -> None:
     """The customer left without cash or goods, and may have bought them again since."""
     office.node.agents()
-    draft = office.book.draft(9, at_a_counter(kind, payee))
-    assert not isinstance(draft, PaymentStatus)
+    order = order_of(office.view, 9, at_a_counter(kind, payee))
+    assert not isinstance(order, PaymentStatus)
     with monkeypatch.context() as earlier:
         earlier.setattr(KindTerms, "may_be_held", True)
-        assert (await office.desk.decide(draft, PIN)).status_name == "held_for_review"
+        assert (await office.pipeline.decide(order, PIN)).status_name == "held_for_review"
     with pytest.raises(grpc.aio.AioRpcError, match="must be refuse"):
         await office.decide((9).to_bytes(16, "big"), RELEASE)
     assert (await office.decide((9).to_bytes(16, "big"), REFUSE)).status_name == "ok"
@@ -476,7 +477,7 @@ async def test_what_an_earlier_version_held_at_a_counter_can_only_go_back(
 @pytest.mark.parametrize(("verdict", "state"), [(RELEASE, "PAID"), (REFUSE, "DECLINED")])
 async def test_a_request_to_pay_that_is_held_is_paid_by_the_verdict(office: Office, verdict: Any, state: str) -> None:
     """Its first leg has an id that follows from the request; the verdict finds it."""
-    requests, asked = office.book.requests, (77).to_bytes(16, "big")
+    requests, asked = PayRequests(office.view), (77).to_bytes(16, "big")
     new = requests.checked(
         payments_pb2.RequestPaymentRequest(
             pay_request_id=asked,
@@ -496,9 +497,9 @@ async def test_a_request_to_pay_that_is_held_is_paid_by_the_verdict(office: Offi
         original_payment_id=asked,
         currency="KES",
     )
-    draft = office.book.draft(9, payment)
-    assert not isinstance(draft, PaymentStatus)
-    assert (await office.desk.decide(draft, PIN)).status_name == "held_for_review"
+    order = order_of(office.view, 9, payment)
+    assert not isinstance(order, PaymentStatus)
+    assert (await office.pipeline.decide(order, PIN)).status_name == "held_for_review"
     assert requests.state(new) == payments_pb2.PAY_REQUEST_STATE_HELD
     assert (await office.decide((9).to_bytes(16, "big"), verdict)).status_name == "ok"
     left, got = (1_000_000 - AMOUNT - 1_600, AMOUNT - 900) if verdict == RELEASE else (1_000_000, 0)

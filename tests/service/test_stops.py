@@ -16,7 +16,8 @@ from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import PaymentStatus, Status, TransferCode
 from node.payments.plan import Leg, pack_chain, pack_stop_end, stop_end_id
 from node.service.limits import STOPPABLE_SHOWN_MAX
-from node.service.payments.stops import LOOKED_AT_MAX
+from node.service.payments.stops import LOOKED_AT_MAX, PaymentStops
+from node.service.payments.stored import StoredPayments
 from node.service.runners.stops import POSTS_IN_ENTRY_MAX, StopRunner
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import OneNode
@@ -66,7 +67,7 @@ class Phones:
     async def stop(self, payment: int = 0, msisdn: str = WANJIKU, **fields: Any) -> payments_pb2.StopPaymentResponse:
         payment_id = payment.to_bytes(16, "big") if payment else b""
         request = payments_pb2.StopPaymentRequest(payer_msisdn=msisdn, currency="KES", payment_id=payment_id, **fields)
-        return await self.leader.book.stops.stop(request, self.leader.admission)
+        return await PaymentStops(self.leader.view).stop(request, self.leader.admission)
 
     def pass_s(self, seconds: float) -> None:
         self.leader.now_ns += round(seconds * 1e9)
@@ -80,7 +81,7 @@ class Phones:
         return [available_minor(self.node, self.people[name]) for name in ("wanjiku", "otieno")]
 
     def end(self, number: int) -> Any:
-        return self.leader.book.stored.lookup(number).end
+        return StoredPayments(self.leader.view).lookup(number).end
 
     def reserved(self) -> int:
         return int(self.node.store.columns[:, Column.DEBITS_PENDING].sum())
@@ -98,10 +99,10 @@ async def test_a_send_waits_and_is_posted_when_its_time_is_over(phones: Phones) 
     assert told.receipt
     assert (told.payer_balance_minor, told.payer_available_minor) == (1_000_000, 949_300)
     assert (phones.has(), phones.end(1)) == ([949_300, 1_000_000], END.PAYMENT_END_WAITS)
-    assert phones.leader.book.stored.lookup(1).stop_left_ms == 15_000
+    assert StoredPayments(phones.leader.view).lookup(1).stop_left_ms == 15_000
     phones.pass_s(STOP_S - 0.001)
     assert await phones.runner.look() == 0
-    assert phones.leader.book.stored.lookup(1).stop_left_ms == 1
+    assert StoredPayments(phones.leader.view).lookup(1).stop_left_ms == 1
     phones.pass_s(0.002)
     assert await phones.runner.look() == 1
     assert (phones.has(), phones.end(1)) == ([949_300, 1_050_000], END.PAYMENT_END_POSTED)
@@ -249,7 +250,7 @@ async def test_a_clock_that_was_an_hour_ahead_leaves_no_send_waiting_for_an_hour
     await phones.send(1)
     await phones.runner.look()
     phones.jump_s(-3_600)
-    assert phones.leader.book.stored.lookup(1).stop_left_ms == STOP_S * 1_000
+    assert StoredPayments(phones.leader.view).lookup(1).stop_left_ms == STOP_S * 1_000
     await phones.send(2)  # the log's own clock stays an hour ahead
     after = phones.successor()
     assert (await phones.runner.look(), await after.look()) == (0, 0)
@@ -285,19 +286,21 @@ async def test_only_the_payer_stops_and_only_what_waits(phones: Phones) -> None:
 
 
 async def test_a_phone_is_told_what_it_may_stop_and_names_it_by_three_digits(phones: Phones) -> None:
-    assert phones.leader.book.stops.of_customer("KES", WANJIKU) == []
+    assert PaymentStops(phones.leader.view).of_customer("KES", WANJIKU) == []
     for number in range(1, STOPPABLE_SHOWN_MAX + 3):
         await phones.send(number, amount_minor=100 * number)
-    listed = phones.leader.book.stops.of_customer("KES", WANJIKU)
+    listed = PaymentStops(phones.leader.view).of_customer("KES", WANJIKU)
     assert len(listed) == STOPPABLE_SHOWN_MAX
     newest = listed[0]
     assert (newest.amount_minor, newest.payee_name, newest.left_ms, len(str(newest.number))) == (
         1_200, "Otieno", 15_000, 3,
     )  # fmt: skip
     assert (await phones.stop(number=newest.number)).payment.payment_id == newest.payment_id
-    assert newest.payment_id not in [one.payment_id for one in phones.leader.book.stops.of_customer("KES", WANJIKU)]
-    assert phones.leader.book.stops.of_customer("KES", OTIENO) == []
-    assert phones.leader.book.stops.of_customer("XXX", WANJIKU) == []
+    assert newest.payment_id not in [
+        one.payment_id for one in PaymentStops(phones.leader.view).of_customer("KES", WANJIKU)
+    ]
+    assert PaymentStops(phones.leader.view).of_customer("KES", OTIENO) == []
+    assert PaymentStops(phones.leader.view).of_customer("XXX", WANJIKU) == []
 
 
 async def test_only_so_many_of_what_waits_are_looked_at(phones: Phones) -> None:
@@ -308,20 +311,20 @@ async def test_only_so_many_of_what_waits_are_looked_at(phones: Phones) -> None:
         for one in range(1 << 90, (1 << 90) + LOOKED_AT_MAX - 1)
     ]
     await phones.reserve_by_hand(legs)
-    assert len(phones.leader.book.stops.of_customer("KES", WANJIKU)) == 1
+    assert len(PaymentStops(phones.leader.view).of_customer("KES", WANJIKU)) == 1
     await phones.reserve_by_hand([replace(legs[0], transfer_id=1 << 91)])
-    assert phones.leader.book.stops.of_customer("KES", WANJIKU) == []
+    assert PaymentStops(phones.leader.view).of_customer("KES", WANJIKU) == []
     assert (await phones.stop(1)).status_name == "ok"  # by its id or receipt it is found all the same
 
 
 async def test_a_stop_by_number_whose_answer_was_lost_hears_it_again(phones: Phones) -> None:
     await phones.send(1)
-    (listed,) = phones.leader.book.stops.of_customer("KES", WANJIKU)
+    (listed,) = PaymentStops(phones.leader.view).of_customer("KES", WANJIKU)
     assert (await phones.stop(number=listed.number)).status_name == "ok"
     again = await phones.stop(number=listed.number)
     assert (again.status_name, again.duplicate, again.payment.payment_id) == ("ok", True, listed.payment_id)
     await phones.send(2)
-    (listed,) = phones.leader.book.stops.of_customer("KES", WANJIKU)
+    (listed,) = PaymentStops(phones.leader.view).of_customer("KES", WANJIKU)
     await phones.runner.look()
     phones.pass_s(STOP_S + 1)
     await phones.runner.look()

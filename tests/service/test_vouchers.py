@@ -16,7 +16,8 @@ from node.ledger.columns import AccountFlag
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import PaymentStatus
 from node.service.calls.errors import QueueFullError
-from node.service.payments.vouchers import SECRET_TRIES_MAX, VOUCHER_S, secret_of
+from node.service.payments.kinds.vouchers import SECRET_TRIES_MAX, VOUCHER_S, secret_of
+from node.service.payments.stored import StoredPayments
 from node.service.runners.vouchers import FILED_IN_LOOK_MAX, VoucherPayer
 from tests.service.leader import Leader, available_minor
 from tests.service.many import copied, entry_of
@@ -73,9 +74,9 @@ async def test_an_agent_pays_it_out_once_against_the_secret(office: Office) -> N
     again = await office.redeem(2, 1, sent.voucher_secret)
     assert (again.status_name, again.duplicate, again.payer_available_minor) == ("ok", True, 5_302_000)
     assert (await office.redeem(3, 1, sent.voucher_secret)).status_name == "voucher_already_redeemed"
-    found = office.leader.book.stored.lookup(1)
+    found = StoredPayments(office.leader.view).lookup(1)
     assert (found.end, found.outcome.voucher_secret) == (payments_pb2.PAYMENT_END_POSTED, "")
-    assert office.leader.book.stored.lookup(2).payment.original_payment_id == raw(1)
+    assert StoredPayments(office.leader.view).lookup(2).payment.original_payment_id == raw(1)
 
 
 async def test_after_a_week_everything_goes_back(office: Office) -> None:
@@ -152,7 +153,7 @@ async def test_the_sender_takes_it_back_with_the_fee(office: Office) -> None:
 async def test_it_goes_to_the_number_as_soon_as_it_registers(office: Office) -> None:
     await office.send(1)
     await office.send(2, payee="0712000078")
-    payer = VoucherPayer(office.node, office.node.store, office.leader.book, office.leader.desk)
+    payer = VoucherPayer(office.node, office.node.store, office.leader.view, office.leader.pipeline)
     assert await payer.look() == 0
     account = office.node.account("msisdn", STRANGER, pin=PIN)
     office.node.is_leader = False
@@ -161,7 +162,7 @@ async def test_it_goes_to_the_number_as_soon_as_it_registers(office: Office) -> 
     assert await payer.look() == 1
     assert available_minor(office.node, account) == 300_000
     assert await payer.look() == 0
-    another = VoucherPayer(office.node, office.node.store, office.leader.book, office.leader.desk)
+    another = VoucherPayer(office.node, office.node.store, office.leader.view, office.leader.pipeline)
     assert await another.look() == 0  # a new leader finds nothing left
     assert office.has("vouchers", "fees") == [0, 9_130]
 
@@ -244,7 +245,7 @@ async def test_who_comes_after_the_sender_hears_that_it_went_back(office: Office
 async def test_a_frozen_account_gets_its_voucher_once_it_is_thawed(office: Office) -> None:
     await office.send(1)
     payer = VoucherPayer(
-        office.node, office.node.store, office.leader.book, office.leader.desk, lambda: office.leader.now_ns
+        office.node, office.node.store, office.leader.view, office.leader.pipeline, lambda: office.leader.now_ns
     )
     account = office.node.account("msisdn", STRANGER, pin=PIN, flags=int(AccountFlag.FROZEN) | 1)
     position = office.node.store.applied_position
@@ -314,7 +315,7 @@ async def test_an_unrelated_registration_looks_at_no_voucher(office: Office, mon
     office.node.fund(office.people["wanjiku"], 10**12, office.people["issuance"])
     office.node.write(copied(entry, len(phones), np.random.default_rng(1), references=phones))
     store = office.node.store
-    payer = VoucherPayer(office.node, store, office.leader.book, office.leader.desk)
+    payer = VoucherPayer(office.node, store, office.leader.view, office.leader.pipeline)
     for _ in range(1 + 501 // FILED_IN_LOOK_MAX):
         assert await payer.look() == 0
 
@@ -333,7 +334,7 @@ async def test_an_unrelated_registration_looks_at_no_voucher(office: Office, mon
 
 async def test_numbers_whose_vouchers_have_ended_are_forgotten(office: Office, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.runners.vouchers.TIDIED_MIN", 2)
-    payer = VoucherPayer(office.node, office.node.store, office.leader.book, office.leader.desk)
+    payer = VoucherPayer(office.node, office.node.store, office.leader.view, office.leader.pipeline)
     sent = await office.send(1)
     await office.send(2, payee="0712000078")
     assert (await office.redeem(3, 1, sent.voucher_secret)).status_name == "ok"
@@ -342,7 +343,7 @@ async def test_numbers_whose_vouchers_have_ended_are_forgotten(office: Office, m
 
 
 async def test_a_number_that_registers_in_another_currency_first_gets_its_voucher_later(office: Office) -> None:
-    payer = VoucherPayer(office.node, office.node.store, office.leader.book, office.leader.desk)
+    payer = VoucherPayer(office.node, office.node.store, office.leader.view, office.leader.pipeline)
     await office.send(1)
     await payer.look()
     office.node.account("msisdn", STRANGER, ledger=800, pin=PIN)

@@ -3,7 +3,7 @@ and as many fresh people, agents and shops as a test wants."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
@@ -16,12 +16,11 @@ from node.ledger import ruleset
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER, TransferFlag
-from node.ledger.statuses import FraudDecision, TransferCode
+from node.ledger.statuses import TransferCode
 from node.payments import pin as pin_rules
 from node.payments.plan import Leg, pack_chain
 from node.payments.tariffs import SAMPLE_FOLDER, DatedTariffs, tariff_of
-from node.service.fraud.client import Scores
-from tests.service.leader import Leader
+from tests.service.leader import Check, Leader
 from tests.service.one_node import PIN, PIN_KEY, START_NS, OneNode
 
 KES, UGX = 404, 800
@@ -51,20 +50,6 @@ class Party:
     ledger: int
     phone: str
     number: str = ""
-
-
-class Check:
-    """In the sidecar's place."""
-
-    decision = FraudDecision.ALLOW
-
-    async def score(self, rows: Any, meanwhile: Callable[[], None]) -> Scores:
-        meanwhile()
-        n = len(rows)
-        return Scores(
-            np.zeros(n, np.float32), np.zeros((n, 3), np.uint8), np.full(n, self.decision, np.uint8), 7,
-            challenges=np.zeros(n, np.uint8),
-        )  # fmt: skip
 
 
 def tariffs(path: Path) -> DatedTariffs:
@@ -110,7 +95,7 @@ class Town:
 
     async def end(self, leader: Leader, payment_id: int, end: TransferFlag) -> bool:
         """What a payment has reserved is posted or voided, as operators and analysts do it; False = it had ended."""
-        stored = leader.book.past.payment(payment_id)
+        stored = leader.view.past.payment(payment_id)
         assert stored is not None
         reserved = zip(stored.transfers["id_hi"].tolist(), stored.transfers["id_lo"].tolist(), strict=True)
         legs = [

@@ -22,15 +22,15 @@ from node.service.calls.leadership import transfer_leadership
 from node.service.calls.reads import ReadBarrier
 from node.service.calls.reports import ReportThreads
 from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffBook
+from node.service.documents.tariffs import TariffsInForce
 from node.service.fraud.in_flight import InFlight
 from node.service.metrics import NodeMetrics
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
+from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.servicer import PaymentsServicer
+from node.service.payments.view import LedgerView
 from node.service.runners.expiry import Expiry
 from node.service.runners.rules import RulesRunner
-from node.service.transfers.desk import ScoringPolicy, TransferDesk
+from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.service.transfers.servicer import LedgerServicer
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.scrub import Scrubber
@@ -143,22 +143,24 @@ class Process:
         admission = Admission(consensus, _METRICS, leader_address=self._leader, time_ns=time_ns)
         barrier = ReadBarrier(consensus, self._leader)
         fraud = SimFraudClient(self, _METRICS)
-        book = PaymentBook(self.store, _TARIFFS, PIN_KEY, time_ns)
+        view = LedgerView(self.store, _TARIFFS, PIN_KEY, time_ns)
         in_flight = InFlight()
-        desk = PaymentDesk(
-            book, admission, fraud, _METRICS,
-            unscored_allow_max_minor=UNSCORED_ALLOW_MAX_MINOR, in_flight=in_flight, time_ns=time_ns,
+        pipeline = PaymentPipeline(
+            view, admission, fraud, _METRICS,
+            unscored_allow_max_minor=UNSCORED_ALLOW_MAX_MINOR, in_flight=in_flight,
         )  # fmt: skip
-        desk.on_storage_failure = self._found_damage
+        pipeline.on_storage_failure = self._found_damage
         codes = (requests.CODE,) if self.world.settings.score_transfers else ()
         policy = ScoringPolicy(codes, UNSCORED_ALLOW_MAX_MINOR)
-        transfers = TransferDesk(self.store, admission, fraud, _METRICS, policy, in_flight=in_flight, time_ns=time_ns)
+        transfers = TransferPipeline(
+            self.store, admission, fraud, _METRICS, policy, in_flight=in_flight, time_ns=time_ns
+        )
         self._servicers = (
             LedgerServicer(
                 self.store, admission, barrier, guard, PIN_KEY, transfers, time_ns, ReportThreads(lambda: 0.0)
             ),
-            PaymentsServicer(book, desk, barrier, guard, admission, PIN_KEY),
-            ConfigServicer(self.store, admission, barrier, guard, TariffBook(self.store, _TARIFFS), time_ns),
+            PaymentsServicer(view, pipeline, barrier, guard, admission, PIN_KEY),
+            ConfigServicer(self.store, admission, barrier, guard, TariffsInForce(self.store, _TARIFFS), time_ns),
         )
         expiry = Expiry(WatchedConsensus(self, self.engine, "expire"), lambda: self.store.next_expiry_ns, time_ns)
         self.loop.create_task(expiry.run())

@@ -11,8 +11,8 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS, KindTerms
-from node.service.payments.desk import PaymentDesk
-from node.service.payments.drafts import Draft
+from node.service.payments.order import Order
+from node.service.payments.pipeline import PaymentPipeline
 from tests.swindler import country
 
 
@@ -47,14 +47,14 @@ def withdrawals_wait() -> Iterator[None]:
 @contextmanager
 def any_pin_is_answered() -> Iterator[None]:
     """Whoever knows the id of a payment is told what its payer was told, whatever PIN comes with it."""
-    decide, told = PaymentDesk.decide, dict[int, payments_pb2.Outcome]()
+    decide, told = PaymentPipeline.decide, dict[int, payments_pb2.Outcome]()
 
-    async def answer(desk: PaymentDesk, draft: Draft, pin: str) -> payments_pb2.Outcome:
-        if draft.payment_id not in told:
-            told[draft.payment_id] = await decide(desk, draft, pin)
-        return told[draft.payment_id]
+    async def answer(pipeline: PaymentPipeline, order: Order, pin: str) -> payments_pb2.Outcome:
+        if order.payment_id not in told:
+            told[order.payment_id] = await decide(pipeline, order, pin)
+        return told[order.payment_id]
 
-    with mock.patch.object(PaymentDesk, "decide", answer):
+    with mock.patch.object(PaymentPipeline, "decide", answer):
         yield
 
 

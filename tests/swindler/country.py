@@ -79,8 +79,8 @@ class Country(Town):
         self.trusting, self.checking = self.leader(fraud=None), self.leader()  # a check takes as long as a payment
         self.check.decision = FraudDecision.HOLD
         self.payments = 0
-        self.vouchers = VoucherPayer(self.node, self.node.store, self.trusting.book, self.trusting.desk)
-        self._feed = FeedReader(self.node.store, self.trusting.book)
+        self.vouchers = VoucherPayer(self.node, self.node.store, self.trusting.view, self.trusting.pipeline)
+        self._feed = FeedReader(self.node.store, self.trusting.view)
         self._casts: list[Cast] = []  # the same people again and again, as rich as before
         self._bearers: dict[str, str] = {}
         self._awake, self._sleepers = 0, list[tuple[int, int, asyncio.Future[None]]]()

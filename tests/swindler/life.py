@@ -11,6 +11,7 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.billers import BEARERS
+from node.service.payments.kinds.reversals import propose_reversal
 from tests.service.every_kind.ways import signed_by
 from tests.service.one_node import raw
 from tests.service.town import CURRENCY
@@ -124,10 +125,10 @@ class Life(Paying):
         if payment is None:
             return ""
         number, with_fee = next(self.country.ids), act.verb == "propose-fee"
-        draft = self.leader.book.reversals.propose(number, payment.number, 0, b"amina", return_fee=with_fee)
-        if isinstance(draft, PaymentStatus):
-            return draft.name.lower()
-        told = await self.leader.desk.decide(draft, "")
+        order = propose_reversal(self.leader.view, number, payment.number, 0, b"amina", return_fee=with_fee)
+        if isinstance(order, PaymentStatus):
+            return order.name.lower()
+        told = await self.leader.pipeline.decide(order, "")
         self._reserved(number, told, payment, with_fee=with_fee)
         return told.status_name
 

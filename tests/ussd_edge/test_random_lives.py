@@ -54,9 +54,9 @@ class DirectClient:
 
     def __init__(self, node: OneNode, leader: Leader) -> None:
         guard, barrier = Guard(node, leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
-        self._payments: Any = PaymentsServicer(leader.book, leader.desk, barrier, guard, leader.admission, PIN_KEY)
+        self._payments: Any = PaymentsServicer(leader.view, leader.pipeline, barrier, guard, leader.admission, PIN_KEY)
         self._requests: Any = PayRequestsServicer(
-            node.store, leader.book, leader.desk, leader.admission, barrier, guard
+            node.store, leader.view, leader.pipeline, leader.admission, barrier, guard
         )
 
     async def close(self) -> None: ...

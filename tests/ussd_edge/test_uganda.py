@@ -42,8 +42,8 @@ async def test_screen_charge_and_sms_agree(uganda: Streets) -> None:
         done = await phone.type(edge, PIN)
     assert done.text.startswith("Sent UGX 5,000 to Mukasa. Fee 57. Balance 94,943. ")
     assert (uganda.balance("nakato"), uganda.balance("mukasa")) == (94_943, 5_000)
-    store, book = uganda.town.node.store, uganda.town.leader.book
-    page = FeedReader(store, book).read(1, 0, store.applied_position, payments=True, transfers=False)
+    store, view = uganda.town.node.store, uganda.town.leader.view
+    page = FeedReader(store, view).read(1, 0, store.applied_position, payments=True, transfers=False)
     told = [sms.text for event in page.events for sms in texts_of(event, load_sentences(), Style())]
     assert "Confirmed. USh5,000 sent to Mukasa +256772000002 on " in told[-2]
     assert "New Kibubu balance is USh94,943. Transaction cost, USh57." in told[-2]

@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
 from typing import Any
 
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
@@ -15,7 +14,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import CommandStatus, PaymentStatus
-from node.service.bulk.book import TERMS, BulkBook, Stored, commands_of, decision_command, problems_of
+from node.service.bulk.batches import TERMS, Batches, Stored, commands_of, decision_command, problems_of
 from node.service.calls.admission import Admission
 from node.service.calls.auth import person_of
 from node.service.calls.codec import page_size
@@ -29,10 +28,11 @@ from node.service.limits import (
     BULK_PROBLEMS_MAX,
     BULK_SHOW_ROWS_MAX,
 )
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
-from node.service.payments.drafts import Draft
-from node.service.payments.outcomes import refusal
+from node.service.payments.order import Order
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.stages.clearance import Clearance, dry_run
+from node.service.payments.stages.outcome import refusal
+from node.service.payments.view import LedgerView
 
 _OK = bulk_pb2.BULK_STATUS_OK
 _NOT_FOUND = bulk_pb2.BULK_STATUS_BATCH_NOT_FOUND
@@ -41,12 +41,12 @@ _APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
 
 class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
     def __init__(
-        self, bulk: BulkBook, book: PaymentBook, desk: PaymentDesk, admission: Admission, barrier: ReadBarrier,
+        self, bulk: Batches, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier,
         guard: Guard, time_ns: Callable[[], int] = time.time_ns,
     ) -> None:  # fmt: skip
         self._bulk = bulk
-        self._book = book
-        self._desk = desk
+        self._view = view
+        self._pipeline = pipeline
         self._admission = admission
         self._barrier = barrier
         self._guard = guard
@@ -69,7 +69,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             return bulk_pb2.SubmitBatchResponse(status=_OK, batch=stored.batch if stored is not None else None)
 
     def _unknown_payer(self, request: bulk_pb2.SubmitBatchRequest) -> Sequence[bulk_pb2.Problem]:
-        if not self._book.ledger_of(request.currency):
+        if not self._view.tariffs.ledger_of(request.currency):
             return [bulk_pb2.Problem(field="currency", rule="must be one that there is a tariff for")]
         if self._account(request.payer, request.currency):
             return ()
@@ -79,8 +79,8 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         """What could not be paid, whoever approved it. A batch that is there already was looked at then."""
         if self._bulk.find(request.batch_id) is not None:
             return ()
-        ledger = self._book.ledger_of(request.currency)
-        tariff, money = self._book.tariff(ledger), BY_NUMBER[ledger].text
+        ledger = self._view.tariffs.ledger_of(request.currency)
+        tariff, money = self._view.tariffs.in_force(ledger, self._view.time_ns()), BY_NUMBER[ledger].text
         if tariff is None or TERMS.kind not in tariff.tables:
             return [bulk_pb2.Problem(field="currency", rule="the tariff has no prices for batches")]
         found: list[bulk_pb2.Problem] = []
@@ -93,7 +93,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
 
     def _account(self, payer: str, currency: str) -> int:
         key, _, value = payer.partition(":")
-        return self._book.parties.account(self._book.ledger_of(currency), key, value)
+        return self._view.parties.account(self._view.tariffs.ledger_of(currency), key, value)
 
     async def _put(self, command: raft_pb2.Command) -> bool:
         (outcome,) = (await self._admission.submit(commands=[command])).commands
@@ -133,34 +133,30 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
     async def _pay(self, stored: Stored, numbers: Sequence[int]) -> bulk_pb2.PayRowsResponse:
         """None of them where the payer has not enough for all that can be paid now."""
         tries = {number: self._bulk.tries(stored, number) for number in numbers}
-        drafts = {number: self._bulk.draft(stored, number, tries[number]) for number in numbers}
-        told: dict[int, payments_pb2.Outcome | ServiceError] = {
-            number: refusal(draft) for number, draft in drafts.items() if isinstance(draft, PaymentStatus)
+        orders = {number: self._bulk.order(stored, number, tries[number]) for number in numbers}
+        by_row: dict[int, payments_pb2.Outcome | ServiceError] = {
+            number: refusal(order) for number, order in orders.items() if isinstance(order, PaymentStatus)
         }
-        asks = {number: draft for number, draft in drafts.items() if isinstance(draft, Draft)}
-        judged = self._judged({number: draft for number, draft in asks.items() if not tries[number].is_paid})
+        due = {number: order for number, order in orders.items() if isinstance(order, Order)}
+        judged = self._judged({number: order for number, order in due.items() if not tries[number].is_paid})
         payer = self._account(stored.batch.payer, stored.batch.currency)
-        if _cost_minor(judged.values()) > max(self._book.past.available_minor(payer), 0):
+        if _cost_minor(judged.values()) > max(self._view.past.available_minor(payer), 0):
             return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS)
-        for number, draft in judged.items():
+        for number, clearance in judged.items():
             last = tries[number].refused
-            if last is not None and draft.is_refused and draft.status == last.status:
-                told[number] = last  # the same again is not logged again
-                del asks[number]
-        results = await self._desk.decide_all([(draft, "") for draft in asks.values()])
-        for number, result in zip(asks, results, strict=True):
+            if last is not None and clearance.refusal and clearance.refusal == last.status:
+                by_row[number] = last  # the same again is not logged again
+                del due[number]
+        results = await self._pipeline.decide_all([(order, "") for order in due.values()])
+        for number, result in zip(due, results, strict=True):
             is_refused = isinstance(result, payments_pb2.Outcome) and result.transfer_status
             # Another leader's try may have been the one that paid it.
-            told[number] = (self._bulk.outcome(stored, number) if is_refused else None) or result
-        rows = [_row_outcome(self._bulk.message(stored, number), told[number]) for number in numbers]
+            by_row[number] = (self._bulk.outcome(stored, number) if is_refused else None) or result
+        rows = [_row_outcome(self._bulk.message(stored, number), by_row[number]) for number in numbers]
         return bulk_pb2.PayRowsResponse(status=_OK, rows=rows)
 
-    def _judged(self, drafts: Mapping[int, Draft]) -> dict[int, Draft]:
-        """Copies, with the price and the refusal that they would get now."""
-        copies = {number: replace(draft) for number, draft in drafts.items()}
-        if copies:
-            self._book.check_all([(draft, "") for draft in copies.values()], self._time_ns())
-        return copies
+    def _judged(self, orders: Mapping[int, Order]) -> dict[int, Clearance]:
+        return dict(zip(orders, dry_run(self._view, list(orders.values()), self._time_ns()), strict=True))
 
     async def GetBatch(  # noqa: N802
         self, request: bulk_pb2.GetBatchRequest, context: Any
@@ -204,7 +200,7 @@ def _row_outcome(row: bulk_pb2.Row, result: payments_pb2.Outcome | ServiceError)
     return bulk_pb2.RowOutcome(row=row, decided=True, outcome=result)
 
 
-def _cost_minor(judged: Iterable[Draft]) -> int:
+def _cost_minor(judged: Iterable[Clearance]) -> int:
     """Of those that only money can hinder."""
     payable = (PaymentStatus.OK, TERMS.too_little)
-    return sum(draft.amount_minor + draft.fee.fee_minor for draft in judged if draft.status in payable)
+    return sum(one.order.amount_minor + one.price.fee.fee_minor for one in judged if one.refusal in payable)

@@ -29,11 +29,11 @@ def id_from_bytes(raw: bytes, field: str, *, may_be_empty: bool = False) -> int:
     return int.from_bytes(raw, "big")
 
 
-def page_size(asked: int, default: int, maximum: int) -> int:
+def page_size(requested: int, default: int, maximum: int) -> int:
     """What a request's page_size means, 0 = not said; raises InvalidRequestError."""
-    if asked > maximum:
-        raise InvalidRequestError(f"page_size: at most {maximum}, is {asked}")
-    return asked or default
+    if requested > maximum:
+        raise InvalidRequestError(f"page_size: at most {maximum}, is {requested}")
+    return requested or default
 
 
 def pack_transfers(transfers: Sequence[ledger_pb2.Transfer]) -> bytes:
@@ -127,7 +127,7 @@ def result_messages(replies: Records) -> list[ledger_pb2.TransferResult]:
     ]
 
 
-def told_status(outcome: Records) -> int:
+def reply_status(outcome: Records) -> int:
     """Of one stored OUTCOME, as its reply has it."""
     return int(Status.HELD_FOR_REVIEW) if int(outcome["flags"]) & OutcomeFlag.HELD else int(outcome["status"])
 
@@ -141,7 +141,7 @@ def stored_message(stored: StoredTransfer | None) -> ledger_pb2.StoredTransfer:
         return ledger_pb2.StoredTransfer(
             result=ledger_pb2.TransferResult(status=NOT_FOUND, status_name="transfer_not_found")
         )
-    outcome, status = stored.outcome, told_status(stored.outcome)
+    outcome, status = stored.outcome, reply_status(stored.outcome)
     return ledger_pb2.StoredTransfer(
         transfer=transfer_message(stored.record),
         result=ledger_pb2.TransferResult(

@@ -62,13 +62,13 @@ class _Distinct:
 
 
 class _Window:
-    __slots__ = ("ends_s", "locked", "phones", "proved", "said", "trying", "wrong")
+    __slots__ = ("ends_s", "is_logged", "locked", "phones", "proved", "trying", "wrong")
 
     def __init__(self, ends_s: float) -> None:
         self.ends_s = ends_s
         self.phones, self.proved = _Distinct(), _Distinct()
         self.wrong = self.locked = self.trying = 0
-        self.said = False
+        self.is_logged = False
 
 
 class EdgeWatch:
@@ -86,7 +86,7 @@ class EdgeWatch:
         window = self._window(name)
         reason, tries = self._too_much(window), _tries(request)
         if reason:
-            self._say(name, window, reason)
+            self._log_once(name, window, reason)
             context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
             await context.abort(PERMISSION_DENIED, f"this certificate {reason}; nothing was applied")
         # Many at once are decided before the first wrong one is counted: so they become more as right ones come back.
@@ -94,8 +94,8 @@ class EdgeWatch:
             context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
             await context.abort(RESOURCE_EXHAUSTED, "this certificate has many PINs under way; nothing was applied")
         is_counted = window.proved.count < BUSY_PHONES or random.random() < BUSY_SHARE
-        if is_counted and (asked := _ASKED.get(type(request))):
-            for phone in asked(request):
+        if is_counted and (phones_of := _PHONES_OF.get(type(request))):
+            for phone in phones_of(request):
                 window.phones.add(phone)
         if not tries:
             return await inner(request, context)
@@ -121,11 +121,11 @@ class EdgeWatch:
             return "asked about too many phones"
         return ""
 
-    def _say(self, name: bytes, window: _Window, reason: str) -> None:
+    def _log_once(self, name: bytes, window: _Window, reason: str) -> None:
         if self._metrics is not None:
             self._metrics.edge_refusals.inc()
-        if not window.said:
-            window.said = True
+        if not window.is_logged:
+            window.is_logged = True
             _log.error("%s %s: was it stolen? It is refused until this window ends", name.decode(), reason)
 
 
@@ -163,7 +163,7 @@ def _payer(request: Any) -> tuple[str]:
 
 
 # Whose names, payments or settings are told or changed without a PIN.
-_ASKED: dict[type[Any], Callable[[Any], Iterable[str]]] = {
+_PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
     p.QuotePaymentRequest: lambda request: _of_payment(request.payment),
     p.QuotePaymentsRequest: _of_payments,
     p.ListReturnableRequest: _msisdn,

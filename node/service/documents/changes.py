@@ -1,7 +1,7 @@
 """A new version of a document against the present: from when on it counts, what it changes of what is in force, and
 what of that is more likely a slip than meant, which the leader refuses unless the request says that it is meant.
 
-A document's form is judged in document_kinds; here it is right."""
+A document's form is checked before, in kinds.py."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from node.payments.tariff_changes import Changes, jumps, tariff_changes
 from node.payments.tariffs import Tariff, tariff_of
 from node.service.documents import refused_certificates
 from node.service.documents.tariffs import KIND as TARIFF
-from node.service.documents.tariffs import TariffBook
+from node.service.documents.tariffs import TariffsInForce
 from node.service.fraud import rules as fraud_rules
 from node.service.fraud.rules import FraudRules, Listed, rules_of
 from node.service.review import labels as review_labels
@@ -39,7 +39,7 @@ class DocumentChanges:
     """`configured`: the fraud rules of this node's own configuration, which hold until the first document."""
 
     def __init__(
-        self, store: LedgerStore, tariffs: TariffBook, time_ns: Callable[[], int], configured: FraudRules
+        self, store: LedgerStore, tariffs: TariffsInForce, time_ns: Callable[[], int], configured: FraudRules
     ) -> None:
         self._store, self._tariffs, self._time_ns = store, tariffs, time_ns
         self._configured = configured

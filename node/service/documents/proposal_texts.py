@@ -18,7 +18,7 @@ from node.storage.books.ledger_store import LedgerStore
 class Texts:
     what: str
     now: str
-    asked: str
+    proposed: str
 
 
 def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
@@ -32,11 +32,11 @@ def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
     row = store.columns[action.account_number].copy()
     what = f"{_account(store, action.account_number)}: "
     if kind == "set_overdraft_limit":
-        now, asked = (
+        now, new = (
             _money(int(row[Column.LEDGER]), minor)
             for minor in (int(row[Column.OVERDRAFT_LIMIT]), action.overdraft_limit_minor)
         )
-        return Texts(f"{what}overdraft limit", f"{now}\n", f"{asked}\n")
+        return Texts(f"{what}overdraft limit", f"{now}\n", f"{new}\n")
     if kind == "set_pin_verifier":
         how = "a PIN that its owner must change at once" if action.temporary else "another PIN"
         is_set = row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1].any()
@@ -45,8 +45,8 @@ def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
         named = f"{action.handle.key}:{action.handle.value}\n"
         return Texts(f"{what}number", named, "free for somebody else\n")
     flags = int(row[Column.FLAGS])
-    asked_flags = flags & ~action.remove | action.add if kind == "change_flags" else action.flags
-    return Texts(f"{what}flags", _flags(flags), _flags(asked_flags))
+    new_flags = flags & ~action.remove | action.add if kind == "change_flags" else action.flags
+    return Texts(f"{what}flags", _flags(flags), _flags(new_flags))
 
 
 def _of_document(store: LedgerStore, put: raft_pb2.PutDocument) -> Texts:
@@ -63,8 +63,10 @@ def _of_transfers(store: LedgerStore, transfers: Records) -> Texts:
         ends = int(one["flags"]) & (TransferFlag.POST | TransferFlag.VOID)
         how = " reserved" if int(one["flags"]) & TransferFlag.PENDING else " of a reservation" if ends else ""
         parties = f"from {_account(store, int(one['debit_account']))} to {_account(store, int(one['credit_account']))}"
-        said = bytes(one["narrative"]).rstrip(b"\0").decode(errors="replace")
-        lines.append(f"{_money(ledger, minor)}{how} {parties}, code {int(one['code'])}{f': {said}' if said else ''}\n")
+        narrative = bytes(one["narrative"]).rstrip(b"\0").decode(errors="replace")
+        lines.append(
+            f"{_money(ledger, minor)}{how} {parties}, code {int(one['code'])}{f': {narrative}' if narrative else ''}\n"
+        )
     total = " and ".join(_money(ledger, minor) for ledger, minor in sums.items())
     return Texts(f"{len(lines)} transfer{'s' if len(lines) > 1 else ''} of {total}", "", "".join(lines))
 

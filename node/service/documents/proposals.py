@@ -4,7 +4,7 @@ happens once another person, who has seen what it changes, approves.
 The decision and what it decides are one log entry. An approval brings the commands and transfers themselves, a refusal
 uses up their ids: so the first decision in the log is the only one, whoever led and whoever asked again.
 
-    <day>-<hash>            what was asked, by its author (raft.proto, Proposed)
+    <day>-<hash>            what was proposed, by its author (raft.proto, Proposed)
     <day>-<hash>/decision   approve or refuse, by its author
 """
 
@@ -28,7 +28,7 @@ from node.ledger.history import Document, Int64s
 from node.ledger.records import TRANSFER, TRANSFER_WORDS
 from node.ledger.statuses import CommandStatus, Status
 from node.service.calls.admission import Admission
-from node.service.calls.codec import status_name, told_status
+from node.service.calls.codec import reply_status, status_name
 from node.service.calls.errors import InvalidRequestError
 from node.service.documents.proposal_texts import Texts, texts_of
 from node.service.limits import PROPOSALS_SHOWN_MAX
@@ -45,11 +45,11 @@ _STATES = {_APPROVE: config_pb2.PROPOSAL_STATE_APPROVED, _REFUSE: config_pb2.PRO
 @dataclass(frozen=True, slots=True)
 class Stored:
     header: Document
-    asked: raft_pb2.Proposed
+    proposed: raft_pb2.Proposed
     decision: Document | None
 
 
-class ProposalBook:
+class Proposals:
     def __init__(self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int] = time.time_ns) -> None:
         self._store = store
         self._admission = admission
@@ -66,10 +66,10 @@ class ProposalBook:
         today = datetime.fromtimestamp(self._time_ns() // 1_000_000_000, UTC)
         days = [f"{today - timedelta(days=ago):%Y%m%d}-{own}" for ago in (0, 1)]
         proposal_id = next((one for one in days if self._store.document(KIND, one) is not None), days[0])
-        asked = raft_pb2.Proposed(transfers=transfers)
+        proposed = raft_pb2.Proposed(transfers=transfers)
         for number, command in enumerate(commands):
-            asked.commands.add().CopyFrom(self._as_it_will_be(command, proposal_id, number))
-        body = zlib.compress(asked.SerializeToString(deterministic=True))
+            proposed.commands.add().CopyFrom(self._as_it_will_be(command, proposal_id, number))
+        body = zlib.compress(proposed.SerializeToString(deterministic=True))
         if len(body) > BODY_BYTES_MAX:
             raise InvalidRequestError("too much for one proposal, which another person must look through: ask for less")
         return proposal_id, _put(proposal_id, body, maker)
@@ -98,8 +98,8 @@ class ProposalBook:
             return proposal_id, Status.OK if is_approved else Status.REFUSED_BY_ANOTHER_PERSON
         return proposal_id, Status.WAITS_FOR_ANOTHER_PERSON
 
-    def tell(self, proposal_id: str, result: ledger_pb2.CommandResult | config_pb2.PutDocumentResponse) -> int:
-        """Who asked, once the proposal is written down: it waits, was refused, or what came of it; then also the number
+    def fill_result(self, proposal_id: str, result: ledger_pb2.CommandResult | config_pb2.PutDocumentResponse) -> int:
+        """For the proposer, once it is logged: it waits, was refused, or what came of it; then also the number
         that it has from the ledger."""
         stored = self.find(proposal_id)
         if stored is None:  # by its form: the status says why
@@ -107,7 +107,7 @@ class ProposalBook:
         status, number = CommandStatus.WAITS_FOR_ANOTHER_PERSON, 0
         if stored.decision is not None:
             status = CommandStatus.REFUSED_BY_ANOTHER_PERSON
-            done = self._store.remembered(stored.asked.commands[0].request_id)
+            done = self._store.remembered(stored.proposed.commands[0].request_id)
             if stored.decision.body == _APPROVE and done is not None:
                 status, number = done.outcome.status, done.outcome.account_number
         result.status, result.status_name, result.proposal_id = status, CommandStatus(status).name.lower(), proposal_id
@@ -129,14 +129,14 @@ class ProposalBook:
             raise InvalidRequestError("proposal_id: must be approved by another person than who proposed it")
         if digest != shown.digest:
             raise InvalidRequestError("digest: this is not what was looked at; look again")
-        key, said = f"{stored.header.key}/decision", _APPROVE if approve else _REFUSE
-        asked = [_by_both(one, checker) if approve else _used_up(one) for one in stored.asked.commands]
-        transfers = stored.asked.transfers
+        key, verdict = f"{stored.header.key}/decision", _APPROVE if approve else _REFUSE
+        logged = [_by_both(one, checker) if approve else _used_up(one) for one in stored.proposed.commands]
+        transfers = stored.proposed.transfers
         await self._admission.submit(
-            commands=[_put(key, said, checker), *asked], transfers=transfers if approve else _ids_used_up(transfers)
+            commands=[_put(key, verdict, checker), *logged], transfers=transfers if approve else _ids_used_up(transfers)
         )
         decision = self._store.document(KIND, key)
-        return self.described(Stored(stored.header, stored.asked, decision))
+        return self.described(Stored(stored.header, stored.proposed, decision))
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -144,8 +144,8 @@ class ProposalBook:
         header = self._store.document(KIND, proposal_id) if _ID.fullmatch(proposal_id) else None
         if header is None:
             return None
-        asked = raft_pb2.Proposed.FromString(zlib.decompress(header.body))
-        return Stored(header, asked, self._store.document(KIND, f"{proposal_id}/decision"))
+        proposed = raft_pb2.Proposed.FromString(zlib.decompress(header.body))
+        return Stored(header, proposed, self._store.document(KIND, f"{proposal_id}/decision"))
 
     def listed(self, *, decided: bool) -> list[config_pb2.Proposal]:
         """Of the last days, oldest day first: what waits, or all. Reads much: for a thread."""
@@ -164,11 +164,11 @@ class ProposalBook:
 
     def described(self, stored: Stored) -> config_pb2.Proposal:
         header, decision = stored.header, stored.decision
-        texts = texts_of(self._store, stored.asked)
+        texts = texts_of(self._store, stored.proposed)
         age_ns = self._time_ns() - header.timestamp_ns
         shown = config_pb2.Proposal(
             proposal_id=header.key, state=_LAPSED if age_ns > LAPSES_DAYS * 86_400 * 10**9 else _WAITS,
-            what=texts.what, now=texts.now, asked=texts.asked, digest=_digest_of(header, texts), maker=header.author,
+            what=texts.what, now=texts.now, asked=texts.proposed, digest=_digest_of(header, texts), maker=header.author,
             propose_time_ns=header.timestamp_ns,
         )  # fmt: skip
         if decision is not None:
@@ -176,19 +176,19 @@ class ProposalBook:
                 _STATES[decision.body], decision.author, decision.timestamp_ns,
             )  # fmt: skip
             shown.now = ""
-            shown.outcome = self._outcome(stored.asked) if decision.body == _APPROVE else ""
+            shown.outcome = self._outcome(stored.proposed) if decision.body == _APPROVE else ""
         return shown
 
-    def _outcome(self, asked: raft_pb2.Proposed) -> str:
+    def _outcome(self, proposed: raft_pb2.Proposed) -> str:
         """The first rule that was broken, or ok."""
-        for command in asked.commands:
+        for command in proposed.commands:
             done = self._store.remembered(command.request_id)
             if done is not None and done.outcome.status is not CommandStatus.OK:
                 return CommandStatus(done.outcome.status).name.lower()
-        for record in np.frombuffer(asked.transfers, TRANSFER):
+        for record in np.frombuffer(proposed.transfers, TRANSFER):
             found = self._store.lookup_transfer(int(record["id_hi"]) << 64 | int(record["id_lo"]))
-            if found is not None and told_status(found.outcome):
-                return status_name(told_status(found.outcome))
+            if found is not None and reply_status(found.outcome):
+                return status_name(reply_status(found.outcome))
         return "ok"
 
 
@@ -197,7 +197,7 @@ def _digest(*parts: str) -> bytes:
 
 
 def _digest_of(header: Document, texts: Texts) -> str:
-    shown = "\x1f".join((header.author, texts.what, texts.now, texts.asked)).encode()
+    shown = "\x1f".join((header.author, texts.what, texts.now, texts.proposed)).encode()
     return hashlib.sha256(header.body + shown).hexdigest()
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from node.payments.rates import parse_rate
-from node.service.payments.remittances import RATES
+from node.service.payments.kinds.remittances import RATES
 from node.storage.books.ledger_store import LedgerStore
 
 

@@ -27,14 +27,14 @@ from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.documents.changes import DocumentChanges
 from node.service.documents.kinds import KINDS
-from node.service.documents.proposals import ProposalBook
-from node.service.documents.tariffs import TariffBook
+from node.service.documents.proposals import Proposals
+from node.service.documents.tariffs import TariffsInForce
 from node.service.documents.two_persons import TwoPersonRules
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX
 from node.storage.books.ledger_store import LedgerStore
 
-_UNUSUAL_TOLD = 5
+_UNUSUAL_LISTED = 5
 
 
 class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
@@ -44,7 +44,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         admission: Admission,
         barrier: ReadBarrier,
         guard: Guard,
-        tariffs: TariffBook,
+        tariffs: TariffsInForce,
         time_ns: Callable[[], int] = time.time_ns,
         fraud_rules: FraudRules = NO_LISTS,
     ) -> None:
@@ -57,14 +57,14 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         self._barrier = barrier
         self._guard = guard
         self._two_persons = TwoPersonRules(store)
-        self._proposals = ProposalBook(store, admission, time_ns)
+        self._proposals = Proposals(store, admission, time_ns)
 
     async def PutDocument(  # noqa: N802
         self, request: config_pb2.PutDocumentRequest, context: Any
     ) -> config_pb2.PutDocumentResponse:
         async with self._guard.call("PutDocument", context, leader_only=True):
             put = _checked(request, self._store.tiers, person_of(context.auth_context()) or request.author)
-            command, proposal_id = self._as_first_asked(request, put), ""
+            command, proposal_id = self._as_first_requested(request, put), ""
             is_new, version = self._store.remembered(request.request_id) is None, self._version(put)
             differs = put.HasField("replaces_version") and put.replaces_version != version
             if self._two_persons.of_document(put) and is_new:
@@ -94,7 +94,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             )
             response.in_force_from, response.superseded_by = self._changes.begins(put)
             if proposal_id:
-                response.version = self._proposals.tell(proposal_id, response)
+                response.version = self._proposals.fill_result(proposal_id, response)
             return response
 
     async def PreviewDocument(  # noqa: N802
@@ -127,13 +127,15 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
     def _check_changes(self, put: raft_pb2.PutDocument, *, accept_unusual: bool) -> None:
         unusual = self._changes_of(put).unusual
         if unusual and not accept_unusual:
-            more = f" and {len(unusual) - _UNUSUAL_TOLD} more" if len(unusual) > _UNUSUAL_TOLD else ""
+            more = f" and {len(unusual) - _UNUSUAL_LISTED} more" if len(unusual) > _UNUSUAL_LISTED else ""
             raise InvalidRequestError(
-                f"{put.kind} {put.key} looks like a slip: {'; '.join(unusual[:_UNUSUAL_TOLD])}{more}. Nothing was "
+                f"{put.kind} {put.key} looks like a slip: {'; '.join(unusual[:_UNUSUAL_LISTED])}{more}. Nothing was "
                 "changed; if it is meant, ask with accept_unusual (kibubu: --accept-unusual)"
             )
 
-    def _as_first_asked(self, request: config_pb2.PutDocumentRequest, put: raft_pb2.PutDocument) -> raft_pb2.Command:
+    def _as_first_requested(
+        self, request: config_pb2.PutDocumentRequest, put: raft_pb2.PutDocument
+    ) -> raft_pb2.Command:
         """Release 0.1.0 wrote down whatever author a request named: a retry of that is the same request still."""
         command = raft_pb2.Command(request_id=request.request_id, put_document=put)
         first = self._store.remembered(request.request_id)

@@ -12,7 +12,7 @@ from node.storage.books.ledger_store import LedgerStore
 KIND = "tariff"
 
 
-class TariffBook:
+class TariffsInForce:
     """Implements tariffs.Tariffs. Read anew when a document has changed."""
 
     def __init__(self, store: LedgerStore, files: DatedTariffs) -> None:

@@ -98,8 +98,8 @@ class TwoPersonRules:
         return may_owe and OVERDRAFT in self._in_force().accounts
 
     def of_update(self, update: ledger_pb2.AccountUpdate) -> bool:
-        asked = self._in_force().accounts
-        if not asked or not 0 < update.account_number <= self._store.accounts_total:
+        policy = self._in_force().accounts
+        if not policy or not 0 < update.account_number <= self._store.accounts_total:
             return False
         row, change = self._store.columns[update.account_number], update.WhichOneof("change")
         cleared = 0
@@ -108,14 +108,14 @@ class TwoPersonRules:
         elif change == "change_flags":
             cleared = int(row[Column.FLAGS]) & update.change_flags.remove
         elif change == "remove_handle":
-            return NUMBER in asked
-        if OVERDRAFT in asked and (
+            return NUMBER in policy
+        if OVERDRAFT in policy and (
             cleared & _BOUNDED or update.set_overdraft_limit_minor > int(row[Column.OVERDRAFT_LIMIT])
         ):
             return True
         # Who may try three more PINs as often as needed finds the right one.
         sets_pin = change in ("set_pin", "reset_pin") and not self.has_no_past(update.account_number)
-        return PIN in asked and (sets_pin or bool(cleared & _LOCKED))
+        return PIN in policy and (sets_pin or bool(cleared & _LOCKED))
 
     def of_later_pin(self, number: int) -> bool:
         """Of an account that was there before the request that brings its PIN."""
@@ -128,11 +128,11 @@ class TwoPersonRules:
 
     def of_transfers(self, packed: bytes) -> Marks | None:
         """Which of them, with all that are linked to them; None = none."""
-        asked = self._in_force().transfers
-        if not asked:
+        policy = self._in_force().transfers
+        if not policy:
             return None
         transfers = np.frombuffer(packed, TRANSFER)
         debits = np.minimum(transfers["debit_account"], self._store.accounts_total).astype(np.int64)
         may_owe = self._store.columns[debits, Column.FLAGS] & _BOUNDED == 0
-        marked = np.where(may_owe, ISSUE in asked, OTHER in asked) & (transfers["flags"] & _ENDS == 0)
+        marked = np.where(may_owe, ISSUE in policy, OTHER in policy) & (transfers["flags"] & _ENDS == 0)
         return whole_chains(marked, transfers["flags"]) if marked.any() else None

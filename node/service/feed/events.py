@@ -18,9 +18,10 @@ from node.payments.kinds import KINDS
 from node.service.calls.codec import stored_message
 from node.service.feed.notices import notices_in
 from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
-from node.service.payments.book import PaymentBook
 from node.service.payments.past import id_of
 from node.service.payments.stops import number_of
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView
 from node.storage.books.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 from node.storage.books.replies import stored_payment, stored_transfer
@@ -54,9 +55,10 @@ class _Ended:
 class FeedReader:
     """Holds nothing between pages; `read` runs in any thread."""
 
-    def __init__(self, store: LedgerStore, book: PaymentBook) -> None:
+    def __init__(self, store: LedgerStore, view: LedgerView) -> None:
         self._store = store
-        self._book = book
+        self._view = view
+        self._stored = StoredPayments(view)
 
     def read(
         self, position: int, offset: int, last: int, *, payments: bool, transfers: bool, notices: bool = False
@@ -131,8 +133,8 @@ class FeedReader:
         if not opened.entry.commands:
             return
         base = len(opened.entry.payments) + len(opened.batch.outcomes) + sum(1 for _ in _ended_in(opened))
-        told = notices_in(opened, self._store, self._book)
-        for offset, notice in enumerate(told, base):
+        entry_notices = notices_in(opened, self._store, self._view)
+        for offset, notice in enumerate(entry_notices, base):
             if offset < first:
                 continue
             if isinstance(notice, feed_pb2.AccountEvent):
@@ -160,24 +162,24 @@ class FeedReader:
             at += 1
 
     def _payment(self, stored: StoredPayment) -> feed_pb2.PaymentEvent:
-        found = self._book.stored.described(stored)
+        found = self._stored.described(stored)
         payer, payee = int(stored.record["payer_account"]), int(stored.record["payee_account"])
         terms = KINDS.get(int(stored.record["kind"]))
         if terms is not None and terms.ends_abroad and len(stored.transfers):
             payee = int(
                 stored.transfers["credit_account"][-1]
             )  # the record names the account where it left the country
-            found.outcome.payee_name = self._book.name_of(payee)
+            found.outcome.payee_name = self._view.parties.name_of(payee)
         got = stored.transfers[stored.transfers["credit_account"] == payee]
         return feed_pb2.PaymentEvent(
             payment=found.payment,
             outcome=found.outcome,
             payer_account=payer,
             payee_account=payee,
-            payer_name=self._book.name_of(payer),
-            payer_language=self._book.language_of(payer),
-            payee_msisdn=self._book.parties.handle_of(payee, "msisdn"),
-            payee_language=self._book.language_of(payee),
+            payer_name=self._view.parties.name_of(payer),
+            payer_language=self._view.parties.language_of(payer),
+            payee_msisdn=self._view.parties.handle_of(payee, "msisdn"),
+            payee_language=self._view.parties.language_of(payee),
             payee_amount_minor=int(got["amount_minor"].sum()),
             payee_currency=BY_NUMBER[int(got["ledger"][0])].letters if len(got) else "",
             payer_left_today_minor=found.outcome.payer_left_today_minor,

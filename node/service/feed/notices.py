@@ -10,21 +10,21 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.statuses import CommandStatus
-from node.service.payments.book import PaymentBook
-from node.service.payments.requests import REQUEST
+from node.service.payments.requests import REQUEST, PayRequests
+from node.service.payments.view import LedgerView
 from node.storage.books.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore
 
 Notice = feed_pb2.PayRequestEvent | feed_pb2.AccountEvent
 
 
-def notices_in(opened: OpenBatch, store: LedgerStore, book: PaymentBook) -> Iterator[Notice]:
+def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Iterator[Notice]:
     """In order; not of a command that was refused there, or said before."""
     payments, position = opened.entry.payments, opened.batch.position
     ids = zip(payments["id_hi"].tolist(), payments["id_lo"].tolist(), strict=True)
     by_pin = {high << 64 | low for high, low in ids}
     for command in raft_pb2.Commands.FromString(opened.entry.commands).commands:
-        notice = _notice(command, book, by_owner=int.from_bytes(command.request_id, "big") in by_pin)
+        notice = _notice(command, view, by_owner=int.from_bytes(command.request_id, "big") in by_pin)
         if notice is not None:
             remembered = store.remembered(command.request_id)
             outcome = remembered.outcome if remembered is not None else None
@@ -32,22 +32,22 @@ def notices_in(opened: OpenBatch, store: LedgerStore, book: PaymentBook) -> Iter
                 yield notice
 
 
-def _notice(command: raft_pb2.Command, book: PaymentBook, *, by_owner: bool) -> Notice | None:
+def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> Notice | None:
     """`by_owner`: logged with the verdict on a PIN. An operator's that is not temporary is an account's first."""
     if command.put_document.kind == REQUEST:
         request = payments_pb2.PayRequest.FromString(command.put_document.body)
-        request.merchant_name = book.merchant_name(request)
-        language = book.language_of(book.requests.account_of(request))
+        request.merchant_name = PayRequests(view).merchant_name(request)
+        language = view.parties.language_of(PayRequests(view).account_of(request))
         return feed_pb2.PayRequestEvent(request=request, payer_language=language)
     is_temporary = command.set_pin_verifier.temporary
     if command.HasField("set_pin_verifier") and (by_owner or is_temporary):
         change = feed_pb2.ACCOUNT_CHANGE_PIN_RESET if is_temporary else feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED
-        return _account(command.set_pin_verifier.account_number, change, book)
+        return _account(command.set_pin_verifier.account_number, change, view)
     if command.HasField("block_account"):
-        return _account(command.block_account.account_number, feed_pb2.ACCOUNT_CHANGE_BLOCKED, book)
+        return _account(command.block_account.account_number, feed_pb2.ACCOUNT_CHANGE_BLOCKED, view)
     return None
 
 
-def _account(number: int, change: feed_pb2.AccountChange.ValueType, book: PaymentBook) -> feed_pb2.AccountEvent:
-    msisdn, language = book.parties.handle_of(number, "msisdn"), book.language_of(number)
+def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: LedgerView) -> feed_pb2.AccountEvent:
+    msisdn, language = view.parties.handle_of(number, "msisdn"), view.parties.language_of(number)
     return feed_pb2.AccountEvent(account_number=number, change=change, msisdn=msisdn, language=language)

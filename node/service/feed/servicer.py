@@ -73,7 +73,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         both = request.payments == request.transfers
         payments, transfers = request.payments or both, request.transfers or both
         end = self._store.applied_position
-        said_at, led_at = -math.inf, time.monotonic()  # a reader hears at once that it is in its place
+        sent_at, led_at = -math.inf, time.monotonic()  # a reader hears at once that it is in its place
         while not self._is_closed:
             last = end if request.only_stored else self._store.applied_position
             if position <= last:
@@ -88,11 +88,11 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
                 return
             else:
                 led_at = self._check_leader(led_at)
-                if time.monotonic() - said_at < FEED_HEARTBEAT_S:
+                if time.monotonic() - sent_at < FEED_HEARTBEAT_S:
                     await self._signal.wait(position, FEED_HEARTBEAT_S / 2)
                 events = []
-            if events or time.monotonic() - said_at >= FEED_HEARTBEAT_S:
-                said_at = time.monotonic()
+            if events or time.monotonic() - sent_at >= FEED_HEARTBEAT_S:
+                sent_at = time.monotonic()
                 yield self._response(events, position, offset)
         raise NotAppliedError("this node stops; follow another")
 

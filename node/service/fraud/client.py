@@ -31,7 +31,7 @@ OPEN_S = 1.0  # then one call tries again
 ROW_S = 40e-6  # more of the deadline for each row: some forty times what it takes on a processor of its own
 REASONS_PER_ROW = 3
 FIRST_CALL_S = 10.0  # of the call that makes a new connection ready for payments
-ASKED_EVERY_S = KEEPALIVE_S / 2  # so that a sidecar always has answered something between two pings
+PROBE_EVERY_S = KEEPALIVE_S / 2  # so that a sidecar always has answered something between two pings
 _DECISIONS = bytes(range(FraudDecision.ALLOW, FraudDecision.REFUSE + 1))  # that a sidecar may give
 
 
@@ -122,7 +122,7 @@ class FraudClient:
             elif self._shown.renew():
                 self._connect_anew(connection)
                 continue
-            await _change_of(connection.channel, state, ASKED_EVERY_S)
+            await _change_of(connection.channel, state, PROBE_EVERY_S)
 
     async def _ask_whether_it_is_there(self, connection: _Connection) -> None:
         try:
@@ -141,7 +141,7 @@ class FraudClient:
         self._closing.add(closing)
         closing.add_done_callback(self._closing.discard)
 
-    def _heard_nothing(self, connection: _Connection) -> None:
+    def _note_timeout(self, connection: _Connection) -> None:
         if connection is self._connection:
             self._unanswered += 1
             if self._unanswered >= MISSES_TO_OPEN:
@@ -164,7 +164,7 @@ class FraudClient:
             answer = await connection.stream.ask(request, self._deadline_s + len(rows) * ROW_S, meanwhile)
             scores = checked_scores(answer, len(rows), thresholds.version)
         except TimeoutError:
-            self._heard_nothing(connection)
+            self._note_timeout(connection)
             self._breaker.missed()
             self._miss("deadline_exceeded")
             return None

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from kibubu.payments.v1 import payments_pb2
+
 from node.ledger.columns import Column
 from node.ledger.history import Profile
 from node.payments import billers
@@ -46,6 +48,17 @@ class PaymentParties:
 
     def by_keys(self, ledger: int, keys: Sequence[str], value: str) -> int:
         return next((number for key in keys if (number := self.account(ledger, key, value))), 0)
+
+    def customer(self, currency: str, msisdn: str) -> int:
+        """The account of a phone number in any of its forms, 0 = none."""
+        return self.account(self._tariffs.ledger_of(currency), "msisdn", normalised(msisdn))
+
+    def caller(self, ledger: int, keys: Sequence[str], payment: payments_pb2.Payment) -> tuple[str, int]:
+        """Who makes the payment, by a handle of one of these keys or by phone: the handle, and the account."""
+        if keys and payment.payer:
+            return payment.payer, self.by_keys(ledger, keys, payment.payer)
+        msisdn = normalised(payment.payer_msisdn)
+        return msisdn, self.account(ledger, "msisdn", msisdn)
 
     def system(self, ledger: int, name: str) -> int:
         """An account of the operator: `KES/fees` and the like."""

@@ -13,11 +13,11 @@ from collections.abc import Callable
 from typing import Any
 
 from node.ledger import layout
-from node.ledger.columns import AccountFlag, Column
-from node.ledger.records import AMOUNT_MINOR_MAX, Records, TransferFlag, asked_id
+from node.ledger.records import Records, TransferFlag, asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import TIER, TIER_MASK
+from node.payments.limits import available_minor
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
@@ -95,7 +95,7 @@ class PaymentPast:
         or was refused."""
         if not len(stored.legs) or int(stored.legs["status"][0]) or not int(stored.transfers["flags"][0]) & _PENDING:
             return 0
-        reference = stored.position << 16 | int(stored.record["first_transfer"])
+        reference = reference_of(stored.position, int(stored.record["first_transfer"]))
         return self._store.pending_end(reference) or layout.ACTIVE
 
     def moved(self, stored: StoredPayment) -> bool:
@@ -134,19 +134,19 @@ class PaymentPast:
         payment = self.payment(payment_id_of(transfer))
         return payment is not None and int(payment.record["kind"]) == kind
 
-    def ending_legs(self, asked: StoredPayment, narrative: bytes, end: TransferFlag, code: TransferCode) -> list[Leg]:
+    def ending_legs(self, stored: StoredPayment, narrative: bytes, end: TransferFlag, code: TransferCode) -> list[Leg]:
         """All that a payment reserved posted, or all voided. Whatever the ids, it ends once: so is the ledger."""
-        payment_id = id_of(asked)
+        payment_id = id_of(stored)
         tries = self.tries(lambda number: derived_id(payment_id, "end", LEGS_MAX * number))
-        reserved = zip(asked.transfers["id_hi"].tolist(), asked.transfers["id_lo"].tolist(), strict=True)
+        reserved = zip(stored.transfers["id_hi"].tolist(), stored.transfers["id_lo"].tolist(), strict=True)
         return [
             Leg(0, 0, 0, code, 0, ends=high << 64 | low, end=end, narrative=narrative,
                 transfer_id=derived_id(payment_id, "end", LEGS_MAX * tries + leg))
             for leg, (high, low) in enumerate(reserved)
         ]  # fmt: skip
 
-    def pack_end(self, asked: StoredPayment, narrative: bytes, end: TransferFlag, code: TransferCode) -> bytes:
-        return pack_chain(id_of(asked), self.ending_legs(asked, narrative, end, code))
+    def pack_end(self, stored: StoredPayment, narrative: bytes, end: TransferFlag, code: TransferCode) -> bytes:
+        return pack_chain(id_of(stored), self.ending_legs(stored, narrative, end, code))
 
     def who_was_first(self, stored: StoredPayment) -> StoredTransfer | None:
         """What had the id already for which the ledger refused this payment. It may have been refused itself."""
@@ -176,19 +176,14 @@ class PaymentPast:
         if int(transfer.outcome["status"]) or int(transfer.record["code"]) != code:
             return 0
         is_pending = int(transfer.record["flags"]) & _PENDING
-        is_gone = is_pending and self._store.pending_end(transfer.position << 16 | transfer.offset) in _GONE
+        is_gone = is_pending and self._store.pending_end(reference_of(transfer.position, transfer.offset)) in _GONE
         return 0 if is_gone else int(transfer.record["amount_minor"])
 
     def row_of(self, account: int) -> Any:
         return self._store.columns[account]
 
     def available_minor(self, account: int) -> int:
-        """What the ledger would let out of it."""
-        row = self.row_of(account)
-        if not int(row[Column.FLAGS]) & AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS:
-            return AMOUNT_MINOR_MAX
-        balance_minor = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
-        return balance_minor - int(row[Column.DEBITS_PENDING]) + int(row[Column.OVERDRAFT_LIMIT])
+        return available_minor(self.row_of(account).tolist())
 
     def counted_day(self, stored: StoredPayment) -> int:
         """The payer's local day on which it counted against the limits of a tier, as days since 1970 + 1; 0 = the payer

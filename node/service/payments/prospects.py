@@ -8,7 +8,7 @@ from node.ledger.statuses import PinVerdict
 from node.payments.tariffs import Tariffs
 from node.service.fraud.client import FraudClient
 from node.service.limits import PINS_LOOKED_AT, QUEUED_PAYMENTS_MAX
-from node.service.payments.desk import PaymentDesk
+from node.service.payments.pipeline import PaymentPipeline
 from node.storage.disk.room import Room, RoomWatch
 
 TAKEN, REFUSED = "taken", "refused"
@@ -19,12 +19,12 @@ class PaymentsLook:
         self,
         is_ready: Callable[[], bool],
         room: RoomWatch,
-        desk: PaymentDesk,
+        pipeline: PaymentPipeline,
         tariffs: Tariffs,
         fraud: FraudClient | None,
         time_ns: Callable[[], int],
     ) -> None:
-        self._is_ready, self._room, self._desk = is_ready, room, desk
+        self._is_ready, self._room, self._pipeline = is_ready, room, pipeline
         self._tariffs, self._fraud, self._time_ns = tariffs, fraud, time_ns
 
     def __call__(self) -> str:
@@ -32,12 +32,12 @@ class PaymentsLook:
         now_ns = self._time_ns()
         currencies = {self._tariffs.currency_of(ledger): ledger for ledger in sorted(self._tariffs.ledgers)}
         unpriced = [name for name, ledger in currencies.items() if self._tariffs.in_force(ledger, now_ns) is None]
-        wrong_pins = self._desk.last_pins.count(PinVerdict.WRONG)
+        wrong_pins = self._pipeline.rounds.last_pins.count(PinVerdict.WRONG)
         if not self._is_ready():
             return f"{REFUSED}, this node does not lead"
         if self._room.room is not Room.OK:
             return f"{REFUSED}, {self._room.shortage}"
-        if self._desk.queue_length >= QUEUED_PAYMENTS_MAX:
+        if self._pipeline.queue_length >= QUEUED_PAYMENTS_MAX:
             return f"{REFUSED}, {QUEUED_PAYMENTS_MAX:,} wait already"
         if len(unpriced) == len(currencies):
             return f"{REFUSED}, no tariff is in force: `kibubu tariff load` puts one"

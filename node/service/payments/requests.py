@@ -2,13 +2,11 @@
 
 A request is a document of its own, and one more lists what is open for a customer (both in node/ledger/documents). What
 became of it is no document: the payment's first leg has an id that follows from the request's and from how often the
-ledger has refused it (payment_past), so the ledger itself lets it be paid once; and that it was declined is a command
+ledger has refused it (past.py), so the ledger itself lets it be paid once; and that it was declined is a command
 under an id that follows from it as well.
 """
 
 from __future__ import annotations
-
-from collections.abc import Callable
 
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
@@ -16,81 +14,84 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger import layout
 from node.ledger.columns import AccountKind
 from node.ledger.history import Document
-from node.ledger.records import TransferFlag
+from node.ledger.records import REFERENCE_BYTES_MAX, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.kinds import PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL
+from node.payments.kinds import MERCHANT_KEYS, PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL, KindTerms
 from node.payments.plan import content_hash, derived_id
-from node.payments.tariffs import Tariffs
-from node.service.limits import REFERENCE_BYTES_MAX
-from node.service.payments.drafts import Draft, Special
-from node.service.payments.parties import PaymentParties, normalised
-from node.service.payments.past import PaymentPast
-from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.service.payments.parties import normalised
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import StoredPayment
 
 REQUEST, OPEN = "pay-request", "pay-requests-open"  # kinds of documents
 AUTHOR = "payments"
 OPEN_REQUESTS_MAX = 10  # of one customer
 EXPIRE_S_MIN, EXPIRE_S_MAX, EXPIRE_S_DEFAULT = 60, 7 * 24 * 3_600, 24 * 3_600
-_MERCHANT_KEYS = ("till", "paybill")
 _State = payments_pb2.PayRequestState
 
 
 class PayRequests:
-    def __init__(
-        self, store: LedgerStore, parties: PaymentParties, tariffs: Tariffs, time_ns: Callable[[], int]
-    ) -> None:
-        self._store = store
-        self._past = PaymentPast(store)
-        self._parties = parties
-        self._tariffs = tariffs
-        self._time_ns = time_ns
+    def __init__(self, view: LedgerView) -> None:
+        self._store = view.store
+        self._past = view.past
+        self._parties = view.parties
+        self._tariffs = view.tariffs
+        self._time_ns = view.time_ns
 
     # --- asking -----------------------------------------------------------------------------------------------------
 
-    def checked(self, asked: payments_pb2.RequestPaymentRequest) -> payments_pb2.PayRequest | PaymentStatus:
-        ledger = self._tariffs.ledger_of(asked.currency)
-        if not any(asked.pay_request_id):
+    def checked(self, request: payments_pb2.RequestPaymentRequest) -> payments_pb2.PayRequest | PaymentStatus:
+        ledger = self._tariffs.ledger_of(request.currency)
+        if not any(request.pay_request_id):
             return PaymentStatus.PAYMENT_ID_MUST_NOT_BE_ZERO
         if not ledger:
             return PaymentStatus.CURRENCY_DIFFERS
-        if asked.amount_minor <= 0:
+        if request.amount_minor <= 0:
             return PaymentStatus.AMOUNT_MUST_BE_POSITIVE
-        if len(asked.reference.encode()) > REFERENCE_BYTES_MAX or not asked.reference.isprintable():
+        if len(request.reference.encode()) > REFERENCE_BYTES_MAX or not request.reference.isprintable():
             return PaymentStatus.REFERENCE_MALFORMED
-        customer = normalised(asked.payer_msisdn)
+        customer = normalised(request.payer_msisdn)
         payer = self._parties.account(ledger, "msisdn", customer)
         if not payer:
             return PaymentStatus.PAYER_NOT_FOUND
-        merchant, now_ns = asked.merchant or self._merchant_of(ledger, asked.merchant_msisdn), self._time_ns()
-        payee = self._parties.by_keys(ledger, _MERCHANT_KEYS, merchant)
+        merchant, now_ns = request.merchant or self._merchant_of(ledger, request.merchant_msisdn), self._time_ns()
+        payee = self._parties.by_keys(ledger, MERCHANT_KEYS, merchant)
         if not payee:
             return PaymentStatus.PAYEE_NOT_FOUND
         if payer == payee:
             return PaymentStatus.PAYER_IS_PAYEE
-        if not self._has_price(ledger, payee, asked.amount_minor, now_ns):
+        if not self._has_price(ledger, payee, request.amount_minor, now_ns):
             return PaymentStatus.AMOUNT_OUTSIDE_TARIFF
         return payments_pb2.PayRequest(
-            pay_request_id=asked.pay_request_id,
+            pay_request_id=request.pay_request_id,
             merchant=merchant,
             payer_msisdn=customer,
-            amount_minor=asked.amount_minor,
-            currency=asked.currency,
-            reference=asked.reference,
+            amount_minor=request.amount_minor,
+            currency=request.currency,
+            reference=request.reference,
             ask_time_ns=now_ns,
-            expire_time_ns=now_ns + (asked.expire_s or EXPIRE_S_DEFAULT) * 1_000_000_000,
+            expire_time_ns=now_ns + (request.expire_s or EXPIRE_S_DEFAULT) * 1_000_000_000,
         )
 
     def _has_price(self, ledger: int, payee: int, amount_minor: int, now_ns: int) -> bool:
         """What could not be paid is not asked for: the customer would be told so, and not who asks."""
-        is_biller = self._parties.kind_of(payee) == AccountKind.PAYBILL
-        kind = (PAY_REQUEST_OF_BILLER if is_biller else PAY_REQUEST_OF_TILL).priced_as
+        kind = self.terms_for(payee).priced_as
         tariff = self._tariffs.in_force(ledger, now_ns)
         return tariff is not None and kind is not None and tariff.fee(kind, amount_minor) is not None
+
+    def terms_for(self, merchant_account: int) -> KindTerms:
+        is_biller = self._parties.kind_of(merchant_account) == AccountKind.PAYBILL
+        return PAY_REQUEST_OF_BILLER if is_biller else PAY_REQUEST_OF_TILL
+
+    def merchant_account(self, request: payments_pb2.PayRequest) -> int:
+        return self._parties.by_keys(self._tariffs.ledger_of(request.currency), MERCHANT_KEYS, request.merchant)
+
+    def merchant_name(self, request: payments_pb2.PayRequest) -> str:
+        return self._parties.name_of(self.merchant_account(request))
 
     def _merchant_of(self, ledger: int, msisdn: str) -> str:
         """The till or paybill number of a merchant's phone, "" = it is none's."""
         account = self._parties.account(ledger, "msisdn", normalised(msisdn))
-        return self._parties.handle_of(account, *_MERCHANT_KEYS)
+        return self._parties.handle_of(account, *MERCHANT_KEYS)
 
     def numbered(self, account: int, number: int) -> bytes:
         """The id of a customer's request by its number, "" = there is none: each list ends with the one that it is
@@ -126,9 +127,10 @@ class PayRequests:
         new.number = version + 1
         ids = [one.pay_request_id for one in self.open_of(account) if one.pay_request_id != request_id]
         listing = payments_pb2.OpenPayRequests(pay_request_ids=[*ids, request_id]).SerializeToString()
-        asked, listed_as = derived_id(_number(request_id), "asked"), derived_id(_number(request_id), "listed", version)
+        stored_as = derived_id(_number(request_id), "asked")
+        listed_as = derived_id(_number(request_id), "listed", version)
         return [
-            _put(asked, REQUEST, request_id.hex(), new.SerializeToString(), 0),
+            _put(stored_as, REQUEST, request_id.hex(), new.SerializeToString(), 0),
             _put(listed_as, OPEN, str(account), listing, version),
         ]
 
@@ -136,18 +138,19 @@ class PayRequests:
 
     def state(self, request: payments_pb2.PayRequest) -> payments_pb2.PayRequestState.ValueType:
         number = _number(request.pay_request_id)
-        paid = self._store.lookup_transfer(self._paid_id(number))
+        paid = self._store.lookup_transfer(self.paid_id(request))
         if paid is not None and not int(paid.outcome["status"]):
             if not int(paid.record["flags"]) & TransferFlag.PENDING:
                 return _State.PAY_REQUEST_STATE_PAID
-            return _OF_HELD[self._store.pending_end(paid.position << 16 | paid.offset)]
+            return _OF_HELD[self._store.pending_end(reference_of(paid.position, paid.offset))]
         if self._store.remembered(derived_id(number, "declined").to_bytes(16, "big")) is not None:
             return _State.PAY_REQUEST_STATE_DECLINED
         is_over = self._time_ns() >= request.expire_time_ns
         return _State.PAY_REQUEST_STATE_EXPIRED if is_over else _State.PAY_REQUEST_STATE_OPEN
 
-    def _paid_id(self, number: int) -> int:
+    def paid_id(self, request: payments_pb2.PayRequest) -> int:
         """Of the leg that pays it, or will if the next try does."""
+        number = _number(request.pay_request_id)
         tries = self._past.tries(lambda tries: derived_id(number, "paid", tries), PaymentKind.PAY_REQUEST)
         return derived_id(number, "paid", tries)
 
@@ -165,7 +168,7 @@ class PayRequests:
         )
         ids = dict.fromkeys(one for listed in lists for one in reversed(_ids(listed)))
         for request in filter(None, map(self.find, ids)):
-            if wanted in (_asked_hash(request, 0), _asked_hash(request, request.amount_minor)):
+            if wanted in (payment_hash(request, 0), payment_hash(request, request.amount_minor)):
                 return request.pay_request_id
         return b""
 
@@ -179,46 +182,6 @@ class PayRequests:
             (listed,) = self._store.document_versions(OPEN, str(account), middle + 1, 1)
             low, high = (middle, high) if listed.position < position else (low, middle - 1)
         return low
-
-    # --- paying -----------------------------------------------------------------------------------------------------
-
-    def draft(self, payment_id: int, asked: payments_pb2.Payment) -> Draft | PaymentStatus:
-        ledger, payer = self._tariffs.ledger_of(asked.currency), normalised(asked.payer_msisdn)
-        account = self._parties.account(ledger, "msisdn", payer)
-        request = self.find(asked.original_payment_id or self.numbered(account, asked.pay_request_number))
-        if request is None:
-            return PaymentStatus.REQUEST_NOT_FOUND
-        if request.currency != asked.currency:
-            return PaymentStatus.CURRENCY_DIFFERS
-        if not account:
-            return PaymentStatus.PAYER_NOT_FOUND
-        payee = self._parties.by_keys(ledger, _MERCHANT_KEYS, request.merchant)
-        is_biller = self._parties.kind_of(payee) == AccountKind.PAYBILL
-        terms = PAY_REQUEST_OF_BILLER if is_biller else PAY_REQUEST_OF_TILL
-        number = _number(request.pay_request_id)
-        draft = Draft(
-            payment_id=payment_id,
-            terms=terms,
-            ledger=ledger,
-            payer_account=account,
-            payee_account=payee,
-            amount_minor=request.amount_minor,
-            reference=request.reference.encode(),
-            content_hash=_hash(payer, number, asked.amount_minor, asked.currency, request.reference),
-            signer_account=account,
-            special=Special(first_id=self._paid_id(number)),
-            payee_name=self._parties.name_of(payee),
-        )
-        if payer != request.payer_msisdn:
-            return PaymentStatus.REQUEST_NOT_FOUND  # somebody else's is told to nobody
-        if asked.amount_minor not in (0, request.amount_minor):
-            draft.refuse(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
-        problem = _PROBLEMS.get(self.state(request))
-        if problem is not None:
-            draft.refuse(problem)
-        if account == payee:
-            draft.refuse(PaymentStatus.PAYER_IS_PAYEE)
-        return draft
 
 
 _OF_HELD = {  # what an analyst's verdict made of it
@@ -240,14 +203,12 @@ def problem_of(state: payments_pb2.PayRequestState.ValueType) -> PaymentStatus |
     return _PROBLEMS.get(state)
 
 
-def _hash(payer: str, number: int, amount_minor: int, currency: str, reference: str) -> int:
-    return content_hash(PaymentKind.PAY_REQUEST, payer, f"{number:032x}", amount_minor, currency, reference)
-
-
-def _asked_hash(request: payments_pb2.PayRequest, amount_minor: int) -> int:
-    """Of a payment of this request; it may name the amount, or leave it out."""
-    number = _number(request.pay_request_id)
-    return _hash(request.payer_msisdn, number, amount_minor, request.currency, request.reference)
+def payment_hash(request: payments_pb2.PayRequest, amount_minor: int) -> int:
+    """The content hash of a payment of this request; it may name the amount, or leave it out."""
+    number = f"{_number(request.pay_request_id):032x}"
+    return content_hash(
+        PaymentKind.PAY_REQUEST, request.payer_msisdn, number, amount_minor, request.currency, request.reference
+    )
 
 
 def _ids(listed: Document) -> list[bytes]:

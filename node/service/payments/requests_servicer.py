@@ -14,11 +14,12 @@ from node.service.calls.codec import id_from_bytes
 from node.service.calls.errors import InvalidRequestError, NotAppliedError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
-from node.service.payments.past import id_of, original_of
-from node.service.payments.requests import EXPIRE_S_MAX, EXPIRE_S_MIN, OPEN_REQUESTS_MAX, problem_of
-from node.service.payments.reversals import RESERVED_S
+from node.service.payments.kinds import own_account
+from node.service.payments.kinds.reversals import RESERVED_S
+from node.service.payments.past import id_of, original_of, payment_id_of
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.requests import EXPIRE_S_MAX, EXPIRE_S_MIN, OPEN_REQUESTS_MAX, PayRequests, problem_of
+from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore
 
 _Response = payments_pb2.RequestPaymentResponse
@@ -28,13 +29,13 @@ REVERSALS_SHOWN_MAX = 10
 
 class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
     def __init__(
-        self, store: LedgerStore, book: PaymentBook, desk: PaymentDesk, admission: Admission, barrier: ReadBarrier,
-        guard: Guard,
+        self, store: LedgerStore, view: LedgerView, pipeline: PaymentPipeline, admission: Admission,
+        barrier: ReadBarrier, guard: Guard,
     ) -> None:  # fmt: skip
-        self._desk = desk
+        self._pipeline = pipeline
         self._store = store
-        self._book = book
-        self._requests = book.requests
+        self._view = view
+        self._requests = PayRequests(view)
         self._admission = admission
         self._barrier = barrier
         self._guard = guard
@@ -53,19 +54,19 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
     async def _ask(self, request: payments_pb2.RequestPaymentRequest, *, needs_pin: bool) -> _Response:
         new = self._requests.checked(request)
         if isinstance(new, PaymentStatus):
-            return _told(new)
+            return _response(new)
         refused = await self._refused_by_pin(new, request.pin) if needs_pin or request.pin else None
         return refused or await self._put(request, new)
 
     async def _refused_by_pin(self, new: payments_pb2.PayRequest, pin: str) -> _Response | None:
         """Whoever holds the phone of a business must not ask in its name: people pay whom they see asking."""
-        draft = self._book.request_draft(new)
-        if isinstance(draft, PaymentStatus):
-            return _told(draft)
-        outcome = await self._desk.decide(draft, pin)
+        order = own_account.pin_of_merchant(self._view, new)
+        if isinstance(order, PaymentStatus):
+            return _response(order)
+        outcome = await self._pipeline.decide(order, pin)
         if outcome.status == PaymentStatus.OK:
             return None
-        response = _told(PaymentStatus(outcome.status))
+        response = _response(PaymentStatus(outcome.status))
         response.pin_tries_left = outcome.pin_tries_left
         return response
 
@@ -75,10 +76,10 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
         if before is not None:
             new.ask_time_ns, new.expire_time_ns, new.number = before.ask_time_ns, before.expire_time_ns, before.number
             if before != new:
-                return _told(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
+                return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
             state, is_open = self._requests.state(before), payments_pb2.PAY_REQUEST_STATE_OPEN
             if state != is_open or before in self._requests.open_of(account):
-                return _told(PaymentStatus.OK, before, state=state, duplicate=True)
+                return _response(PaymentStatus.OK, before, state=state, duplicate=True)
         if account in self._busy:
             raise self._guard.queue_full(
                 "pay_requests", "another request to this customer is being written; nothing was applied"
@@ -89,13 +90,13 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
             )
         self._busy.add(account)
         try:
-            asked, listed = (await self._admission.submit(commands=self._requests.commands(new, account))).commands
+            stored, listed = (await self._admission.submit(commands=self._requests.commands(new, account))).commands
         finally:
             self._busy.discard(account)
-        if asked.status not in _APPLIED or listed.status not in _APPLIED:
+        if stored.status not in _APPLIED or listed.status not in _APPLIED:
             # Another leader's request came between; what of this one is there is found, and listed, by the next try.
             raise NotAppliedError("another request to this customer came between; ask again with the same id")
-        return _told(PaymentStatus.OK, new, position=asked.position)
+        return _response(PaymentStatus.OK, new, position=stored.position)
 
     async def DeclinePayRequest(  # noqa: N802
         self, request: payments_pb2.DeclinePayRequestRequest, context: Any
@@ -105,21 +106,21 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
                 id_from_bytes(request.pay_request_id, "pay_request_id")
             await self._barrier()
             found = self._declined(request)
-            account = self._book.customer(found.currency, request.payer_msisdn) if found is not None else 0
+            account = self._view.parties.customer(found.currency, request.payer_msisdn) if found is not None else 0
             if found is None or account != self._requests.account_of(found):
-                return _told(PaymentStatus.REQUEST_NOT_FOUND)
+                return _response(PaymentStatus.REQUEST_NOT_FOUND)
             state = self._requests.state(found)
             problem = problem_of(state)
             if problem is not None and problem is not PaymentStatus.REQUEST_WAS_DECLINED:
-                return _told(problem, found, state=state)
+                return _response(problem, found, state=state)
             (outcome,) = (await self._admission.submit(commands=[self._requests.decline(found)])).commands
             state = payments_pb2.PAY_REQUEST_STATE_DECLINED
-            return _told(PaymentStatus.OK, found, state=state, position=outcome.position)
+            return _response(PaymentStatus.OK, found, state=state, position=outcome.position)
 
     def _declined(self, request: payments_pb2.DeclinePayRequestRequest) -> payments_pb2.PayRequest | None:
         if not request.number:
             return self._requests.find(request.pay_request_id)
-        account = self._book.customer(request.currency, request.payer_msisdn)
+        account = self._view.parties.customer(request.currency, request.payer_msisdn)
         return self._requests.find(self._requests.numbered(account, request.number))
 
     async def GetPayRequest(  # noqa: N802
@@ -130,8 +131,8 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
             await self._barrier()
             found = self._requests.find(request.pay_request_id)
             if found is None:
-                return _told(PaymentStatus.REQUEST_NOT_FOUND)
-            return _told(PaymentStatus.OK, found, state=self._requests.state(found))
+                return _response(PaymentStatus.REQUEST_NOT_FOUND)
+            return _response(PaymentStatus.OK, found, state=self._requests.state(found))
 
     async def ListWaiting(  # noqa: N802
         self, request: payments_pb2.ListWaitingRequest, context: Any
@@ -139,27 +140,26 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
         """What a customer has to decide; without the PIN, as a phone shows what has come by SMS."""
         async with self._guard.call("ListWaiting", context):
             await self._barrier()
-            account = self._book.customer(request.currency, request.msisdn)
+            account = self._view.parties.customer(request.currency, request.msisdn)
             if not account:
                 return payments_pb2.ListWaitingResponse()
             requests = self._requests.open_of(account)
             for one in requests:
-                one.merchant_name = self._book.merchant_name(one)
+                one.merchant_name = self._requests.merchant_name(one)
             return payments_pb2.ListWaitingResponse(requests=requests, reversals=self._reversals(account))
 
     def _reversals(self, account: int) -> list[payments_pb2.WaitingReversal]:
         """Those that have this customer's money reserved, oldest first."""
         found: list[payments_pb2.WaitingReversal] = []
         for reference in self._store.waiting_references((TransferCode.REVERSAL,), debit_account=account):
-            record = self._store.transfer_at(reference).record
-            stored = self._book.past.payment(int(record["group_id_hi"]) << 64 | int(record["group_id_lo"]))
+            stored = self._view.past.payment(payment_id_of(self._store.transfer_at(reference)))
             if stored is None:
                 continue
             reversal = payments_pb2.WaitingReversal(
                 payment_id=id_of(stored).to_bytes(16, "big"),
                 original_payment_id=original_of(self._store, stored.record["reference"]),
                 amount_minor=int(stored.record["amount_minor"]),
-                payer_name=self._book.name_of(int(stored.record["payee_account"])),
+                payer_name=self._view.parties.name_of(int(stored.record["payee_account"])),
                 expire_time_ns=stored.timestamp_ns + RESERVED_S * 1_000_000_000,
             )
             found.append(reversal)
@@ -168,7 +168,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
         return found
 
 
-def _told(
+def _response(
     status: PaymentStatus, request: payments_pb2.PayRequest | None = None, *, position: int = 0,
     state: payments_pb2.PayRequestState.ValueType = payments_pb2.PAY_REQUEST_STATE_OPEN, duplicate: bool = False,
 ) -> _Response:  # fmt: skip

@@ -14,7 +14,7 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import CHECK_BALANCE
 from node.service.calls.errors import ServiceError
-from node.service.payments.drafts import Draft
+from node.service.payments.order import Order
 
 Result = payments_pb2.Outcome | ServiceError
 _OK = int(PaymentStatus.OK)
@@ -24,20 +24,20 @@ class Listener(Protocol):
     def put(self, index: int, result: Result) -> None: ...
 
 
-def needs_pin(draft: Draft, first: payments_pb2.Outcome) -> bool:
+def needs_pin(order: Order, first: payments_pb2.Outcome) -> bool:
     """Who answers a question in time has shown the PIN with the payment."""
-    if draft.answer:
+    if order.signing.answer:
         return False
-    if draft.terms is CHECK_BALANCE:
+    if order.terms is CHECK_BALANCE:
         return first.status == _OK
     return bool(first.payer_balance_minor or first.payer_available_minor or first.voucher_secret)
 
 
 @dataclass(frozen=True, slots=True)
-class AskedAgain:
+class Retry:
     """Hears what became of the PIN, and tells `first`, the outcome, accordingly."""
 
-    draft: Draft
+    order: Order
     first: payments_pb2.Outcome
     listener: Listener
 
@@ -45,7 +45,7 @@ class AskedAgain:
         judged = result if isinstance(result, payments_pb2.Outcome) else None
         if judged is not None and judged.status == _OK:
             self.listener.put(index, self.first)
-        elif self.draft.terms is CHECK_BALANCE:
+        elif self.order.terms is CHECK_BALANCE:
             self.listener.put(index, result)
         else:  # what was paid is paid: an error here would have it paid once more
             self.first.payer_balance_minor = self.first.payer_available_minor = 0

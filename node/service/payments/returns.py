@@ -3,40 +3,35 @@ hard to type with a keypad, and who sent to a wrong number is in a hurry."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger import layout
 from node.ledger.records import asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
-from node.payments.tariffs import Tariffs
 from node.service.limits import RECENT_PAYMENTS_MAX, RECENT_WALK_MAX, RETURNABLE_SHOWN_MAX
-from node.service.payments.parties import PaymentParties, normalised
-from node.service.payments.past import PaymentPast, id_of
-from node.service.payments.reversals import WINDOW_S, payer_may_ask
+from node.service.payments.kinds.reversals import WINDOW_S, payer_may_ask
+from node.service.payments.past import id_of, payment_id_of
 from node.service.payments.stops import number_of
-from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import StoredPayment
 
 _CODES = (TransferCode.PRINCIPAL, TransferCode.VOUCHER, TransferCode.REVERSAL)
 _OTHERS = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REVERSAL)  # beside what was paid to a wrong number
 
 
 class PaymentReturns:
-    def __init__(
-        self, store: LedgerStore, past: PaymentPast, parties: PaymentParties, tariffs: Tariffs,
-        time_ns: Callable[[], int],
-    ) -> None:  # fmt: skip
-        self._store = store
-        self._past = past
-        self._parties = parties
-        self._tariffs = tariffs
-        self._time_ns = time_ns
+    def __init__(self, view: LedgerView) -> None:
+        self._store = view.store
+        self._past = view.past
+        self._parties = view.parties
+        self._time_ns = view.time_ns
 
     def of_customer(self, currency: str, msisdn: str) -> list[payments_pb2.Returnable]:
         """Newest first."""
         found: dict[int, payments_pb2.Returnable] = {}
-        for stored in self._candidates(self._account(currency, msisdn)):
+        for stored in self._candidates(self._parties.customer(currency, msisdn)):
             left_minor = self._left_minor(stored)
             if left_minor > 0:
                 shown = self._described(stored, left_minor)
@@ -47,11 +42,8 @@ class PaymentReturns:
 
     def numbered(self, currency: str, msisdn: str, number: int) -> bytes:
         """The id of the payment, "" = there is none. Also of one that has been returned: a retry must find it."""
-        found = self._candidates(self._account(currency, msisdn))
+        found = self._candidates(self._parties.customer(currency, msisdn))
         return next((_public_id(one) for one in found if number_of(id_of(one)) == number), b"")
-
-    def _account(self, currency: str, msisdn: str) -> int:
-        return self._parties.account(self._tariffs.ledger_of(currency), "msisdn", normalised(msisdn))
 
     def _candidates(self, account: int) -> Iterator[StoredPayment]:
         """What this account has paid, and what of it others have had reserved, newest first; a look back ends after
@@ -63,7 +55,7 @@ class PaymentReturns:
                 record = transfer.record
                 if int(record["debit_account"]) != account or int(record["code"]) not in _CODES:
                     continue
-                stored = self._past.payment(int(record["group_id_hi"]) << 64 | int(record["group_id_lo"]))
+                stored = self._past.payment(payment_id_of(transfer))
                 if stored is not None and (int(stored.record["kind"]) in _OTHERS or payer_may_ask(stored)):
                     yield stored
             if len(page) < RECENT_PAYMENTS_MAX:

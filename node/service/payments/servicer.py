@@ -1,4 +1,4 @@
-"""PaymentsService: what the USSD edge and operators call. Quotes read, payments go through the desk."""
+"""PaymentsService: what the USSD edge and operators call. Quotes read, payments go through the pipeline."""
 
 from __future__ import annotations
 
@@ -20,27 +20,35 @@ from node.service.calls.errors import InvalidRequestError, ServiceError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.limits import PAYMENTS_IN_CALL_MAX, RECENT_PAYMENTS_MAX
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
-from node.service.payments.drafts import Draft
-from node.service.payments.outcomes import refusal
+from node.service.payments.kinds import own_account
+from node.service.payments.order import Order
 from node.service.payments.parties import normalised
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.quotes import quote_of
+from node.service.payments.recent import recent_payments
 from node.service.payments.retries import Result
+from node.service.payments.returns import PaymentReturns
+from node.service.payments.stages.outcome import refusal
+from node.service.payments.stages.who import order_of
+from node.service.payments.stops import PaymentStops
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView
 
 
 class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
     def __init__(
         self,
-        book: PaymentBook,
-        desk: PaymentDesk,
+        view: LedgerView,
+        pipeline: PaymentPipeline,
         barrier: ReadBarrier,
         guard: Guard,
         admission: Admission,
         pin_key: bytes,
     ) -> None:
         self._pin_key = pin_key
-        self._book = book
-        self._desk = desk
+        self._view = view
+        self._stored, self._stops, self._returns = StoredPayments(view), PaymentStops(view), PaymentReturns(view)
+        self._pipeline = pipeline
         self._admission = admission
         self._barrier = barrier
         self._guard = guard
@@ -61,9 +69,8 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
             return payments_pb2.QuotePaymentsResponse(quotes=[await self._quoted(one) for one in request.payments])
 
     async def _quoted(self, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
-        if payment.original_receipt or payment.original_number:
-            payment = (await self._with_original(payments_pb2.MakePaymentRequest(payment=payment))).payment
-        return self._book.quote(payment)
+        await self._find_originals([payment])
+        return quote_of(self._view, payment)
 
     async def MakePayment(  # noqa: N802
         self, request: payments_pb2.MakePaymentRequest, context: Any
@@ -88,53 +95,43 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
             return response
 
     async def _pay_all(self, requests: Sequence[payments_pb2.MakePaymentRequest]) -> list[Result]:
-        if [one for one in requests if one.answer or one.payment.original_receipt or one.payment.original_number]:
-            if any(request.answer for request in requests):
-                await self._barrier()  # that nothing was asked is said by a proven leader alone
-            requests = [await self._with_original(request) for request in requests]
-        results: list[Result | None] = [None] * len(requests)
-        asks: list[tuple[Draft, str]] = []
-        places: list[int] = []
-        for place, request in enumerate(requests):
-            try:
-                draft = self._draft(request)
-            except InvalidRequestError as error:
-                results[place] = error
-                continue
-            if isinstance(draft, PaymentStatus):
-                results[place] = refusal(draft)
-                continue
-            asks.append((draft, request.pin))
-            places.append(place)
-        for place, result in zip(places, await self._desk.decide_all(asks), strict=True):
-            results[place] = result
-        told = [result for result in results if result is not None]
-        self._guard.count_answers(told)
-        return told
+        requests = list(requests)  # protobuf makes each item anew whenever it is read
+        payments = [request.payment for request in requests]
+        if any(request.answer for request in requests):
+            await self._barrier()  # only a proven leader may say that no question was asked
+        await self._find_originals(payments)
+        orders = [self._order(request, payment) for request, payment in zip(requests, payments, strict=True)]
+        signed = [(one, request.pin) for one, request in zip(orders, requests, strict=True) if isinstance(one, Order)]
+        decided = iter(await self._pipeline.decide_all(signed))
+        results = [next(decided) if isinstance(one, Order) else one for one in orders]
+        self._guard.count_answers(results)
+        return results
 
-    async def _with_original(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.MakePaymentRequest:
-        """The payment that a receipt or a number names, by its id; one of none leaves the id empty."""
-        payment, receipt = request.payment, request.payment.original_receipt.strip().upper()
-        if not (receipt or payment.original_number) or payment.original_payment_id:
-            return request
-        resolved = payments_pb2.MakePaymentRequest()
-        resolved.CopyFrom(request)
-        if not receipt:
-            numbered = self._book.returns.numbered
-            found_id = await asyncio.to_thread(
-                numbered, payment.currency, payment.payer_msisdn, payment.original_number
-            )
-            resolved.payment.original_payment_id = found_id
-            return resolved
+    def _order(self, request: payments_pb2.MakePaymentRequest, payment: payments_pb2.Payment) -> Order | Result:
+        """Or the reason why there is none."""
+        try:
+            payment_id = id_from_bytes(payment.payment_id, "payment.payment_id")
+            order = order_of(self._view, payment_id, payment, request.secret, request.answer)
+        except InvalidRequestError as error:
+            return error
+        return order if isinstance(order, Order) else refusal(order)
+
+    async def _find_originals(self, payments: Sequence[payments_pb2.Payment]) -> None:
+        """Where a receipt or a number names another payment, fill in its id; it stays empty if there is none."""
+        for payment in payments:
+            if payment.original_receipt.strip() and not payment.original_payment_id:
+                payment.original_payment_id = await self._id_of_receipt(payment.original_receipt)
+            elif payment.original_number and not payment.original_payment_id:
+                payment.original_payment_id = await asyncio.to_thread(
+                    self._returns.numbered, payment.currency, payment.payer_msisdn, payment.original_number
+                )
+
+    async def _id_of_receipt(self, receipt: str) -> bytes:
+        receipt = receipt.strip().upper()
         place = place_of(receipt)
-        if place is not None:
-            found = await asyncio.to_thread(self._book.stored.lookup_receipt, place, receipt)
-            resolved.payment.original_payment_id = found.payment.payment_id
-        return resolved
-
-    def _draft(self, request: payments_pb2.MakePaymentRequest) -> Draft | PaymentStatus:
-        payment_id = id_from_bytes(request.payment.payment_id, "payment.payment_id")
-        return self._book.draft(payment_id, request.payment, request.secret, request.answer)
+        if place is None:
+            return b""
+        return (await asyncio.to_thread(self._stored.lookup_receipt, place, receipt)).payment.payment_id
 
     async def LookupPayment(  # noqa: N802
         self, request: payments_pb2.LookupPaymentRequest, context: Any
@@ -152,9 +149,9 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
             await self._barrier()
             if place is not None:
                 receipt = request.receipt.strip().upper()
-                found = await asyncio.to_thread(self._book.stored.lookup_receipt, place, receipt)
+                found = await asyncio.to_thread(self._stored.lookup_receipt, place, receipt)
             else:
-                found = self._book.stored.lookup(payment_id)
+                found = self._stored.lookup(payment_id)
             return self._for_phone(found, request.msisdn) if is_edge and found.found else found
 
     def _for_phone(self, found: payments_pb2.LookupPaymentResponse, msisdn: str) -> payments_pb2.LookupPaymentResponse:
@@ -165,8 +162,8 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
             return found
         payment = found.payment
         currencies = {payment.currency, payment.payee_currency or payment.currency}
-        own = {self._book.customer(currency, msisdn) for currency in currencies}
-        payer, payee = self._book.stored.parties_of(payment.payment_id)
+        own = {self._view.parties.customer(currency, msisdn) for currency in currencies}
+        payer, payee = self._stored.parties_of(payment.payment_id)
         if payer not in own:
             if payee not in own or not payee:
                 return payments_pb2.LookupPaymentResponse()
@@ -183,10 +180,8 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
             if request.payment_id:
                 id_from_bytes(request.payment_id, "payment_id")
             elif request.receipt:
-                payment = payments_pb2.Payment(original_receipt=request.receipt)
-                named = await self._with_original(payments_pb2.MakePaymentRequest(payment=payment))
-                request.payment_id = named.payment.original_payment_id
-            return await self._book.stops.stop(request, self._admission)
+                request.payment_id = await self._id_of_receipt(request.receipt)
+            return await self._stops.stop(request, self._admission)
 
     async def ListStoppable(  # noqa: N802
         self, request: payments_pb2.ListStoppableRequest, context: Any
@@ -194,7 +189,7 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
         """Without the PIN: a stop gives back to the same account, and time is short."""
         async with self._guard.call("ListStoppable", context):
             await self._barrier()
-            found = self._book.stops.of_customer(request.currency, request.msisdn)
+            found = self._stops.of_customer(request.currency, request.msisdn)
             return payments_pb2.ListStoppableResponse(payments=found)
 
     async def ListReturnable(  # noqa: N802
@@ -203,7 +198,7 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
         """Without the PIN: the same phone has it all by SMS."""
         async with self._guard.call("ListReturnable", context):
             await self._barrier()
-            found = await asyncio.to_thread(self._book.returns.of_customer, request.currency, request.msisdn)
+            found = await asyncio.to_thread(self._returns.of_customer, request.currency, request.msisdn)
             return payments_pb2.ListReturnableResponse(payments=found)
 
     async def CheckBalance(  # noqa: N802
@@ -211,29 +206,29 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
     ) -> payments_pb2.CheckBalanceResponse:
         async with self._guard.call("CheckBalance", context, leader_only=True):
             request_id = id_from_bytes(request.request_id, "request_id")
-            draft = self._book.balance_draft(request_id, request.msisdn, request.currency)
-            if isinstance(draft, PaymentStatus):
-                return payments_pb2.CheckBalanceResponse(status=draft, status_name=draft.name.lower())
-            outcome = await self._desk.decide(draft, request.pin)
+            order = own_account.check_balance(self._view, request_id, request.msisdn, request.currency)
+            if isinstance(order, PaymentStatus):
+                return payments_pb2.CheckBalanceResponse(status=order, status_name=order.name.lower())
+            outcome = await self._pipeline.decide(order, request.pin)
             response = payments_pb2.CheckBalanceResponse(
                 status=outcome.status, status_name=outcome.status_name, pin_tries_left=outcome.pin_tries_left
             )
             if outcome.status == PaymentStatus.OK:
                 response.as_of_position = await self._barrier()
-                row = self._book.columns[draft.payer_account].copy()
+                row = self._view.store.columns[order.payer_account].copy()
                 response.balance_minor = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
                 response.available_minor = response.balance_minor - int(row[Column.DEBITS_PENDING])
-                response.name = self._book.name_of(draft.payer_account)
-                response.recent.extend(
-                    self._book.recent(draft.payer_account, min(request.recent_max, RECENT_PAYMENTS_MAX))
-                )
+                response.name = self._view.parties.name_of(order.payer_account)
+                if count := min(request.recent_max, RECENT_PAYMENTS_MAX):
+                    recent = recent_payments(self._view.store, self._view.parties, order.payer_account, count)
+                    response.recent.extend(recent)
             return response
 
     async def ChangePin(  # noqa: N802
         self, request: payments_pb2.ChangePinRequest, context: Any
     ) -> payments_pb2.OwnAccountResponse:
         async with self._guard.call("ChangePin", context, leader_only=True):
-            account = self._book.customer(request.currency, request.msisdn)
+            account = self._view.parties.customer(request.currency, request.msisdn)
             change = raft_pb2.SetPinVerifier(pin_verifier=pin_rules.verifier(self._pin_key, account, request.new_pin))
             problem = PaymentStatus.OK
             if pin_rules.problem_with(request.new_pin):
@@ -257,16 +252,16 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
     ) -> payments_pb2.OwnAccountResponse:
         request_id = id_from_bytes(request.request_id, "request_id")
         command.request_id = request.request_id
-        draft = self._book.own_account_draft(request_id, request.msisdn, request.currency, command, problem)
-        if isinstance(draft, PaymentStatus):
-            return payments_pb2.OwnAccountResponse(status=draft, status_name=draft.name.lower())
+        order = own_account.change(self._view, request_id, request.msisdn, request.currency, command, problem)
+        if isinstance(order, PaymentStatus):
+            return payments_pb2.OwnAccountResponse(status=order, status_name=order.name.lower())
         is_from_another = isinstance(request, payments_pb2.BlockAccountRequest) and _is_from_another(request)
         if is_from_another:
-            self._book.other_phones.count(draft)
-        outcome = await self._desk.decide(draft, request.pin)
+            order = own_account.from_other_phone(self._view, order)
+        outcome = await self._pipeline.decide(order, request.pin)
         status, tries_left = PaymentStatus(outcome.status), outcome.pin_tries_left
         if is_from_another and status is PaymentStatus.PIN_WRONG:
-            tries_left = self._book.other_phones.tries_left(draft.signer_account)
+            tries_left = own_account.other_phones_tries_left(self._view, order.signer_account)
             status = status if tries_left else PaymentStatus.PIN_LOCKED
         return payments_pb2.OwnAccountResponse(
             status=status, status_name=status.name.lower(), pin_tries_left=tries_left, position=outcome.position
@@ -277,7 +272,7 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
     ) -> payments_pb2.SetLanguageResponse:
         async with self._guard.call("SetLanguage", context, leader_only=True):
             id_from_bytes(request.request_id, "request_id")
-            account = self._book.customer(request.currency, request.msisdn)
+            account = self._view.parties.customer(request.currency, request.msisdn)
             if not account:
                 status = PaymentStatus.PAYER_NOT_FOUND
                 return payments_pb2.SetLanguageResponse(status=status, status_name=status.name.lower())
@@ -303,8 +298,8 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
             return payments_pb2.GetLanguagesResponse(languages=[self._language(one) for one in request.customers])
 
     def _language(self, customer: payments_pb2.GetLanguageRequest) -> payments_pb2.GetLanguageResponse:
-        account = self._book.customer(customer.currency, customer.msisdn)
-        return payments_pb2.GetLanguageResponse(language=self._book.language_of(account))
+        account = self._view.parties.customer(customer.currency, customer.msisdn)
+        return payments_pb2.GetLanguageResponse(language=self._view.parties.language_of(account))
 
 
 _OF_COMMAND = {

@@ -1,13 +1,11 @@
 """Sends that their payer may still stop: which ones there are, and stopping one.
 
-Under a tariff with `stop_s` the money of a send is reserved, without a time-out: a stop voids it, or stop_runner
+Under a tariff with `stop_s` the money of a send is reserved, without a time-out: a stop voids it, or runners/stops.py
 posts it once the time is over. Both end the same transfers under the same ids, so the log lets one of them win and
 tells the other that it came second. As long as nothing is posted a stop is taken, also when its time was over.
 """
 
 from __future__ import annotations
-
-from collections.abc import Callable
 
 from kibubu.payments.v1 import payments_pb2
 
@@ -18,13 +16,12 @@ from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.gsma import gsma_error
 from node.payments.plan import pack_stop_end, stop_end_id
 from node.payments.receipts import receipt_of
-from node.payments.tariffs import Tariffs
 from node.service.calls.admission import Admission
 from node.service.calls.errors import NotAppliedError
 from node.service.limits import STOPPABLE_SHOWN_MAX
-from node.service.payments.parties import PaymentParties, normalised
-from node.service.payments.past import PaymentPast, id_of
-from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.service.payments.past import id_of, payment_id_of
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import StoredPayment
 
 _Response = payments_pb2.StopPaymentResponse
 _NUMBERS = 900  # of three digits
@@ -32,28 +29,24 @@ LOOKED_AT_MAX = 100  # of what a payer has waiting without a time-out, as others
 
 
 class PaymentStops:
-    def __init__(
-        self, store: LedgerStore, past: PaymentPast, parties: PaymentParties, tariffs: Tariffs,
-        time_ns: Callable[[], int],
-    ) -> None:  # fmt: skip
-        self._store = store
-        self._past = past
-        self._parties = parties
-        self._tariffs = tariffs
-        self._time_ns = time_ns
+    def __init__(self, view: LedgerView) -> None:
+        self._store = view.store
+        self._past = view.past
+        self._parties = view.parties
+        self._time_ns = view.time_ns
 
     async def stop(self, request: payments_pb2.StopPaymentRequest, admission: Admission) -> _Response:
         """`request` names the payment by id or number. Raises a ServiceError where there is no answer."""
-        account = self._account(request.currency, request.payer_msisdn)
+        account = self._parties.customer(request.currency, request.payer_msisdn)
         if not account:
-            return _told(PaymentStatus.PAYER_NOT_FOUND)
+            return _response(PaymentStatus.PAYER_NOT_FOUND)
         stored = self._past.named(request.payment_id) if request.payment_id else self._numbered(account, request.number)
         if stored is None:
-            return _told(PaymentStatus.ORIGINAL_NOT_FOUND)
+            return _response(PaymentStatus.ORIGINAL_NOT_FOUND)
         if int(stored.record["payer_account"]) != account:
-            return _told(PaymentStatus.PAYER_IS_NO_PARTY_OF_THE_ORIGINAL)
+            return _response(PaymentStatus.PAYER_IS_NO_PARTY_OF_THE_ORIGINAL)
         if not is_stoppable(stored):
-            return _told(PaymentStatus.CANNOT_BE_STOPPED)
+            return _response(PaymentStatus.CANNOT_BE_STOPPED)
         response = await self._void(stored, admission)
         response.payment.CopyFrom(self.described(stored))
         row = self._store.columns[account]
@@ -70,19 +63,19 @@ class PaymentStops:
             replies = (await admission.submit(transfers=packed)).replies
             if not int(replies["status"][0]):
                 duplicate = bool(int(replies["flags"][0]) & OutcomeFlag.DUPLICATE)
-                return _told(PaymentStatus.OK, position=int(replies["position"][0]), duplicate=duplicate)
+                return _response(PaymentStatus.OK, position=int(replies["position"][0]), duplicate=duplicate)
         end = self._past.end(stored)
         if end == layout.ACTIVE:
             raise NotAppliedError("the ledger refused the stop; ask again")  # it has another id then
         if end == layout.POSTED:
-            return _told(PaymentStatus.TOO_LATE_TO_STOP)
+            return _response(PaymentStatus.TOO_LATE_TO_STOP)
         ended_by = self._store.lookup_transfer(stop_end_id(payment_id, tries))
-        return _told(PaymentStatus.OK, position=ended_by.position if ended_by is not None else 0, duplicate=True)
+        return _response(PaymentStatus.OK, position=ended_by.position if ended_by is not None else 0, duplicate=True)
 
     # --- what there is ------------------------------------------------------------------------------------------------
 
     def of_customer(self, currency: str, msisdn: str) -> list[payments_pb2.Stoppable]:
-        account = self._account(currency, msisdn)
+        account = self._parties.customer(currency, msisdn)
         return [self.described(stored) for stored in self._waiting(account)] if account else []
 
     def left_ms(self, stored: StoredPayment) -> int:
@@ -105,9 +98,6 @@ class PaymentStops:
             number=number_of(payment_id),
         )
 
-    def _account(self, currency: str, msisdn: str) -> int:
-        return self._parties.account(self._tariffs.ledger_of(currency), "msisdn", normalised(msisdn))
-
     def _numbered(self, account: int, number: int) -> StoredPayment | None:
         waits = (stored for stored in self._waiting(account) if number_of(id_of(stored)) == number)
         return next(waits, None) or self._ended_just_now(account, number)
@@ -117,7 +107,7 @@ class PaymentStops:
         history says which."""
         for transfer in self._store.statement(account, 0, LOOKED_AT_MAX):
             if int(transfer.record["code"]) == TransferCode.STOP_END:
-                payment_id = int(transfer.record["group_id_hi"]) << 64 | int(transfer.record["group_id_lo"])
+                payment_id = payment_id_of(transfer)
                 if number_of(payment_id) == number:
                     return self._past.payment(payment_id)
         return None
@@ -127,8 +117,8 @@ class PaymentStops:
         found: list[StoredPayment] = []
         references = self._store.waiting_references((TransferCode.PRINCIPAL,), debit_account=account, timed=False)
         for reference in references[: -LOOKED_AT_MAX - 1 : -1]:
-            record = self._store.transfer_at(reference).record
-            stored = self._past.payment(int(record["group_id_hi"]) << 64 | int(record["group_id_lo"]))
+            transfer = self._store.transfer_at(reference)
+            stored = self._past.payment(payment_id_of(transfer))
             if stored is not None and is_stoppable(stored):
                 found.append(stored)
             if len(found) == STOPPABLE_SHOWN_MAX:
@@ -147,7 +137,7 @@ def number_of(payment_id: int) -> int:
     return 1_000 - _NUMBERS + payment_id % _NUMBERS
 
 
-def _told(status: PaymentStatus, *, position: int = 0, duplicate: bool = False) -> _Response:
+def _response(status: PaymentStatus, *, position: int = 0, duplicate: bool = False) -> _Response:
     error = gsma_error(status)
     return _Response(
         status=status, status_name=status.name.lower(), gsma_category=error.category, gsma_code=error.code,

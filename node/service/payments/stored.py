@@ -16,24 +16,23 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCod
 from node.payments.kinds import KINDS, Agent, KindTerms, terms_of
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.receipts import POSITIONS, Place
-from node.payments.tariffs import Tariffs
-from node.service.payments.drafts import Draft
-from node.service.payments.outcomes import (
+from node.service.payments.order import Order
+from node.service.payments.past import id_of, original_of
+from node.service.payments.requests import PayRequests
+from node.service.payments.stages.outcome import (
     Legs,
+    add_details,
+    add_question,
     add_receipt,
+    add_stop_time,
     judge_by_legs,
     model_name,
     refusal,
-    tell_question,
-    tell_special,
-    tell_stop,
 )
-from node.service.payments.parties import PaymentParties
-from node.service.payments.past import PaymentPast, id_of, original_of
-from node.service.payments.requests import PayRequests
 from node.service.payments.stops import PaymentStops
-from node.service.payments.usage import tell_limit
-from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.service.payments.usage import add_limit
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import StoredPayment
 
 _ENDS = {
     0: payments_pb2.PAYMENT_END_UNSPECIFIED,
@@ -52,34 +51,30 @@ _VOID = int(TransferFlag.VOID)
 
 
 class StoredPayments:
-    def __init__(
-        self, store: LedgerStore, past: PaymentPast, parties: PaymentParties, stops: PaymentStops,
-        requests: PayRequests, tariffs: Tariffs,
-    ) -> None:  # fmt: skip
-        self._store = store
-        self._past = past
-        self._parties = parties
-        self._stops = stops
-        self._requests = requests
-        self._tariffs = tariffs
+    def __init__(self, view: LedgerView) -> None:
+        self._store = view.store
+        self._past = view.past
+        self._parties = view.parties
+        self._tariffs = view.tariffs
+        self._stops = PaymentStops(view)
+        self._requests = PayRequests(view)
 
-    def known(self, drafts: Iterable[Draft]) -> set[int]:
+    def known(self, orders: Iterable[Order]) -> set[int]:
         """The ids that were used before."""
-        ids = [draft.payment_id for draft in drafts]
+        ids = [order.payment_id for order in orders]
         references = self._store.payment_references(ids)
         return {number for number, reference in zip(ids, references, strict=True) if reference}
 
-    def outcome_of(self, draft: Draft) -> payments_pb2.Outcome | None:
+    def outcome_of(self, order: Order) -> payments_pb2.Outcome | None:
         """The first outcome of this id, or that it was used for something else; None = a new id."""
-        stored = self._store.lookup_payment(draft.payment_id)
+        stored = self._store.lookup_payment(order.payment_id)
         if stored is None:
             return None
-        if int(stored.record["content_hash"]) != draft.content_hash:
+        if int(stored.record["content_hash"]) != order.content_hash:
             return refusal(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
         outcome = self._of_stored(stored)
         outcome.duplicate = True
-        if draft.special is not None:
-            tell_special(outcome, draft.special)
+        add_details(outcome, order)
         return outcome
 
     def _of_stored(self, stored: StoredPayment) -> payments_pb2.Outcome:
@@ -111,14 +106,14 @@ class StoredPayments:
             outcome, PaymentStatus(int(record["status"])), Legs.of(stored.legs, stored.transfers, self._past),
             slice(0, len(stored.legs)), terms, payer_account, signer_account,
         )  # fmt: skip
-        self.tell_who_was_first(outcome, id_of(stored))
-        tell_question(outcome, int(record["question"]))
+        self.correct_already_paid(outcome, id_of(stored))
+        add_question(outcome, int(record["question"]))
         add_receipt(outcome, stored.offset, int(record["ledger"]))
-        tell_stop(outcome, int(record["stop_s"]))
-        tell_limit(outcome, self._store.columns[payer_account], self._store.tiers, stored.timestamp_ns)
+        add_stop_time(outcome, int(record["stop_s"]))
+        add_limit(outcome, self._store.columns[payer_account], self._store.tiers, stored.timestamp_ns)
         return outcome
 
-    def tell_who_was_first(self, outcome: payments_pb2.Outcome, payment_id: int) -> None:
+    def correct_already_paid(self, outcome: payments_pb2.Outcome, payment_id: int) -> None:
         """That an id was used, or a reservation had ended, does not say that somebody else was paid."""
         stored = self._store.lookup_payment(payment_id) if outcome.status in _SOMEBODY_WAS_PAID else None
         if stored is None:
@@ -160,7 +155,8 @@ class StoredPayments:
         if kind == PaymentKind.PAY_REQUEST:
             original = self._requests.paid_by(stored)
         else:
-            original = original_of(self._store, reference.encode()) if terms is not None and terms.is_special else b""
+            is_about_another = terms is not None and terms.reference_is_payment
+            original = original_of(self._store, reference.encode()) if is_about_another else b""
             reference = "" if original else reference
         to_number = terms is not None and terms.reference_is_payee
         payee_key = terms.payee_key if terms is not None else ""

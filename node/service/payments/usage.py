@@ -46,15 +46,15 @@ def usage_of(row: Any, tiers: Tiers, now_ns: int) -> ledger_pb2.Usage | None:
     )
 
 
-def tell_limit(
-    told: payments_pb2.Outcome | payments_pb2.QuotePaymentResponse, row: Any, tiers: Tiers, now_ns: int
+def add_limit(
+    response: payments_pb2.Outcome | payments_pb2.QuotePaymentResponse, row: Any, tiers: Tiers, now_ns: int
 ) -> None:
     """Where a limit of the payer's tier refused it: which number, and what the payer can still pay on that day. `row`:
     the payer's."""
-    limit = _LIMITS.get(told.status)
+    limit = _LIMITS.get(response.status)
     used = usage_of(row, tiers, now_ns) if limit is not None else None
     if limit is None or used is None:
         return
     if used.left_today_minor >= 0:
-        told.payer_left_today_minor = used.left_today_minor
-    told.payer_limit_minor = int(tiers.rows_at(now_ns)[used.tier, limit])
+        response.payer_left_today_minor = used.left_today_minor
+    response.payer_limit_minor = int(tiers.rows_at(now_ns)[used.tier, limit])

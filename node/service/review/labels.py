@@ -15,8 +15,8 @@ from kibubu.review.v1 import review_pb2
 
 from node.ledger.history import Document
 from node.service.payments.questions import CUSTOMER
-from node.service.review.book import ReviewBook
 from node.service.review.opinions import KIND as OPINIONS
+from node.service.review.queue import ReviewQueue
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 KIND = "fraud_label"
@@ -53,10 +53,10 @@ def _parse(body: bytes) -> tuple[bool, str]:
     return _LABELS[label], source
 
 
-class LabelBook:
-    def __init__(self, store: LedgerStore, book: ReviewBook) -> None:
+class Labels:
+    def __init__(self, store: LedgerStore, queue: ReviewQueue) -> None:
         self._store = store
-        self._book = book
+        self._queue = queue
 
     def page(self, token: str, size: int, until_ns: int) -> tuple[list[review_pb2.Label], str]:
         """Labels given until then (0 = all), and the token of the next page, "" = there is none. `token`: kind:key.
@@ -87,14 +87,14 @@ class LabelBook:
                 label.is_fraud, label.source = _parse(document.body)
                 yield _of_payment(label, stored)
             return
-        held = self._book.held(number)
-        verdict = _DECIDED.get(self._book.state(held)) if held is not None else None
+        held = self._queue.held(number)
+        verdict = _DECIDED.get(self._queue.state(held)) if held is not None else None
         if held is None or verdict is None:
             return
-        described = self._book.describe(held)
+        described = self._queue.describe(held)
         label.payment_id = described.payment_id
-        said = self._store.document(KIND, described.payment_id.hex())
-        if said is not None and said.author != CUSTOMER:
+        label_document = self._store.document(KIND, described.payment_id.hex())
+        if label_document is not None and label_document.author != CUSTOMER:
             return
         label.is_fraud, label.source = verdict, "verdict"
         label.payment_time_ns, label.amount_minor = described.held_time_ns, described.amount_minor
@@ -104,8 +104,8 @@ class LabelBook:
 
     def _is_overruled(self, document: Document, number: int) -> bool:
         """An analyst who has spoken with the customer knows better than the answer on the phone."""
-        held = self._book.held(number) if document.author == CUSTOMER else None
-        return held is not None and self._book.state(held) in _DECIDED
+        held = self._queue.held(number) if document.author == CUSTOMER else None
+        return held is not None and self._queue.state(held) in _DECIDED
 
 
 def _of_payment(label: review_pb2.Label, stored: StoredPayment) -> review_pb2.Label:

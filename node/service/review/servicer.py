@@ -15,14 +15,15 @@ from node.service.calls.errors import InvalidRequestError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.limits import ANALYST_BYTES_MAX, REVIEW_COMMENT_BYTES_MAX, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
-from node.service.payments.outcomes import refusal
+from node.service.payments.kinds.reversals import propose_reversal
 from node.service.payments.past import id_of
-from node.service.review.book import ReviewBook, maker_of
-from node.service.review.desk import ReviewDesk
-from node.service.review.labels import LabelBook
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.stages.outcome import refusal
+from node.service.payments.view import LedgerView
+from node.service.review.labels import Labels
 from node.service.review.opinions import REFUSE, RELEASE, Opinion
+from node.service.review.queue import ReviewQueue, maker_of
+from node.service.review.verdicts import Verdicts
 from node.storage.books.held_chains import HeldChain
 
 _DONE = {
@@ -35,20 +36,20 @@ _VERDICTS = {review_pb2.VERDICT_RELEASE: RELEASE, review_pb2.VERDICT_REFUSE: REF
 class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
     def __init__(
         self,
-        book: ReviewBook,
+        queue: ReviewQueue,
         admission: Admission,
         barrier: ReadBarrier,
         guard: Guard,
-        payments: PaymentBook,
-        desk: PaymentDesk,
-        decider: ReviewDesk,
-        labels: LabelBook,
+        view: LedgerView,
+        pipeline: PaymentPipeline,
+        verdicts: Verdicts,
+        labels: Labels,
     ) -> None:
-        self._book = book
+        self._queue = queue
         self._labels = labels
-        self._decider = decider
-        self._payments = payments
-        self._desk = desk
+        self._verdicts = verdicts
+        self._view = view
+        self._pipeline = pipeline
         self._admission = admission
         self._barrier = barrier
         self._guard = guard
@@ -59,7 +60,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         async with self._guard.call("ListHeldPayments", context):
             size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
             await self._barrier()
-            payments, total = self._book.waiting(size)
+            payments, total = self._queue.waiting(size)
             return review_pb2.ListHeldPaymentsResponse(payments=payments, waiting_total=total)
 
     async def GetHeldPayment(  # noqa: N802
@@ -68,16 +69,16 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         async with self._guard.call("GetHeldPayment", context):
             payment_id = id_from_bytes(request.payment_id, "payment_id")
             await self._barrier()
-            stored = self._book.held(payment_id)
+            stored = self._queue.held(payment_id)
             if stored is None:
                 return review_pb2.GetHeldPaymentResponse(found=False)
-            payer, payee = self._book.parties(stored)
+            payer, payee = self._queue.parties(stored)
             return review_pb2.GetHeldPaymentResponse(
                 found=True,
-                payment=self._book.describe(stored),
-                payer_history=self._book.history(payer),
-                payee_history=self._book.history(payee),
-                links=self._book.links(stored),
+                payment=self._queue.describe(stored),
+                payer_history=self._queue.history(payer),
+                payee_history=self._queue.history(payee),
+                links=self._queue.links(stored),
             )
 
     async def DecideHeldPayment(  # noqa: N802
@@ -89,15 +90,15 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 raise InvalidRequestError("verdict: must be release or refuse")
             analyst = _person(request.analyst, "analyst", context).decode()
             await self._barrier()
-            stored = self._book.held(payment_id)
+            stored = self._queue.held(payment_id)
             if stored is None:
                 raise InvalidRequestError("payment_id: no held payment has this id")
             # Any member of a chain leads here, and opinions are counted of the whole; of a payment that was challenged,
             # what became of the answer is held.
             payment_id = stored.ids[0] if isinstance(stored, HeldChain) else id_of(stored)
-            waits = self._book.state(stored) == review_pb2.REVIEW_STATE_WAITING
+            waits = self._queue.state(stored) == review_pb2.REVIEW_STATE_WAITING
             opinion = Opinion(analyst, _VERDICTS[request.verdict], _comment(request.comment))
-            decided = await self._decider.decide(stored, payment_id, opinion, waits=waits)
+            decided = await self._verdicts.decide(stored, payment_id, opinion, waits=waits)
             if decided.reply is None:
                 return review_pb2.DecideHeldPaymentResponse(
                     status_name=status_name(Status.OK),
@@ -109,7 +110,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             return review_pb2.DecideHeldPaymentResponse(
                 status=status,
                 status_name=status_name(status),
-                state=_DONE[request.verdict] if status is Status.OK else self._book.state(stored),
+                state=_DONE[request.verdict] if status is Status.OK else self._queue.state(stored),
                 duplicate=bool(int(first["flags"]) & OutcomeFlag.DUPLICATE),
                 position=int(first["position"]),
             )
@@ -132,7 +133,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         async with self._guard.call("ListReversals", context):
             size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
             await self._barrier()
-            reversals, total = self._book.reversals(size)
+            reversals, total = self._queue.reversals(size)
             return review_pb2.ListReversalsResponse(reversals=reversals, waiting_total=total)
 
     async def ProposeReversal(  # noqa: N802
@@ -144,12 +145,12 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             maker = _person(request.maker, "maker", context)
             if not payment_id:
                 raise InvalidRequestError("payment_id: must not be zero")
-            draft = self._payments.reversals.propose(
-                payment_id, original_id, request.amount_minor, maker, return_fee=request.return_fee
+            order = propose_reversal(
+                self._view, payment_id, original_id, request.amount_minor, maker, return_fee=request.return_fee
             )
-            if isinstance(draft, PaymentStatus):
-                return review_pb2.ProposeReversalResponse(outcome=refusal(draft))
-            return review_pb2.ProposeReversalResponse(outcome=await self._desk.decide(draft, ""))
+            if isinstance(order, PaymentStatus):
+                return review_pb2.ProposeReversalResponse(outcome=refusal(order))
+            return review_pb2.ProposeReversalResponse(outcome=await self._pipeline.decide(order, ""))
 
     async def DecideReversal(  # noqa: N802
         self, request: review_pb2.DecideReversalRequest, context: Any
@@ -160,7 +161,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 raise InvalidRequestError("verdict: must be release or refuse")
             approver = _person(request.approver, "approver", context)
             await self._barrier()
-            stored = self._book.reversal(payment_id)
+            stored = self._queue.reversal(payment_id)
             if stored is None:
                 raise InvalidRequestError("payment_id: no reversal that reserved money has this id")
             if approver == maker_of(stored):
@@ -168,13 +169,13 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             release = request.verdict == review_pb2.VERDICT_RELEASE
             end = TransferFlag.POST if release else TransferFlag.VOID
             narrative = (b"approve:" if release else b"refuse:") + approver
-            packed = self._payments.past.pack_end(stored, narrative, end, TransferCode.REVERSAL_END)
-            first = (await self._decider.end(packed))[0]
+            packed = self._view.past.pack_end(stored, narrative, end, TransferCode.REVERSAL_END)
+            first = (await self._verdicts.end(packed))[0]
             status = Status(int(first["status"]))
             return review_pb2.DecideReversalResponse(
                 status=status,
                 status_name=status_name(status),
-                state=_DONE[request.verdict] if status is Status.OK else self._book.state(stored),
+                state=_DONE[request.verdict] if status is Status.OK else self._queue.state(stored),
                 duplicate=bool(int(first["flags"]) & OutcomeFlag.DUPLICATE),
                 position=int(first["position"]),
             )

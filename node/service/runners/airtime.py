@@ -19,9 +19,10 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.service.calls.admission import Admission
 from node.service.calls.errors import ServiceError
-from node.service.payments.airtime import AirtimeProvider, Purchase, TopUp
-from node.service.payments.book import PaymentBook
 from node.service.payments.past import id_of
+from node.service.payments.providers import AirtimeProvider, Purchase, TopUp
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView
 from node.service.runners.background import repeat
 from node.service.runners.log_follower import LogFollower
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
@@ -46,14 +47,15 @@ class AirtimeRunner:
         self,
         consensus: Consensus,
         store: LedgerStore,
-        book: PaymentBook,
+        view: LedgerView,
         admission: Admission,
         provider: AirtimeProvider,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         self._consensus = consensus
         self._store = store
-        self._book = book
+        self._view = view
+        self._stored = StoredPayments(view)
         self._admission = admission
         self._provider = provider
         self._monotonic = monotonic
@@ -81,8 +83,8 @@ class AirtimeRunner:
         return sum(await asyncio.gather(*map(self._settle, due)))
 
     async def _settle(self, one: _Waiting) -> int:
-        stored = self._book.past.payment(one.payment_id)
-        if stored is None or self._book.past.end(stored) != layout.ACTIVE:
+        stored = self._view.past.payment(one.payment_id)
+        if stored is None or self._view.past.end(stored) != layout.ACTIVE:
             return 0  # its time was up
         answer = await self._ask(stored)
         end = _END.get(answer)
@@ -92,21 +94,21 @@ class AirtimeRunner:
             return 0
         try:
             narrative = b"provider:" + answer.name.lower().encode()
-            packed = self._book.past.pack_end(stored, narrative, end, TransferCode.PROVIDER_END)
+            packed = self._view.past.pack_end(stored, narrative, end, TransferCode.PROVIDER_END)
             applied = await self._admission.submit(transfers=packed)
         except ServiceError as error:
             _log.warning("a purchase of airtime waits on: %s", type(error).__name__)
             heapq.heappush(self._waiting, one)
             return 0
         if int(applied.replies["status"][0]):
-            if self._book.past.end(stored) == layout.ACTIVE:
+            if self._view.past.end(stored) == layout.ACTIVE:
                 heapq.heappush(self._waiting, one)  # the ledger refused it for another reason: again, under another id
                 return 0
             _log.error("airtime: payment %032x was %s, and its reservation had ended", id_of(stored), answer.name)
         return 1
 
     async def _ask(self, stored: StoredPayment) -> TopUp:
-        request = self._book.stored.described(stored).payment
+        request = self._stored.described(stored).payment
         purchase = Purchase(request.payment_id, request.payee, request.amount_minor, request.currency)
         try:
             return await asyncio.wait_for(self._provider.top_up(purchase), ANSWER_S)

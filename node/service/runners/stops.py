@@ -85,9 +85,9 @@ class StopRunner:
         statuses = (await self._admission.submit(transfers=b"".join(packed))).replies["status"].tolist()
         posted = at = 0
         for when, payment_id, legs, tries in due:
-            told, at = statuses[at : at + legs], at + legs
-            posted += not told[0]
-            if any(status in _USED for status in told) and self._still_waits(payment_id):  # else it was stopped
+            leg_statuses, at = statuses[at : at + legs], at + legs
+            posted += not leg_statuses[0]
+            if any(status in _USED for status in leg_statuses) and self._still_waits(payment_id):  # else it was stopped
                 heapq.heappush(self._due, (when, payment_id, legs, tries + 1))
         return posted
 

@@ -17,12 +17,15 @@ from node.consensus.contract import Consensus
 from node.ledger import layout
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.service.calls.errors import ServiceError
-from node.service.payments.book import PaymentBook
-from node.service.payments.desk import PaymentDesk
+from node.service.payments.kinds.vouchers import to_account
+from node.service.payments.order import Order
 from node.service.payments.past import payment_id_of
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.stages.clearance import dry_run
+from node.service.payments.view import LedgerView
 from node.service.runners.background import repeat
 from node.service.runners.log_follower import LogFollower, Reserved
-from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.storage.books.ledger_store import LedgerStore
 
 _log = logging.getLogger("kibubu.service")
 POLL_S = 0.2
@@ -35,13 +38,13 @@ TIDIED_MIN = 10_000  # numbers
 
 class VoucherPayer:
     def __init__(
-        self, consensus: Consensus, store: LedgerStore, book: PaymentBook, desk: PaymentDesk,
+        self, consensus: Consensus, store: LedgerStore, view: LedgerView, pipeline: PaymentPipeline,
         time_ns: Callable[[], int] = time.time_ns,
     ) -> None:  # fmt: skip
         self._consensus = consensus
         self._store = store
-        self._book = book
-        self._desk = desk
+        self._view = view
+        self._pipeline = pipeline
         self._time_ns = time_ns
         self._log = LogFollower(
             store, (TransferCode.VOUCHER,), lambda payments: payments["status"] == PaymentStatus.VOUCHER_WAITS,
@@ -82,7 +85,7 @@ class VoucherPayer:
 
     def _account(self, voucher: Any) -> int:
         """Of the number that this payment's record names; 0 = there is none."""
-        return self._book.parties.account(int(voucher["ledger"]), "msisdn", _phone(voucher))
+        return self._view.parties.account(int(voucher["ledger"]), "msisdn", _phone(voucher))
 
     def _file(self, reference: int, voucher: Any) -> None:
         phone = _phone(voucher)
@@ -105,23 +108,23 @@ class VoucherPayer:
 
     async def _pay(self, reference: int) -> int:
         leg = self._store.transfer_at(reference)
-        voucher = self._book.past.payment(payment_id_of(leg))
-        if voucher is None or self._book.past.end(voucher) != layout.ACTIVE:
+        voucher = self._view.past.payment(payment_id_of(leg))
+        if voucher is None or self._view.past.end(voucher) != layout.ACTIVE:
             return 0
         account = self._account(voucher.record)
         if not account:  # registered in another currency, or gone again
             self._file(reference, voucher.record)
             return 0
-        trial = self._book.vouchers.to_account(voucher, account)
-        self._book.check_all([(trial, "")], self._time_ns())
-        is_paid = not trial.is_refused and await self._is_paid(voucher, account)
+        order = to_account(self._view, voucher, account)
+        (clearance,) = dry_run(self._view, [order], self._time_ns())
+        is_paid = not clearance.refusal and await self._is_paid(order)
         if not is_paid:
             self._refused.append(reference)
         return int(is_paid)
 
-    async def _is_paid(self, voucher: StoredPayment, account: int) -> bool:
+    async def _is_paid(self, order: Order) -> bool:
         try:
-            outcome = await self._desk.decide(self._book.vouchers.to_account(voucher, account), "")
+            outcome = await self._pipeline.decide(order, "")
         except ServiceError as error:
             _log.warning("a voucher waits on: %s", type(error).__name__)
             return False

@@ -61,7 +61,7 @@ class RawEnds:
     async def judge(self, transfers: Records) -> tuple[Statuses, Int64s]:
         """What each is told, and where those stand whose reservation is not in the ledger: `judge_late` must look at
         these once more where they are not submitted in the same turn of the loop."""
-        told = np.where(_IS_THE_PLATFORMS[transfers["code"]], int(Status.CODE_IS_FOR_THE_PLATFORM_ALONE), 0)
+        refusals = np.where(_IS_THE_PLATFORMS[transfers["code"]], int(Status.CODE_IS_FOR_THE_PLATFORM_ALONE), 0)
         ends = np.flatnonzero(transfers["flags"] & _ENDS)
         references = self._store.references(_named(transfers[ends]))
         known = references != 0
@@ -69,24 +69,24 @@ class RawEnds:
             reserved_for = await asyncio.to_thread(self._store.reserved_for, references[known])
         else:
             reserved_for = self._store.reserved_for(references[known])
-        _tell(told, ends[known], reserved_for)
+        _refuse(refusals, ends[known], reserved_for)
         late = ends[~known]
-        self.judge_late(transfers, late, told)
-        return told, late
+        self.judge_late(transfers, late, refusals)
+        return refusals, late
 
-    def judge_late(self, transfers: Records, ends: Int64s, told: Statuses) -> None:
+    def judge_late(self, transfers: Records, ends: Int64s, refusals: Statuses) -> None:
         """Those at `ends`; `transfers` may have been scored meanwhile, and some of them be held."""
         if not len(ends):
             return
         named = _named(transfers[ends])
         references = self._store.references(named)
         known = references != 0
-        _tell(told, ends[known], self._store.reserved_for(references[known]))
+        _refuse(refusals, ends[known], self._store.reserved_for(references[known]))
         made = {pair for some, of_payments in self._on_their_way() for pair in _reserved_in(some, of_payments)}
         made.update(_reserved_in(transfers, of_payments=False))
         for at, low, high in zip(ends.tolist(), *named.T.tolist(), strict=True):
             if (low, high) in made:
-                told[at] = Status.ONLY_REVIEW_SERVICE_MAY_END_IT
+                refusals[at] = Status.ONLY_REVIEW_SERVICE_MAY_END_IT
 
 
 def whole_chains(marked: Marks, flags: npt.NDArray[np.uint16]) -> Marks:
@@ -110,7 +110,7 @@ def _reserved_in(transfers: Records, of_payments: bool) -> Iterable[tuple[int, i
     return zip(mine["id_lo"].astype(np.int64).tolist(), mine["id_hi"].astype(np.int64).tolist(), strict=True)
 
 
-def _tell(told: Statuses, at: Int64s, reserved_for: Int64s) -> None:
+def _refuse(refusals: Statuses, at: Int64s, reserved_for: Int64s) -> None:
     by_review = np.isin(reserved_for, _BY_REVIEW)
-    told[at[by_review]] = Status.ONLY_REVIEW_SERVICE_MAY_END_IT
-    told[at[~by_review & (reserved_for != NOBODY)]] = Status.ONLY_PAYMENTS_SERVICE_MAY_END_IT
+    refusals[at[by_review]] = Status.ONLY_REVIEW_SERVICE_MAY_END_IT
+    refusals[at[~by_review & (reserved_for != NOBODY)]] = Status.ONLY_PAYMENTS_SERVICE_MAY_END_IT

@@ -27,7 +27,7 @@ from node.service.calls.errors import InvalidRequestError, UnknownOutcomeError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.calls.reports import ReportThreads
-from node.service.documents.proposals import ProposalBook
+from node.service.documents.proposals import Proposals
 from node.service.documents.two_persons import TwoPersonRules
 from node.service.limits import (
     COMMANDS_IN_CALL_MAX,
@@ -38,8 +38,8 @@ from node.service.limits import (
 )
 from node.service.payments.usage import usage_of
 from node.service.transfers.accounts import changing, creating, known_to_all, pin_setting
-from node.service.transfers.desk import TransferDesk
 from node.service.transfers.ends import may_be_refused
+from node.service.transfers.pipeline import TransferPipeline
 from node.service.transfers.statements import balance_at, statement_page
 from node.service.transfers.trial_balance import first_page, next_page, parse_parts
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
@@ -55,7 +55,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         barrier: ReadBarrier,
         guard: Guard,
         pin_key: bytes,
-        desk: TransferDesk,
+        pipeline: TransferPipeline,
         time_ns: Callable[[], int] = time.time_ns,
         reports: ReportThreads | None = None,
     ) -> None:
@@ -65,9 +65,9 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self._barrier = barrier
         self._guard = guard
         self._pin_key = pin_key
-        self._desk = desk
+        self._pipeline = pipeline
         self._two_persons = TwoPersonRules(store)
-        self._proposals = ProposalBook(store, admission, time_ns)
+        self._proposals = Proposals(store, admission, time_ns)
         self._reports = reports or ReportThreads()
 
     # --- writes -------------------------------------------------------------------------------------------------
@@ -101,18 +101,18 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         """Replies, and the proposal that some of them have become, where the operator wants two persons for them."""
         waiting = self._two_persons.of_transfers(packed)
         if waiting is None:
-            return await self._desk.create(packed), ""
+            return await self._pipeline.create(packed), ""
         transfers = np.frombuffer(packed, TRANSFER)
         proposed = transfers[waiting].tobytes()
         if may_be_refused(proposed):
             raise InvalidRequestError("transfers: what waits for another person must not be linked to a post or void")
         proposal_id, status = await self._proposals.propose_transfers(person_of(context.auth_context()), proposed)
         if status is Status.OK:
-            return await self._desk.create(packed), proposal_id
+            return await self._pipeline.create(packed), proposal_id
         replies = np.zeros(len(transfers), REPLY)
         replies["status"] = status
         if not waiting.all():
-            replies[~waiting] = await self._desk.create(transfers[~waiting].tobytes())
+            replies[~waiting] = await self._pipeline.create(transfers[~waiting].tobytes())
         return replies, proposal_id
 
     async def CreateAccounts(  # noqa: N802
@@ -162,7 +162,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             results = _command_results(await self._admission.submit(commands=commands))
             for i, proposal_id in proposals.items():
                 results[i].account_number = request.updates[i].account_number
-                self._proposals.tell(proposal_id, results[i])
+                self._proposals.fill_result(proposal_id, results[i])
             return ledger_pb2.UpdateAccountsResponse(results=results)
 
     def _known_to_all(self, command: raft_pb2.Command, number: int) -> raft_pb2.Command:

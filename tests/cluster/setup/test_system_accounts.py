@@ -22,8 +22,8 @@ from node.service.calls.admission import Admission
 from node.service.calls.auth import RoleChecks
 from node.service.calls.reads import ReadBarrier
 from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffBook
-from node.service.transfers.desk import ScoringPolicy, TransferDesk
+from node.service.documents.tariffs import TariffsInForce
+from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.service.transfers.servicer import LedgerServicer
 from tests.service.one_node import PIN_KEY
 from tests.service.served import ServedNode, running
@@ -34,8 +34,8 @@ class Served(ServedNode):
         super().__init__(folder, ledger_pb2_grpc.LedgerServiceStub)
         store, barrier = self.node.store, ReadBarrier(self.node, lambda: "")
         admission = Admission(self.node, self.metrics, leader_address=lambda: "")
-        transfers = TransferDesk(store, admission, None, self.metrics, ScoringPolicy())
-        documents = ConfigServicer(store, admission, barrier, self.guard, TariffBook(store, load_tariffs()))
+        transfers = TransferPipeline(store, admission, None, self.metrics, ScoringPolicy())
+        documents = ConfigServicer(store, admission, barrier, self.guard, TariffsInForce(store, load_tariffs()))
         config_pb2_grpc.add_ConfigServiceServicer_to_server(documents, RoleChecks(self.server))
         ledger = LedgerServicer(store, admission, barrier, self.guard, PIN_KEY, transfers)
         self.serve(ledger_pb2_grpc.add_LedgerServiceServicer_to_server, ledger)

@@ -50,7 +50,7 @@ async def test_wrong_pins_of_a_thief_lock_a_few_accounts_and_not_all(books: Book
         for _ in range(3):
             with pytest.raises(NotAppliedError, match="this certificate locked too many accounts by wrong PINs"):
                 await balance(thief, PHONES[2], "0000")
-        third = books.book.customer("KES", PHONES[2])
+        third = books.view.parties.customer("KES", PHONES[2])
         assert books.node.store.columns[third, Column.PIN_TRIES] == 0
         assert await balance(operator, PHONES[2], PIN) == "ok"
         now[0] = EdgeLimits().window_s

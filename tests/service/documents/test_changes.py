@@ -9,7 +9,7 @@ from node.payments.tariff_changes import Changes
 from node.payments.tariffs import SAMPLE_FOLDER, load_tariffs
 from node.service.documents.changes import DocumentChanges
 from node.service.documents.kinds import KINDS
-from node.service.documents.tariffs import TariffBook
+from node.service.documents.tariffs import TariffsInForce
 from node.service.fraud.rules import FraudRules, rules_of
 from tests.service.one_node import START_NS, OneNode
 
@@ -27,7 +27,7 @@ def changes(
 ) -> Changes:
     """Of `body` where `before` is in force."""
     rules = rules_of(configured) if configured else FraudRules()
-    judge = DocumentChanges(node.store, TariffBook(node.store, load_tariffs()), lambda: START_NS, rules)
+    judge = DocumentChanges(node.store, TariffsInForce(node.store, load_tariffs()), lambda: START_NS, rules)
     if before:
         put = raft_pb2.PutDocument(kind=kind, key=KINDS[kind](key, before), body=before, author="amina")
         node.command(put_document=put)
@@ -115,5 +115,5 @@ def test_a_year_that_is_a_slip(node: OneNode) -> None:
 def test_every_kind_is_looked_at(node: OneNode) -> None:
     """The plain comparison is for tables of plain values."""
     plain = {"two_persons", "fraud_thresholds"}
-    judge = DocumentChanges(node.store, TariffBook(node.store, load_tariffs()), lambda: START_NS, FraudRules())
+    judge = DocumentChanges(node.store, TariffsInForce(node.store, load_tariffs()), lambda: START_NS, FraudRules())
     assert set(judge._of_kind) | plain == set(KINDS)

@@ -23,9 +23,9 @@ from node.service.calls.reads import ReadBarrier
 from node.service.documents.kinds import KINDS
 from node.service.documents.proposals import LAPSES_DAYS
 from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffBook
+from node.service.documents.tariffs import TariffsInForce
 from node.service.documents.two_persons import two_persons_from
-from node.service.transfers.desk import ScoringPolicy, TransferDesk
+from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.service.transfers.servicer import LedgerServicer
 from node.warm_up import warm_up
 from tests.service.one_node import PIN_KEY, START_NS, raw
@@ -47,9 +47,9 @@ class Operators(ServedNode):
         time_ns = lambda: self.now_ns  # noqa: E731
         admission = Admission(self.node, self.metrics, leader_address=lambda: "", time_ns=time_ns)
         barrier = ReadBarrier(self.node, lambda: "")
-        desk = TransferDesk(self.node.store, admission, None, self.metrics, ScoringPolicy())
-        books = LedgerServicer(self.node.store, admission, barrier, self.guard, PIN_KEY, desk, time_ns)
-        tariffs = TariffBook(self.node.store, load_tariffs())
+        pipeline = TransferPipeline(self.node.store, admission, None, self.metrics, ScoringPolicy())
+        books = LedgerServicer(self.node.store, admission, barrier, self.guard, PIN_KEY, pipeline, time_ns)
+        tariffs = TariffsInForce(self.node.store, load_tariffs())
         config = ConfigServicer(self.node.store, admission, barrier, self.guard, tariffs, time_ns)
         ledger_pb2_grpc.add_LedgerServiceServicer_to_server(books, RoleChecks(self.server))
         self.serve(config_pb2_grpc.add_ConfigServiceServicer_to_server, config)

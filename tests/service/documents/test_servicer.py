@@ -15,7 +15,7 @@ from node.payments.tariffs import SAMPLE_FOLDER, load_tariffs
 from node.service.calls.admission import Admission
 from node.service.calls.reads import ReadBarrier
 from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffBook
+from node.service.documents.tariffs import TariffsInForce
 from tests.service.one_node import START_NS
 from tests.service.served import ServedNode, running
 
@@ -27,9 +27,9 @@ class Served(ServedNode):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder, config_pb2_grpc.ConfigServiceStub)
         admission = Admission(self.node, self.metrics, leader_address=lambda: "")
-        self.book = TariffBook(self.node.store, load_tariffs())
+        self.tariffs = TariffsInForce(self.node.store, load_tariffs())
         servicer = ConfigServicer(
-            self.node.store, admission, ReadBarrier(self.node, lambda: ""), self.guard, self.book, lambda: START_NS
+            self.node.store, admission, ReadBarrier(self.node, lambda: ""), self.guard, self.tariffs, lambda: START_NS
         )
         self.serve(config_pb2_grpc.add_ConfigServiceServicer_to_server, servicer)
 

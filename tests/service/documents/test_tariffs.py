@@ -8,7 +8,7 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from node.payments.tariffs import SAMPLE_FOLDER, DatedTariffs, tariff_of
-from node.service.documents.tariffs import TariffBook
+from node.service.documents.tariffs import TariffsInForce
 from tests.service.leader import Leader
 from tests.service.one_node import OneNode
 
@@ -39,16 +39,16 @@ def test_files_price_until_the_first_document_begins(
     node: OneNode, documents: tuple[str, ...], in_force: tuple[str, ...]
 ) -> None:
     files = DatedTariffs.of(tariff_of(dated(day), day) for day in ("2023-07-29", "2026-06-01", "2027-05-01"))
-    book = TariffBook(node.store, files)
+    tariffs = TariffsInForce(node.store, files)
     for day in documents:
         put(node, day)
     noons = [int(datetime.fromisoformat(f"{day}T12:00").replace(tzinfo=UTC).timestamp()) * 10**9 for day in DAYS]
-    found = [book.in_force(404, noon_ns) for noon_ns in noons]
+    found = [tariffs.in_force(404, noon_ns) for noon_ns in noons]
     assert tuple(one.effective.isoformat() for one in found if one is not None) == in_force
 
 
 async def test_payments_go_on_after_next_years_tariff_was_loaded(node: OneNode) -> None:
     node.people()
-    leader = Leader(node, tariffs=TariffBook(node.store, DatedTariffs.of([tariff_of(SAMPLE, "file")])))
+    leader = Leader(node, tariffs=TariffsInForce(node.store, DatedTariffs.of([tariff_of(SAMPLE, "file")])))
     put(node, "2027-01-01")
     assert (await leader.pay(1)).status_name == "ok"

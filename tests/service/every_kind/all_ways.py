@@ -11,8 +11,9 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import Signer
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
-from node.service.payments.outcomes import refusal
+from node.service.payments.kinds.reversals import propose_reversal
 from node.service.payments.servicer import PaymentsServicer
+from node.service.payments.stages.outcome import refusal
 from node.service.runners.vouchers import VoucherPayer
 from tests.service.every_kind.ways import (
     AGENT,
@@ -74,10 +75,10 @@ class Redemption(Way):
     async def _look(self, case: Case) -> Outcome:
         """As the leader does after each change of profiles."""
         leader, node = case.leader, case.town.node
-        await VoucherPayer(node, node.store, leader.book, leader.desk).look()
-        voucher = leader.book.past.payment(case.original)
+        await VoucherPayer(node, node.store, leader.view, leader.pipeline).look()
+        voucher = leader.view.past.payment(case.original)
         assert voucher is not None
-        is_paid = leader.book.past.end(voucher) == layout.POSTED
+        is_paid = leader.view.past.end(voucher) == layout.POSTED
         return refusal(PaymentStatus.OK if is_paid else PaymentStatus.VOUCHER_WAITS)
 
 
@@ -106,8 +107,8 @@ class Return(Way):
 
     async def pay(self, case: Case, number: int, pin: str = PIN) -> Outcome:
         if self.signer is Signer.NOBODY:
-            draft = case.leader.book.reversals.propose(number, case.original, 0, b"amina", return_fee=self.fee)
-            return refusal(draft) if isinstance(draft, PaymentStatus) else await case.leader.desk.decide(draft, "")
+            order = propose_reversal(case.leader.view, number, case.original, 0, b"amina", return_fee=self.fee)
+            return refusal(order) if isinstance(order, PaymentStatus) else await case.leader.pipeline.decide(order, "")
         who = case.payer if self.signer is Signer.PAYER else case.payee
         request = {"kind": int(self.kind), "payee": "", "amount_minor": 0, "original_payment_id": raw(case.original)}
         return await case.pay(number, pin, **(signed_by(who) | request))
@@ -133,7 +134,7 @@ class Balance(Way):
     async def pay(self, case: Case, number: int, pin: str = PIN) -> Outcome:
         leader, node = case.leader, case.town.node
         guard, barrier = Guard(node, leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
-        servicer = PaymentsServicer(leader.book, leader.desk, barrier, guard, leader.admission, PIN_KEY)
+        servicer = PaymentsServicer(leader.view, leader.pipeline, barrier, guard, leader.admission, PIN_KEY)
         asked = payments_pb2.CheckBalanceRequest(
             request_id=raw(number), msisdn=case.payer.phone, currency=CURRENCY[case.ledger], pin=pin
         )

@@ -11,12 +11,13 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import Signer
-from node.service.bulk.book import BulkBook, commands_of, decision_command
+from node.service.bulk.batches import Batches, commands_of, decision_command
 from node.service.bulk.servicer import BulkServicer
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
-from node.service.payments.airtime import SimulatedProvider
-from node.service.payments.outcomes import refusal
+from node.service.payments.providers import SimulatedProvider
+from node.service.payments.requests import PayRequests
+from node.service.payments.stages.outcome import refusal
 from node.service.runners.airtime import AirtimeRunner
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, raw
@@ -108,7 +109,7 @@ class Airtime(Way):
     async def finish(self, case: Case, number: int) -> Outcome | None:
         if self.waits:
             leader, node = case.leader, case.town.node
-            runner = AirtimeRunner(node, node.store, leader.book, leader.admission, SimulatedProvider())
+            runner = AirtimeRunner(node, node.store, leader.view, leader.admission, SimulatedProvider())
             while await runner.look():
                 pass
         return None
@@ -143,7 +144,7 @@ class Request(Way):
 
     async def before(self, case: Case) -> None:
         case.original = next(case.town.ids)
-        requests = case.leader.book.requests
+        requests = PayRequests(case.leader.view)
         asked = payments_pb2.RequestPaymentRequest(
             pay_request_id=raw(case.original), merchant=case.payee.number, payer_msisdn=case.payer.phone,
             amount_minor=case.amount_minor, currency=CURRENCY[case.ledger], expire_s=7 * 24 * 3_600,
@@ -202,7 +203,7 @@ class Salary(Way):
             batch_id=case.batch_id, payer=f"paybill:{case.payer.number}", currency=CURRENCY[case.ledger], rows=[row]
         )
         await case.leader.admission.submit(commands=commands_of(request, "amina"))
-        stored = BulkBook(case.town.node.store, case.leader.book).find(case.batch_id)
+        stored = Batches(case.town.node.store, case.leader.view).find(case.batch_id)
         assert stored is not None
         approved = decision_command(case.batch_id, stored.batch.digest, "baraka", approve=True)
         await case.leader.admission.submit(commands=[approved])
@@ -210,8 +211,8 @@ class Salary(Way):
     async def pay(self, case: Case, number: int, pin: str = PIN) -> Outcome:
         leader, node = case.leader, case.town.node
         guard, barrier = Guard(node, leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
-        bulk = BulkBook(node.store, leader.book)
-        servicer = BulkServicer(bulk, leader.book, leader.desk, leader.admission, barrier, guard)
+        bulk = Batches(node.store, leader.view)
+        servicer = BulkServicer(bulk, leader.view, leader.pipeline, leader.admission, barrier, guard)
         request = bulk_pb2.PayRowsRequest(batch_id=case.batch_id, first_row=1, count=1)
         answer = await servicer.PayRows(request, None)
         if answer.status == bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS:

@@ -270,7 +270,7 @@ async def test_a_forgotten_connection_is_found_while_nobody_pays(
     behind_firewall: tuple[Firewall, FraudClient], sidecar: Sidecar, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     firewall, client = behind_firewall
-    monkeypatch.setattr(fraud_client, "ASKED_EVERY_S", 0.01)
+    monkeypatch.setattr(fraud_client, "PROBE_EVERY_S", 0.01)
     kept = asyncio.create_task(client.keep_connected())
     for _ in range(3):
         await asyncio.wait_for(sidecar.first_calls.get(), 30)

@@ -12,7 +12,8 @@ from node.ledger.entry import encode_entry
 from node.ledger.statuses import TransferCode
 from node.payments.kinds import AIRTIME_WAITS_S
 from node.payments.plan import Leg, derived_id, pack_chain
-from node.service.payments.airtime import PROVIDERS, AirtimeProvider, Purchase, SimulatedProvider, TopUp
+from node.service.payments.providers import PROVIDERS, AirtimeProvider, Purchase, SimulatedProvider, TopUp
+from node.service.payments.stored import StoredPayments
 from node.service.runners.airtime import PAUSE_S_MAX, PAUSE_S_MIN, AirtimeRunner
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import START_NS, OneNode
@@ -33,7 +34,7 @@ class Kiosk:
     def run_with(self, provider: AirtimeProvider) -> AirtimeRunner:
         """A leader that has just taken over."""
         return AirtimeRunner(
-            self.node, self.node.store, self.leader.book, self.leader.admission, provider, lambda: self.now_s
+            self.node, self.node.store, self.leader.view, self.leader.admission, provider, lambda: self.now_s
         )
 
     async def buy(self, number: int, msisdn: str = DONE) -> payments_pb2.Outcome:
@@ -43,7 +44,7 @@ class Kiosk:
         return [available_minor(self.node, self.people[name]) for name in ("wanjiku", "airtime")]
 
     def end(self, number: int) -> Any:
-        return self.leader.book.stored.lookup(number).end
+        return StoredPayments(self.leader.view).lookup(number).end
 
 
 @pytest.fixture

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -10,6 +11,8 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import KINDS, Signer
+from node.service.payments.kinds.reversals import propose_reversal
+from node.service.payments.requests import PayRequests
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, OneNode, raw
 
@@ -45,7 +48,7 @@ class Market:
 
     def check(self, number: int, told: payments_pb2.Outcome) -> None:
         """Against the row of the account, as it is right after the payment."""
-        stored = self.leader.book.past.payment(number)
+        stored = self.leader.view.past.payment(number)
         assert stored is not None
         kind, signer = int(stored.record["kind"]), int(stored.record["signer"])
         self.signed.add((kind, signer))
@@ -83,13 +86,13 @@ async def test_whoever_signs_is_told_the_own_balance(market: Market) -> None:
     await pay(15, _P.PAYMENT_KIND_REVERSAL, CUSTOMER, original_payment_id=raw(1))  # a wrong number; who has it agrees
     await pay(16, _P.PAYMENT_KIND_REVERSAL, {"payer_msisdn": OTIENO}, original_payment_id=raw(15))
 
-    new = market.leader.book.requests.checked(
+    new = PayRequests(market.leader.view).checked(
         _P.RequestPaymentRequest(
             pay_request_id=raw(99), merchant="123456", payer_msisdn=WANJIKU, amount_minor=5_000, currency="KES"
         )
     )
     assert isinstance(new, _P.PayRequest)
-    for command in market.leader.book.requests.commands(new, market.people["wanjiku"]):
+    for command in PayRequests(market.leader.view).commands(new, market.people["wanjiku"]):
         market.node.command(put_document=command.put_document)
     await pay(17, _P.PAYMENT_KIND_PAY_REQUEST, CUSTOMER, original_payment_id=raw(99))
 
@@ -100,9 +103,9 @@ async def test_whoever_signs_is_told_the_own_balance(market: Market) -> None:
 async def test_the_receiver_who_agrees_is_not_told_what_the_operator_has(market: Market) -> None:
     """The fee comes back with it, out of the operator's accounts, which are the last legs."""
     await market.pay(1, _P.PAYMENT_KIND_SEND_MONEY, CUSTOMER, OTIENO, 100_000)
-    draft = market.leader.book.reversals.propose(2, 1, 0, b"amina", return_fee=True)
-    assert not isinstance(draft, PaymentStatus)
-    assert (await market.leader.desk.decide(draft, "")).status_name == "reversal_is_reserved"
+    order = propose_reversal(market.leader.view, 2, 1, 0, b"amina", return_fee=True)
+    assert not isinstance(order, PaymentStatus)
+    assert (await market.leader.pipeline.decide(order, "")).status_name == "reversal_is_reserved"
     told = await market.pay(3, _P.PAYMENT_KIND_REVERSAL, {"payer_msisdn": OTIENO}, original_payment_id=raw(2))
     assert told.payer_balance_minor == 1_000_000
 
@@ -123,13 +126,11 @@ async def test_an_empty_account_of_the_operator_is_not_the_customers_lack(node: 
 async def test_a_payer_whose_money_goes_in_the_same_moment_lacks_it(node: OneNode) -> None:
     """Enough when the leader judged it, gone when the entry was applied."""
     people, leader = node.people() | node.agents(), Leader(node)
-    check_all = leader.book.check_all
-
-    def judged_before(columns: Any, *rest: Any) -> None:
-        check_all(columns, *rest)
-        node.fund(people["issuance"], 950_000, people["wanjiku"])
-
-    leader.book.check_all = judged_before  # type: ignore[method-assign]
-    told = await leader.pay(1, kind=_P.PAYMENT_KIND_CASH_OUT, payee="20001", amount_minor=100_000)
+    node.immediate = False
+    paying = asyncio.ensure_future(leader.pay(1, kind=_P.PAYMENT_KIND_CASH_OUT, payee="20001", amount_minor=100_000))
+    await node.until_waiting()
+    node.fund(people["issuance"], 950_000, people["wanjiku"])
+    node.apply_next()
+    told = await paying
     assert (told.status_name, told.transfer_status_name) == ("insufficient_funds", "debits_exceed_credits")
     assert leader.metrics.operator_lacks_money._value.get() == 0

@@ -24,13 +24,17 @@ from node.service.feed.events import FeedReader
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import NO_LISTS, FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds
-from node.service.payments.desk import PaymentDesk
-from node.service.payments.outcomes import refusal
+from node.service.payments.kinds.reversals import propose_reversal
 from node.service.payments.past import id_of
-from node.service.review.book import ReviewBook
-from node.service.review.desk import ReviewDesk
-from node.service.review.labels import LabelBook
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.stages.outcome import refusal
+from node.service.payments.stages.who import order_of
+from node.service.payments.stops import PaymentStops
+from node.service.payments.stored import StoredPayments
+from node.service.review.labels import Labels
 from node.service.review.opinions import Opinion
+from node.service.review.queue import ReviewQueue
+from node.service.review.verdicts import Verdicts
 from node.storage.books.ledger_store import StoredPayment
 from node.warm_up import warm_up
 from tests.service.leader import SENT, Leader, available_minor
@@ -67,14 +71,14 @@ class Asking(Leader):
     ) -> None:
         super().__init__(node, stop_s=stop_s)
         self.sidecar, self.rules, self.thresholds = Sidecar(), rules, thresholds or Thresholds()
-        self.desk = PaymentDesk(
-            self.book, self.admission, self.sidecar, self.metrics, unscored_allow_max_minor=100_000,  # type: ignore[arg-type]
-            rules=lambda: self.rules, thresholds=lambda: self.thresholds, time_ns=lambda: self.now_ns,
+        self.pipeline = PaymentPipeline(
+            self.view, self.admission, self.sidecar, self.metrics, unscored_allow_max_minor=100_000,  # type: ignore[arg-type]
+            rules=lambda: self.rules, thresholds=lambda: self.thresholds,
         )  # fmt: skip
 
     async def answer(self, number: int, answer: str, **changes: Any) -> payments_pb2.Outcome:
-        draft = self.book.draft(number, payments_pb2.Payment(**(SENT | changes)), "", answer)
-        return refusal(draft) if isinstance(draft, PaymentStatus) else await self.desk.decide(draft, "")
+        order = order_of(self.view, number, payments_pb2.Payment(**(SENT | changes)), "", answer)
+        return refusal(order) if isinstance(order, PaymentStatus) else await self.pipeline.decide(order, "")
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -116,7 +120,7 @@ async def test_asked_first_then_paid_under_the_same_id(node: OneNode, people: di
     )  # fmt: skip
     assert paid.question == payments_pb2.QUESTION_UNSPECIFIED
     assert money(node, people) == AFTER
-    found = leader.book.stored.lookup(1)
+    found = StoredPayments(leader.view).lookup(1)
     assert (found.payment.payment_id, found.outcome.status_name) == ((1).to_bytes(16, "big"), "ok")
     assert found.outcome.receipt == paid.receipt
     stored = node.store.lookup_payment(1)
@@ -240,19 +244,19 @@ async def test_an_analyst_finds_it_under_the_payments_id_and_decides(
 ) -> None:
     await leader.pay(1)
     await leader.answer(1, "9")
-    book = ReviewBook(node.store, load_tariffs(), Thresholds)
-    (waiting,), total = book.waiting(10)
+    view = ReviewQueue(node.store, load_tariffs(), Thresholds)
+    (waiting,), total = view.waiting(10)
     assert (waiting.payment_id, total) == ((1).to_bytes(16, "big"), 1)
     assert (waiting.question, waiting.answer) == (payments_pb2.QUESTION_STRANGER, Answer.WAIT)
-    held = book.held(1)
+    held = view.held(1)
     assert isinstance(held, StoredPayment)
-    desk = ReviewDesk(node.store, leader.admission, Thresholds)
-    decided = await desk.decide(held, id_of(held), Opinion("wanja", "release", ""), waits=True)
+    pipeline = Verdicts(node.store, leader.admission, Thresholds)
+    decided = await pipeline.decide(held, id_of(held), Opinion("wanja", "release", ""), waits=True)
     assert decided.reply is not None
     assert not int(decided.reply["status"])
     assert money(node, people) == AFTER
-    assert leader.book.stored.lookup(1).end == payments_pb2.PAYMENT_END_POSTED
-    (label,), _ = LabelBook(node.store, book).page("review:" + "0" * 32, 10, 0)
+    assert StoredPayments(leader.view).lookup(1).end == payments_pb2.PAYMENT_END_POSTED
+    (label,), _ = Labels(node.store, view).page("review:" + "0" * 32, 10, 0)
     assert (label.payment_id, label.is_fraud, label.source) == ((1).to_bytes(16, "big"), False, "verdict")
 
 
@@ -260,17 +264,17 @@ async def test_an_analysts_verdict_stands_above_the_answer(node: OneNode, people
     leader = Asking(node, thresholds=Thresholds(challenge_yes="hold"))
     await leader.pay(1)
     await leader.answer(1, "1")
-    book = ReviewBook(node.store, load_tariffs(), Thresholds)
-    (label,), _ = LabelBook(node.store, book).page("", 10, 0)
+    view = ReviewQueue(node.store, load_tariffs(), Thresholds)
+    (label,), _ = Labels(node.store, view).page("", 10, 0)
     assert (label.payment_id, label.is_fraud, label.source, label.author, label.decision) == (
         (1).to_bytes(16, "big"), True, "customer_report", "customer", FraudDecision.HOLD_ANSWERED,
     )  # fmt: skip
-    held = book.held(1)
+    held = view.held(1)
     assert isinstance(held, StoredPayment)
-    desk = ReviewDesk(node.store, leader.admission, Thresholds)
-    await desk.decide(held, id_of(held), Opinion("wanja", "release", ""), waits=True)
-    assert LabelBook(node.store, book).page("", 10, 0)[0] == []
-    (label,), _ = LabelBook(node.store, book).page("review:" + "0" * 32, 10, 0)
+    pipeline = Verdicts(node.store, leader.admission, Thresholds)
+    await pipeline.decide(held, id_of(held), Opinion("wanja", "release", ""), waits=True)
+    assert Labels(node.store, view).page("", 10, 0)[0] == []
+    (label,), _ = Labels(node.store, view).page("review:" + "0" * 32, 10, 0)
     assert (label.payment_id, label.is_fraud) == ((1).to_bytes(16, "big"), False)
 
 
@@ -279,7 +283,7 @@ async def test_the_feed_tells_question_and_end_under_one_id(
 ) -> None:
     await leader.pay(1)
     await leader.answer(1, "2")
-    page = FeedReader(node.store, leader.book).read(1, 0, node.store.applied_position, payments=True, transfers=False)
+    page = FeedReader(node.store, leader.view).read(1, 0, node.store.applied_position, payments=True, transfers=False)
     told = [event.payment for event in page.events]
     assert [one.state for one in told] == [feed_pb2.PAYMENT_STATE_CHALLENGED, feed_pb2.PAYMENT_STATE_DONE]
     assert {one.payment.payment_id for one in told} == {(1).to_bytes(16, "big")}
@@ -293,9 +297,9 @@ async def test_an_answered_payment_goes_back_once_whoever_takes_it_back(
     """The operator, the payer and the receiver each take it back; all of them count the same numbers."""
     await leader.pay(1)
     await leader.answer(1, "2")
-    proposal = leader.book.reversals.propose(2, 1, 30_000, b"amina", return_fee=False)
+    proposal = propose_reversal(leader.view, 2, 1, 30_000, b"amina", return_fee=False)
     assert not isinstance(proposal, PaymentStatus)
-    assert (await leader.desk.decide(proposal, "")).status_name == "reversal_is_reserved"
+    assert (await leader.pipeline.decide(proposal, "")).status_name == "reversal_is_reserved"
     back = {"kind": payments_pb2.PAYMENT_KIND_REVERSAL, "payee": "", "original_payment_id": (1).to_bytes(16, "big")}
     leader.sidecar.asks = 0
     too_much = await leader.pay(3, **(back | {"amount_minor": 20_001, "payer_msisdn": "254712000002"}))
@@ -303,9 +307,9 @@ async def test_an_answered_payment_goes_back_once_whoever_takes_it_back(
     assert (await leader.pay(4, **(back | {"amount_minor": 20_000}))).status_name == "reversal_is_reserved"
     last = await leader.pay(5, **(back | {"amount_minor": 1, "payer_msisdn": "254712000002"}))
     assert last.status_name == "reversals_exceed_original"
-    again = leader.book.reversals.propose(6, 1, 1, b"amina", return_fee=False)
+    again = propose_reversal(leader.view, 6, 1, 1, b"amina", return_fee=False)
     assert not isinstance(again, PaymentStatus)
-    assert (await leader.desk.decide(again, "")).status_name == "reversals_exceed_original"
+    assert (await leader.pipeline.decide(again, "")).status_name == "reversals_exceed_original"
     assert money(node, people)[:2] == [949_300, 1_000_000]
 
 
@@ -316,8 +320,8 @@ async def test_what_is_about_an_answered_payment_names_it_as_its_payer_knows_it(
     await leader.answer(1, "2")
     back = {"kind": payments_pb2.PAYMENT_KIND_REVERSAL, "payee": "", "original_payment_id": (1).to_bytes(16, "big")}
     await leader.pay(2, **(back | {"amount_minor": 0}))
-    assert leader.book.stored.lookup(2).payment.original_payment_id == (1).to_bytes(16, "big")
-    (waiting,), _ = ReviewBook(node.store, load_tariffs(), Thresholds).reversals(10)
+    assert StoredPayments(leader.view).lookup(2).payment.original_payment_id == (1).to_bytes(16, "big")
+    (waiting,), _ = ReviewQueue(node.store, load_tariffs(), Thresholds).reversals(10)
     assert waiting.original_payment_id == (1).to_bytes(16, "big")
 
 
@@ -327,17 +331,17 @@ async def test_an_answered_send_is_stopped_by_the_id_that_its_payer_knows(
     leader = Asking(node, stop_s=15)
     await leader.pay(1)
     assert (await leader.answer(1, "2")).status_name == "may_still_be_stopped"
-    (listed,) = leader.book.stops.of_customer("KES", "254712000001")
+    (listed,) = PaymentStops(leader.view).of_customer("KES", "254712000001")
     assert listed.payment_id == (1).to_bytes(16, "big")
     request = payments_pb2.StopPaymentRequest(
         payer_msisdn="254712000001", currency="KES", payment_id=listed.payment_id
     )  # fmt: skip
-    stopped = await leader.book.stops.stop(request, leader.admission)
+    stopped = await PaymentStops(leader.view).stop(request, leader.admission)
     assert (stopped.status_name, stopped.payment.payment_id) == ("ok", listed.payment_id)
     assert money(node, people) == BEFORE
     told = await leader.answer(1, "2")
     assert (told.status_name, told.duplicate) == ("may_still_be_stopped", True)
-    assert leader.book.stored.lookup(1).end == payments_pb2.PAYMENT_END_VOIDED
+    assert StoredPayments(leader.view).lookup(1).end == payments_pb2.PAYMENT_END_VOIDED
 
 
 async def test_an_answer_too_late_pays_nothing(node: OneNode, people: dict[str, int], leader: Asking) -> None:

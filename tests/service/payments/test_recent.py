@@ -9,7 +9,9 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import id_bytes
+from node.service.payments.stages.who import order_of
 from tests.service.books import Books, open_books
+from tests.service.leader import holding
 from tests.service.one_node import PIN
 
 PAYER = "254712000001"
@@ -60,10 +62,11 @@ async def test_a_wrong_pin_is_shown_nothing(books: Books) -> None:
 async def test_what_is_only_reserved_is_no_payment_yet(books: Books) -> None:
     await books.pay(1)
     before = (await asked(books, 10, 5)).recent
-    held = books.book.draft(
-        2, payments_pb2.Payment(kind=1, payer_msisdn=PAYER, payee="0712000002", amount_minor=9_000, currency="KES")
+    held = order_of(
+        books.view,
+        2,
+        payments_pb2.Payment(kind=1, payer_msisdn=PAYER, payee="0712000002", amount_minor=9_000, currency="KES"),
     )
     assert not isinstance(held, int)
-    held.hold = True
-    assert (await books.desk.decide(held, PIN)).status_name == "held_for_review"
+    assert (await holding(books.view, books.admission).decide(held, PIN)).status_name == "held_for_review"
     assert (await asked(books, 11, 5)).recent == before

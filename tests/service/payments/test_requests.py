@@ -17,6 +17,7 @@ from node.service.calls.reads import ReadBarrier
 from node.service.feed.events import FeedReader
 from node.service.payments.requests import EXPIRE_S_DEFAULT, OPEN_REQUESTS_MAX
 from node.service.payments.requests_servicer import PayRequestsServicer
+from node.service.payments.stored import StoredPayments
 from tests.service.books import open_books
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN, START_NS, OneNode, raw
@@ -38,7 +39,9 @@ class Shop:
     def lead(self, leader: Leader) -> None:
         self.leader = leader
         guard, barrier = Guard(self.node, leader.metrics, lambda: ""), ReadBarrier(self.node, lambda: "")
-        self.servicer = PayRequestsServicer(self.node.store, leader.book, leader.desk, leader.admission, barrier, guard)
+        self.servicer = PayRequestsServicer(
+            self.node.store, leader.view, leader.pipeline, leader.admission, barrier, guard
+        )
 
     async def ask(self, number: int, **changes: Any) -> payments_pb2.RequestPaymentResponse:
         fields = {
@@ -90,12 +93,12 @@ async def test_a_merchant_asks_and_the_customer_pays_once(shop: Shop) -> None:
     assert not (await shop.waiting()).requests
     assert (await shop.decline(1)).status_name == "request_already_paid"
     assert (await shop.ask(1)).state == payments_pb2.PAY_REQUEST_STATE_PAID
-    assert shop.leader.book.stored.lookup(2).payment.reference == "table 4"
+    assert StoredPayments(shop.leader.view).lookup(2).payment.reference == "table 4"
 
 
 def told_of(shop: Shop) -> list[tuple[str, int, str]]:
     """What the feed says of payments of requests: status, the request, the merchant's own reference."""
-    page = FeedReader(shop.node.store, shop.leader.book).read(
+    page = FeedReader(shop.node.store, shop.leader.view).read(
         1, 0, shop.node.store.applied_position, payments=True, transfers=False
     )
     payments = [event.payment for event in page.events if event.payment.payment.kind == PAY]
@@ -121,7 +124,7 @@ async def test_the_feed_names_the_request_that_was_paid(shop: Shop) -> None:
     assert [number for _, number, _ in told[3:]] == [n for n in range(4, 4 + 3 * OPEN_REQUESTS_MAX) if n % 2]
     await shop.pay(14, 3)
     assert told_of(shop)[-1] == ("ok", 3, "table 3")
-    found = shop.leader.book.stored.lookup(14).payment
+    found = StoredPayments(shop.leader.view).lookup(14).payment
     assert (found.original_payment_id, found.reference) == (raw(3), "table 3")
 
 

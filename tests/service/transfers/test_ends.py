@@ -11,15 +11,17 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.records import Records, TransferFlag
-from node.ledger.statuses import FraudDecision, PaymentStatus, Status, TransferCode
+from node.ledger.statuses import PaymentStatus, Status, TransferCode
+from node.service.payments.kinds.reversals import propose_reversal
 from node.service.payments.past import id_of
+from node.service.payments.stages.who import order_of
 from node.service.transfers import ends as raw_ends
-from node.service.transfers.desk import ScoringPolicy, TransferDesk
+from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.warm_up import warm_up
 from tests.ledger.building import joined, transfer
-from tests.service.leader import SENT, Leader
+from tests.service.leader import SENT, Leader, holding
 from tests.service.one_node import PIN, OneNode
-from tests.service.transfers.test_desk import Leader as Scoring
+from tests.service.transfers.test_pipeline import Leader as Scoring
 
 LINKED, PENDING, POST, VOID = (int(flag) for flag in TransferFlag)
 OK = int(Status.OK)
@@ -33,22 +35,22 @@ def _compiled() -> None:
 
 
 class Bank:
-    """A leader of payments, and the desk of raw transfers beside it."""
+    """A leader of payments, and the pipeline of raw transfers beside it."""
 
     def __init__(self, node: OneNode, stop_s: int = 0) -> None:
         self.node, self.people = node, node.people() | node.agents()
         self.leader = Leader(node, airtime_waits=True, stop_s=stop_s)
-        self.desk = TransferDesk(node.store, self.leader.admission, None, self.leader.metrics, ScoringPolicy())
+        self.pipeline = TransferPipeline(node.store, self.leader.admission, None, self.leader.metrics, ScoringPolicy())
 
     async def create(self, *records: Records) -> list[int]:
-        told: list[int] = (await self.desk.create(joined(list(records)).tobytes()))["status"].tolist()
+        told: list[int] = (await self.pipeline.create(joined(list(records)).tobytes()))["status"].tolist()
         return told
 
     def move(self, number: int, amount: int = 1_000, **fields: int) -> Records:
         return transfer(number, self.people["wanjiku"], self.people["otieno"], amount, **fields)
 
     def legs(self, number: int) -> list[int]:
-        stored = self.leader.book.past.payment(number)
+        stored = self.leader.view.past.payment(number)
         assert stored is not None
         ids = stored.transfers
         return [high << 64 | low for high, low in zip(ids["id_hi"].tolist(), ids["id_lo"].tolist(), strict=True)]
@@ -59,17 +61,16 @@ def end(number: int, pending_id: int, flags: int = POST, **fields: int) -> Recor
 
 
 async def hold(bank: Bank) -> Any:
-    draft = bank.leader.book.draft(1, _P.Payment(**SENT))
-    assert not isinstance(draft, PaymentStatus)
-    draft.hold, draft.decision = True, FraudDecision.HOLD
-    return await bank.leader.desk.decide(draft, PIN)
+    order = order_of(bank.leader.view, 1, _P.Payment(**SENT))
+    assert not isinstance(order, PaymentStatus)
+    return await holding(bank.leader.view, bank.leader.admission).decide(order, PIN)
 
 
 async def reserve_a_reversal(bank: Bank) -> Any:
     await bank.leader.pay(2)
-    draft = bank.leader.book.reversals.propose(1, 2, 0, b"amina", return_fee=False)
-    assert not isinstance(draft, PaymentStatus)
-    return await bank.leader.desk.decide(draft, "")
+    order = propose_reversal(bank.leader.view, 1, 2, 0, b"amina", return_fee=False)
+    assert not isinstance(order, PaymentStatus)
+    return await bank.leader.pipeline.decide(order, "")
 
 
 async def send_a_voucher(bank: Bank) -> Any:
@@ -105,10 +106,10 @@ async def test_what_the_platform_reserved_has_a_door_of_its_own(
     ends = [end(900 + number, leg, end_with) for number, leg in enumerate(legs)]
     assert await bank.create(*ends) == [told] * len(legs)
     assert node.proposed == proposed
-    stored = bank.leader.book.past.payment(1)
+    stored = bank.leader.view.past.payment(1)
     assert stored is not None
     assert id_of(stored) == 1
-    assert bank.leader.book.past.end(stored) == 1, "it still waits"
+    assert bank.leader.view.past.end(stored) == 1, "it still waits"
 
 
 async def test_clients_end_what_they_reserved_themselves(node: OneNode, monkeypatch: pytest.MonkeyPatch) -> None:

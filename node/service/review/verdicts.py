@@ -44,7 +44,7 @@ class Decided:
     reply: Records | None
 
 
-class ReviewDesk:
+class Verdicts:
     def __init__(self, store: LedgerStore, admission: Admission, thresholds: Callable[[], Thresholds]) -> None:
         self._store = store
         self._admission = admission

@@ -20,6 +20,7 @@ import numpy.typing as npt
 
 from node.ledger.columns import Column
 from node.ledger.history import Int64s
+from node.ledger.layout import W_CODE_FLAGS
 from node.ledger.overlay import AMOUNT, KIND, PAYEE, PAYER, Payments, lay_over
 from node.ledger.records import BATCH_TRANSFERS_MAX, REPLY, SCORING_NOT_ZERO, TRANSFER, Records, TransferFlag
 from node.ledger.scoring import payments_of, words_of, write_decisions
@@ -80,7 +81,7 @@ class _Decided:
     thresholds_version: int
 
 
-class TransferDesk:
+class TransferPipeline:
     """`fraud` None or no codes = nothing is scored. `listed`: the accounts that the rules' lists name."""
 
     def __init__(
@@ -124,12 +125,12 @@ class TransferDesk:
         if not may_be_refused(packed):
             return await self._create(packed)
         transfers = np.frombuffer(packed, TRANSFER)
-        told, late = await self._ends.judge(transfers)
-        if not told.any():
+        refusals, late = await self._ends.judge(transfers)
+        if not refusals.any():
             return await self._create(packed, late)
-        refused = whole_chains(told != 0, transfers["flags"])
+        refused = whole_chains(refusals != 0, transfers["flags"])
         replies = np.zeros(len(transfers), REPLY)
-        replies["status"] = np.where(refused & (told == 0), int(Status.LINKED_CHAIN_FAILED), told)
+        replies["status"] = np.where(refused & (refusals == 0), int(Status.LINKED_CHAIN_FAILED), refusals)
         others = ~refused
         if others.any():
             late = (np.cumsum(others) - 1)[late[others[late]]]
@@ -147,7 +148,9 @@ class TransferDesk:
             raise self._metrics.queue_full(
                 "scoring", "the queue of transfers to be scored is full; nothing was applied"
             )
-        call = _Call(packed, payments, scored, bool(words[-1, 11] & _LINKED), late_ends, self._loop.create_future())
+        call = _Call(
+            packed, payments, scored, bool(words[-1, W_CODE_FLAGS] & _LINKED), late_ends, self._loop.create_future()
+        )
         self._queued_transfers += len(words)
         self._waiting.append(call)
         self._wake()
@@ -213,7 +216,7 @@ class TransferDesk:
             decided = await self._decide(before, payments)
             words = words_of(packed)
             write_decisions(words, payments, decided.decisions, decided.scores_ppm, decided.reasons, HOLD_TIMEOUT_S)
-            told = self._refuse_late_ends(calls, packed, words)
+            refusals = self._refuse_late_ends(calls, packed, words)
             is_scoring = False
             self._scoring -= 1
             self._wake()
@@ -235,8 +238,8 @@ class TransferDesk:
             self._rounds -= 1
             self._scoring -= is_scoring
             self._wake()
-        if told is not None:
-            applied.replies["status"][told != 0] = told[told != 0]
+        if refusals is not None:
+            applied.replies["status"][refusals != 0] = refusals[refusals != 0]
         at = 0
         for call in calls:
             if not call.future.done():
@@ -250,10 +253,10 @@ class TransferDesk:
         late = np.concatenate([call.late_ends + start for call, start in zip(calls, starts.tolist(), strict=False)])
         if not len(late):
             return None
-        told = np.zeros(len(words), dtype=np.int64)
-        self._ends.judge_late(np.frombuffer(packed, TRANSFER), late, told)
-        words[told != 0, 11] |= SCORING_NOT_ZERO << 32
-        return told
+        refusals = np.zeros(len(words), dtype=np.int64)
+        self._ends.judge_late(np.frombuffer(packed, TRANSFER), late, refusals)
+        words[refusals != 0, W_CODE_FLAGS] |= SCORING_NOT_ZERO << 32
+        return refusals
 
     async def _decide(self, before: Payments, payments: Payments) -> _Decided:
         """What the sidecar does not answer is decided by the stated policy; the rules may raise either."""

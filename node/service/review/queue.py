@@ -20,6 +20,7 @@ from node.ledger.records import (
     TransferFlag,
     asked_id,
     leg_id,
+    reference_of,
 )
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.plan import HOLD_TIMEOUT_S, VERDICT_LEG
@@ -27,8 +28,8 @@ from node.payments.tariffs import Tariffs
 from node.service.fraud.rules import RULE_REASON_FIRST, Rule
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import REVIEW_HISTORY_MAX
+from node.service.payments.kinds.reversals import RESERVED_S
 from node.service.payments.past import id_of, original_of
-from node.service.payments.reversals import RESERVED_S
 from node.service.review.links import letters_of, links_around
 from node.service.review.opinions import KIND as OPINIONS
 from node.service.review.opinions import REFUSE, RELEASE, key_of, opinions_in
@@ -45,7 +46,7 @@ _PRINCIPALS = (TransferCode.PRINCIPAL, TransferCode.AIRTIME)
 _BESIDE = (TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.COMMISSION)
 
 
-class ReviewBook:
+class ReviewQueue:
     def __init__(self, store: LedgerStore, tariffs: Tariffs, thresholds: Callable[[], Thresholds]) -> None:
         self._store = store
         self._thresholds = thresholds
@@ -89,13 +90,15 @@ class ReviewBook:
         if payment is not None:
             return payment
         transfer = self._store.lookup_transfer(number) if number else None
-        return self._store.held_chain(transfer.position << 16 | transfer.offset) if transfer is not None else None
+        return (
+            self._store.held_chain(reference_of(transfer.position, transfer.offset)) if transfer is not None else None
+        )
 
     def state(self, stored: StoredPayment | HeldChain) -> review_pb2.ReviewState.ValueType:
         if isinstance(stored, HeldChain):
             reference = stored.first_reference
         else:
-            reference = stored.position << 16 | int(stored.record["first_transfer"])
+            reference = reference_of(stored.position, int(stored.record["first_transfer"]))
         return _STATES.get(self._store.pending_end(reference), review_pb2.REVIEW_STATE_WAITING)
 
     @staticmethod
@@ -136,7 +139,7 @@ class ReviewBook:
         )
 
     def _analyst(self, number: int, state: int) -> str:
-        """Who decided. Where its verdict's id was used up by hand before (review_desk), that is who spoke last."""
+        """Who decided. Where its verdict's id was used up by hand before (verdicts.py), that is who spoke last."""
         verdict = self._store.lookup_transfer(leg_id(number, VERDICT_LEG))
         if verdict is None:
             return ""

@@ -35,15 +35,15 @@ class SimulatedProvider:
 
     def __init__(self) -> None:
         self.topped_up: dict[bytes, int] = {}  # payment id -> minor units
-        self._asked: dict[bytes, int] = {}
+        self._attempts: dict[bytes, int] = {}
 
     async def top_up(self, purchase: Purchase) -> TopUp:
         await asyncio.sleep(0)
         if purchase.msisdn.endswith("8"):
             return TopUp.REFUSED
         self.topped_up.setdefault(purchase.payment_id, purchase.amount_minor)
-        asked = self._asked[purchase.payment_id] = self._asked.get(purchase.payment_id, 0) + 1
-        return TopUp.UNKNOWN if purchase.msisdn.endswith("9") and asked <= 2 else TopUp.DONE
+        attempts = self._attempts[purchase.payment_id] = self._attempts.get(purchase.payment_id, 0) + 1
+        return TopUp.UNKNOWN if purchase.msisdn.endswith("9") and attempts <= 2 else TopUp.DONE
 
 
 PROVIDERS: dict[str, type[SimulatedProvider] | None] = {"instant": None, "simulated": SimulatedProvider}

@@ -28,10 +28,10 @@ from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import SCORING_ROUNDS_MAX
 from node.service.metrics import NodeMetrics
-from node.service.review.book import ReviewBook
-from node.service.review.desk import verdict_of
-from node.service.transfers import desk as transfer_desk
-from node.service.transfers.desk import ScoringPolicy, TransferDesk
+from node.service.review.queue import ReviewQueue
+from node.service.review.verdicts import verdict_of
+from node.service.transfers import pipeline as transfer_desk
+from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.warm_up import warm_up
 from tests.ledger.building import decided, joined, transfer
 from tests.service.one_node import START_NS, OneNode
@@ -75,11 +75,11 @@ class Leader:
         self.admission = Admission(node, self.metrics, leader_address=lambda: "", time_ns=lambda: START_NS)
         self.rules = rules or FraudRules()
         policy = ScoringPolicy((PRINCIPAL,), SMALL_MINOR, lambda: self.rules)
-        self.desk = TransferDesk(
+        self.pipeline = TransferPipeline(
             node.store, self.admission, self.sidecar, self.metrics, policy,  # type: ignore[arg-type]
             listed=lambda lists: {self.people["otieno"]: lists}, time_ns=lambda: START_NS,
         )  # fmt: skip
-        self.book = ReviewBook(node.store, load_tariffs(), Thresholds)
+        self.queue = ReviewQueue(node.store, load_tariffs(), Thresholds)
 
     def send(
         self, number: int, amount: int = 1_000, payer: str = "wanjiku", payee: str = "otieno", **fields: int
@@ -88,7 +88,7 @@ class Leader:
 
     async def create(self, *records: Records) -> list[tuple[int, int]]:
         """(status, flags) of each."""
-        replies = await self.desk.create(joined(list(records)).tobytes())
+        replies = await self.pipeline.create(joined(list(records)).tobytes())
         return list(zip(replies["status"].tolist(), replies["flags"].tolist(), strict=True))
 
     def balance(self, name: str) -> tuple[int, int]:
@@ -339,7 +339,7 @@ async def test_an_analyst_releases_or_refuses_a_chain_once(leader: Leader) -> No
     for first in (1, 11):
         await leader.create(leader.send(first, 1_002, flags=int(LINKED)), leader.send(first + 1, 7, **fee))
     await leader.create(leader.send(30, 50, flags=int(PENDING)))  # a client's own
-    waiting, _ = leader.book.waiting(10)
+    waiting, _ = leader.queue.waiting(10)
     assert [int.from_bytes(held.payment_id, "big") for held in waiting] == [1, 11]
     described = waiting[0]
     assert (described.amount_minor, described.fee_minor, described.score_ppm) == (1_002, 7, 200_000)
@@ -353,7 +353,7 @@ async def test_an_analyst_releases_or_refuses_a_chain_once(leader: Leader) -> No
         for who in ("wanjiku", "otieno")  # type: ignore[union-attr]
     )
     for number, release in ((2, True), (11, False)):  # any member leads to the chain
-        held = leader.book.held(number)
+        held = leader.queue.held(number)
         assert held is not None
         packed = verdict_of(held, number, b"amina", release=release)
         replies = (await leader.admission.submit(transfers=packed)).replies
@@ -362,10 +362,10 @@ async def test_an_analyst_releases_or_refuses_a_chain_once(leader: Leader) -> No
             await leader.admission.submit(transfers=verdict_of(held, number, b"brian", release=not release))
         ).replies
         assert (other["status"] != OK).all()
-        assert leader.book.describe(held).analyst == "amina"
+        assert leader.queue.describe(held).analyst == "amina"
     assert leader.balance("wanjiku") == (1_000_000 - 1_009, 50)
-    assert not leader.book.waiting(10)[0]
-    assert leader.book.held(30) is None
+    assert not leader.queue.waiting(10)[0]
+    assert leader.queue.held(30) is None
 
 
 async def test_a_hold_ends_by_itself(leader: Leader) -> None:

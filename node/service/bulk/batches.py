@@ -21,21 +21,24 @@ from dataclasses import dataclass
 from kibubu.bulk.v1 import bulk_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
 
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.history import Document
+from node.ledger.records import REFERENCE_BYTES_MAX
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS
 from node.service.limits import (
     BULK_BATCHES_REMEMBERED_MAX,
     BULK_PROBLEMS_MAX,
     BULK_ROWS_MAX,
-    REFERENCE_BYTES_MAX,
 )
-from node.service.payments.book import PaymentBook
-from node.service.payments.drafts import Draft, Special
+from node.service.payments.kinds import plain
+from node.service.payments.order import Order, Posting, Request
 from node.service.payments.parties import normalised
 from node.service.payments.past import payment_id_of
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore
 
 KIND = "bulk"
@@ -141,10 +144,11 @@ class Tries:
     is_paid: bool
 
 
-class BulkBook:
-    def __init__(self, store: LedgerStore, book: PaymentBook) -> None:
+class Batches:
+    def __init__(self, store: LedgerStore, view: LedgerView) -> None:
         self._store = store
-        self._book = book
+        self._view = view
+        self._payments = StoredPayments(view)
         self._rows: OrderedDict[str, list[StoredRow]] = OrderedDict()  # of batches that were asked for lately
 
     def find(self, batch_id: str) -> Stored | None:
@@ -163,10 +167,10 @@ class BulkBook:
         return found[:limit]
 
     def _stored(self, header: Document) -> Stored:
-        said, decision = json.loads(header.body), self._store.document(KIND, f"{header.key}/decision")
+        body, decision = json.loads(header.body), self._store.document(KIND, f"{header.key}/decision")
         batch = bulk_pb2.Batch(
-            batch_id=header.key, state=bulk_pb2.BATCH_STATE_SUBMITTED, payer=said["payer"], currency=said["currency"],
-            rows=said["rows"], total_minor=said["total_minor"], digest=said["digest"], maker=header.author,
+            batch_id=header.key, state=bulk_pb2.BATCH_STATE_SUBMITTED, payer=body["payer"], currency=body["currency"],
+            rows=body["rows"], total_minor=body["total_minor"], digest=body["digest"], maker=header.author,
             submit_time_ns=header.timestamp_ns,
         )  # fmt: skip
         if decision is not None:
@@ -174,7 +178,7 @@ class BulkBook:
             # Of another digest there is none: the header is never replaced.
             batch.state = _STATES[decided["decision"]]
             batch.checker, batch.decide_time_ns = decision.author, decision.timestamp_ns
-        return Stored(batch, said["payer"].partition(":")[2], said["parts"])
+        return Stored(batch, body["payer"].partition(":")[2], body["parts"])
 
     def rows(self, stored: Stored) -> Sequence[StoredRow]:
         batch_id = stored.batch.batch_id
@@ -193,7 +197,7 @@ class BulkBook:
         payee, amount_minor, reference = self.rows(stored)[number - 1]
         return bulk_pb2.Row(row=number, payee=payee, amount_minor=amount_minor, reference=reference)
 
-    def draft(self, stored: Stored, number: int, tries: Tries) -> Draft | PaymentStatus:
+    def order(self, stored: Stored, number: int, tries: Tries) -> Order | PaymentStatus:
         """Without a PIN: two persons stand for it. The payee's account takes its turn, so that rows do not wait for
         each other."""
         payee, amount_minor, reference = self.rows(stored)[number - 1]
@@ -201,14 +205,14 @@ class BulkBook:
             kind=payments_pb2.PAYMENT_KIND_BULK_PAYOUT, payer=stored.payer, payee=payee, amount_minor=amount_minor,
             currency=stored.batch.currency, reference=reference,
         )  # fmt: skip
-        draft = self._book.usual(tries.payment_id, TERMS, request)
-        if isinstance(draft, Draft):
-            draft.signer_account = draft.payee_account or draft.payer_account
-            draft.special = Special(first_id=tries.first_id)
-        return draft
+        order = plain.pay(self._view, Request(tries.payment_id, TERMS, request))
+        if isinstance(order, PaymentStatus):
+            return order
+        signer = order.payee_account or order.payer_account
+        return replace(order, signer_account=signer, posting=Posting(first_id=tries.first_id))
 
     def tries(self, stored: Stored, number: int) -> Tries:
-        batch_id, past = stored.batch.batch_id, self._book.past
+        batch_id, past = stored.batch.batch_id, self._view.past
         legs_refused = past.tries(lambda refused: row_id(batch_id, number, refused), TERMS.kind)
         first_id = row_id(batch_id, number, legs_refused)
         moved = self._store.lookup_transfer(first_id)
@@ -218,10 +222,10 @@ class BulkBook:
         while (tried := past.payment(row_id(batch_id, number, refused))) is not None:
             last = tried if int(tried.record["kind"]) == TERMS.kind else last  # else somebody else has taken the id
             refused += 1
-        outcome = self._book.stored.described(last).outcome if last is not None else None
+        outcome = self._payments.described(last).outcome if last is not None else None
         return Tries(row_id(batch_id, number, refused), first_id, outcome, is_paid=False)
 
     def outcome(self, stored: Stored, number: int) -> payments_pb2.Outcome | None:
         """The payment, or why there is none yet; None = it was not tried."""
         tries = self.tries(stored, number)
-        return self._book.stored.lookup(tries.payment_id).outcome if tries.is_paid else tries.refused
+        return self._payments.lookup(tries.payment_id).outcome if tries.is_paid else tries.refused

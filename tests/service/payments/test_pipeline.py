@@ -9,10 +9,14 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.columns import AccountFlag, Column
-from node.ledger.statuses import FraudDecision, PaymentStatus
+from node.ledger.statuses import PaymentStatus
 from node.service.calls.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
 from node.service.limits import WAITING_PER_ACCOUNT_MAX
-from tests.service.leader import Leader, available_minor
+from node.service.payments.kinds import own_account
+from node.service.payments.quotes import quote_of
+from node.service.payments.stages.who import order_of
+from node.service.payments.stored import StoredPayments
+from tests.service.leader import Leader, available_minor, holding
 from tests.service.one_node import PIN, OneNode
 
 FROZEN = AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS | AccountFlag.FROZEN
@@ -175,30 +179,29 @@ async def test_an_id_keeps_its_first_outcome(node: OneNode, people: dict[str, in
 
 
 async def test_a_balance_check_counts_its_tries_too(node: OneNode, people: dict[str, int], leader: Leader) -> None:
-    def draft(number: int) -> Any:
-        return leader.book.balance_draft(number, "0712000001", "KES")
+    def order(number: int) -> Any:
+        return own_account.check_balance(leader.view, number, "0712000001", "KES")
 
-    assert (await leader.desk.decide(draft(1), PIN)).status_name == "ok"
-    assert (await leader.desk.decide(draft(2), "1357")).pin_tries_left == 2
-    assert (await leader.desk.decide(draft(2), "1357")).pin_tries_left == 2  # the same step is the same try
-    assert leader.book.balance_draft(3, "0712000099", "KES") is PaymentStatus.PAYER_NOT_FOUND
-    assert leader.book.balance_draft(0, "0712000001", "KES") is PaymentStatus.PAYMENT_ID_MUST_NOT_BE_ZERO
-    assert leader.book.balance_draft(3, "0712000001", "XXX") is PaymentStatus.CURRENCY_DIFFERS
+    assert (await leader.pipeline.decide(order(1), PIN)).status_name == "ok"
+    assert (await leader.pipeline.decide(order(2), "1357")).pin_tries_left == 2
+    assert (await leader.pipeline.decide(order(2), "1357")).pin_tries_left == 2  # the same step is the same try
+    assert own_account.check_balance(leader.view, 3, "0712000099", "KES") is PaymentStatus.PAYER_NOT_FOUND
+    assert own_account.check_balance(leader.view, 0, "0712000001", "KES") is PaymentStatus.PAYMENT_ID_MUST_NOT_BE_ZERO
+    assert own_account.check_balance(leader.view, 3, "0712000001", "XXX") is PaymentStatus.CURRENCY_DIFFERS
 
 
 async def test_a_held_payment_reserves_and_ends_by_itself(
     node: OneNode, people: dict[str, int], leader: Leader
 ) -> None:
-    draft = leader.book.draft(
+    order = order_of(leader.view,
         9,
         payments_pb2.Payment(
             kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn="254712000001", payee="254712000002",
             amount_minor=50_000, currency="KES",
         ),
     )  # fmt: skip
-    assert not isinstance(draft, PaymentStatus)
-    draft.hold, draft.decision = True, FraudDecision.HOLD
-    outcome = await leader.desk.decide(draft, PIN)
+    assert not isinstance(order, PaymentStatus)
+    outcome = await holding(leader.view, leader.admission).decide(order, PIN)
     assert outcome.status_name == "held_for_review"
     assert (outcome.payer_balance_minor, outcome.payer_available_minor) == (1_000_000, 949_300)
     assert available_minor(node, people["otieno"]) == 1_000_000
@@ -210,13 +213,13 @@ async def test_airtime_and_bills_keep_what_they_are_for(people: dict[str, int], 
     assert (airtime.status_name, airtime.payee_name) == ("ok", "254712000003")
     bill = {"kind": payments_pb2.PAYMENT_KIND_PAY_BILL, "payee": "888880", "reference": "ACC 9"}
     assert (await leader.pay(2, **bill)).fee_minor == 500
-    assert leader.book.stored.lookup(1).payment.payee == "254712000003"
-    assert leader.book.stored.lookup(2).payment.reference == "ACC 9"
-    assert not leader.book.stored.lookup(3).found
+    assert StoredPayments(leader.view).lookup(1).payment.payee == "254712000003"
+    assert StoredPayments(leader.view).lookup(2).payment.reference == "ACC 9"
+    assert not StoredPayments(leader.view).lookup(3).found
 
 
 async def test_a_quote_says_what_a_payment_would(people: dict[str, int], leader: Leader) -> None:
-    quote = leader.book.quote(
+    quote = quote_of(leader.view,
         payments_pb2.Payment(
             kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn="254712000001", payee="254712000002",
             amount_minor=50_000, currency="KES",
@@ -262,9 +265,9 @@ async def test_a_balance_is_not_told_for_a_pin_that_was_right_once(
     node: OneNode, people: dict[str, int], leader: Leader
 ) -> None:
     async def check(pin: str) -> payments_pb2.Outcome:
-        draft = leader.book.balance_draft(1, "0712000001", "KES")
-        assert not isinstance(draft, PaymentStatus)
-        return await leader.desk.decide(draft, pin)
+        order = own_account.check_balance(leader.view, 1, "0712000001", "KES")
+        assert not isinstance(order, PaymentStatus)
+        return await leader.pipeline.decide(order, pin)
 
     wanted = [(PIN, "ok", 3), (PIN, "ok", 3), ("1357", "pin_wrong", 2), (PIN, "ok", 2)]
     for pin, status, left in wanted:

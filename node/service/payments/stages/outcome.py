@@ -1,4 +1,4 @@
-"""What a caller is told of a payment, from the draft that was just applied or from the record of long ago."""
+"""Stage 6, outcome: what the caller hears once the entry is applied. `stored.py` builds the same from a record."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from functools import lru_cache
 
 from kibubu.payments.v1 import payments_pb2
 
+from node.ledger.currencies import BY_NUMBER
 from node.ledger.records import OutcomeFlag, Records
 from node.ledger.statuses import PaymentStatus, Status
 from node.payments.gsma import gsma_error
@@ -16,9 +17,13 @@ from node.payments.limits import BY_TRANSFER_STATUS
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.questions import ANSWER_S
 from node.payments.receipts import receipt_of
+from node.service.calls.admission import Applied
 from node.service.calls.codec import status_name
-from node.service.payments.drafts import Draft, Special
+from node.service.payments.order import Order
 from node.service.payments.past import PaymentPast
+from node.service.payments.stages.clearance import Clearance
+from node.service.payments.stages.legs import Chain
+from node.service.payments.stages.risk import Risk
 
 STATUS_NAMES = {status: status.name.lower() for status in PaymentStatus}
 _OK, _CHAIN_FAILED, _NO_FUNDS = (
@@ -68,35 +73,34 @@ def refusal(status: PaymentStatus) -> payments_pb2.Outcome:
 
 
 def outcome_of(
-    draft: Draft, position: int, timestamp_ns: int, offset: int, legs: Legs, part: slice, pin_tries: int
+    clearance: Clearance, risk: Risk, chain: Chain, applied: Applied, number: int, legs: Legs, part: slice
 ) -> payments_pb2.Outcome:
-    """Of a draft that was just applied; `part` says which of the legs are its own."""
-    fee, special = draft.fee, draft.special
+    """`number`: which of the applied payments it is; `part`: which of the legs are its own."""
+    order, fee = clearance.order, clearance.price.fee
     outcome = payments_pb2.Outcome(
-        position=position,
-        timestamp_ns=timestamp_ns,
-        amount_minor=draft.amount_minor,
+        position=applied.position,
+        timestamp_ns=applied.timestamp_ns,
+        amount_minor=order.amount_minor,
         fee_minor=fee.fee_minor,
         excise_minor=fee.excise_minor,
-        payee_name=draft.payee_name,
-        decision=draft.decision,
-        score_ppm=draft.score_ppm,
-        model_version=model_name(draft.model_version),
-        pin_tries_left=max(0, PIN_TRIES_MAX - pin_tries),
+        payee_name=order.payee_name,
+        decision=risk.decision,
+        score_ppm=risk.score_ppm,
+        model_version=model_name(risk.model_version),
+        pin_tries_left=max(0, PIN_TRIES_MAX - applied.pin_tries[number]),
     )
     if fee.commission_minor or fee.payee_fee_minor:
         outcome.commission_minor, outcome.payee_fee_minor = fee.commission_minor, fee.payee_fee_minor
-    judge_by_legs(outcome, draft.final_status, legs, part, draft.terms, draft.payer_account, draft.signer_account)
-    if special is not None:
-        tell_special(outcome, special)
-    tell_question(outcome, draft.question)
-    if draft.stop_s:
-        tell_stop(outcome, draft.stop_s)
-    add_receipt(outcome, offset, draft.ledger)
+    judge_by_legs(outcome, chain.status, legs, part, order.terms, order.payer_account, order.signer_account)
+    add_details(outcome, order)
+    add_question(outcome, risk.question)
+    if chain.stop_s:
+        add_stop_time(outcome, chain.stop_s)
+    add_receipt(outcome, applied.first_payment + number, order.ledger)
     return outcome
 
 
-def tell_question(outcome: payments_pb2.Outcome, question: int) -> None:
+def add_question(outcome: payments_pb2.Outcome, question: int) -> None:
     """Only as long as it waits for its answer."""
     if question and outcome.status == PaymentStatus.PAYMENT_CHALLENGED:
         outcome.question = payments_pb2.Question.ValueType(question)
@@ -109,15 +113,20 @@ def add_receipt(outcome: payments_pb2.Outcome, offset: int, ledger: int) -> None
         outcome.receipt = receipt_of(outcome.position, offset, outcome.timestamp_ns, ledger)
 
 
-def tell_special(outcome: payments_pb2.Outcome, special: Special) -> None:
-    if not outcome.gsma_code:
-        if special.waits_s:
-            outcome.expire_time_ns = outcome.timestamp_ns + special.waits_s * 1_000_000_000
-        for name, value in special.told.items():
-            setattr(outcome, name, value)
+def add_details(outcome: payments_pb2.Outcome, order: Order) -> None:
+    """What only some kinds have, unless the payment was refused."""
+    waits_s, quote, secret = order.posting.waits_s, order.promise.quote, order.promise.voucher_secret
+    if not (waits_s or quote or secret) or outcome.gsma_code:
+        return
+    outcome.voucher_secret = secret
+    if waits_s:
+        outcome.expire_time_ns = outcome.timestamp_ns + waits_s * 1_000_000_000
+    if quote is not None:
+        outcome.payee_amount_minor = quote.payee_amount_minor
+        outcome.payee_currency = BY_NUMBER[quote.to_ledger].letters
 
 
-def tell_stop(outcome: payments_pb2.Outcome, stop_s: int) -> None:
+def add_stop_time(outcome: payments_pb2.Outcome, stop_s: int) -> None:
     if stop_s and not outcome.gsma_code:
         outcome.stop_until_ns = outcome.timestamp_ns + stop_s * 1_000_000_000
 
@@ -137,7 +146,7 @@ def judge_by_legs(
             outcome.payer_balance_minor = legs.debit_balances_minor[part.stop - 1]
             outcome.payer_available_minor = legs.debit_available_minor[part.stop - 1]
         elif terms.signer is not Signer.NOBODY:
-            _tell_signer(outcome, legs, part, signer)
+            _add_signer_balance(outcome, legs, part, signer)
     outcome.status, outcome.status_name = status, STATUS_NAMES[status]
     if status is not _STATUS_OK:
         outcome.gsma_category, outcome.gsma_code = gsma_error(status)
@@ -157,7 +166,7 @@ def _refused_by_ledger(broken: int, terms: KindTerms) -> PaymentStatus:
     return BY_TRANSFER_STATUS.get(broken, PaymentStatus.REFUSED_BY_LEDGER)
 
 
-def _tell_signer(outcome: payments_pb2.Outcome, legs: Legs, part: slice, signer: int) -> None:
+def _add_signer_balance(outcome: payments_pb2.Outcome, legs: Legs, part: slice, signer: int) -> None:
     """The balance after it of whoever entered the PIN, nobody else's business: as the last leg left it that took from
     the signer's account, or gave to it."""
     for at, sides in reversed([*enumerate(legs.accounts(legs.transfers[part]), part.start)]):

@@ -1,0 +1,132 @@
+"""Money to another country: a quote first, then linked transfers in both currencies through the operator's liquidity.
+
+In the payer's ledger: payer -> KES/liquidity, fee, duty. In the receiver's: UGX/liquidity -> receiver. One chain, all
+or none. The rate is a document (node/payments/rates); the fee is the payer's, by the tariff of the payer's currency. A
+payment takes the quote that it was shown, and none that is over its time, was for something else, or had another fee.
+"""
+
+from __future__ import annotations
+
+import tomllib
+
+from kibubu.payments.v1 import payments_pb2
+from msgspec.structs import replace
+
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.currencies import CURRENCIES
+from node.ledger.statuses import PaymentStatus, TransferCode
+from node.payments.kinds import REMITTANCE
+from node.payments.plan import Leg, content_hash
+from node.payments.rates import Quote, Rate, converted_minor, opened, parse_rate
+from node.service.payments.order import NOT_PRICED, Order, Posting, Promise, Request
+from node.service.payments.parties import normalised
+from node.service.payments.view import LedgerView
+
+RATES = "rates"  # the kind of document
+
+
+def send(view: LedgerView, request: Request) -> Order | PaymentStatus:
+    payment = request.payment
+    ledger, target = view.tariffs.ledger_of(payment.currency), CURRENCIES.get(payment.payee_currency)
+    if not ledger or payment.currency not in CURRENCIES or target is None or target.number == ledger:
+        return PaymentStatus.CURRENCY_DIFFERS
+    payer = normalised(payment.payer_msisdn)
+    payer_account = view.parties.account(ledger, "msisdn", payer)
+    if not payer_account:
+        return PaymentStatus.PAYER_NOT_FOUND
+    payee = normalised(payment.payee)
+    receiver = view.parties.account(target.number, "msisdn", payee)
+    what = f"{payment.payee_currency} {payment.quote.hex()}"
+    order = Order(
+        payment_id=request.payment_id,
+        terms=REMITTANCE,
+        ledger=ledger,
+        payer_account=payer_account,
+        payee_account=_liquidity(view, payment.currency),
+        amount_minor=max(payment.amount_minor, 0),
+        reference=payee.encode(),
+        content_hash=content_hash(
+            REMITTANCE.kind, payer, payee or payment.payee, payment.amount_minor, payment.currency, what
+        ),
+        signer_account=payer_account,
+        payee_name=view.parties.name_of(receiver),
+    )
+    order = _judged(view, order, payment, receiver)
+    return _offered(view, order, payment, receiver) if request.is_quote else _promised(view, order, payment, receiver)
+
+
+def _liquidity(view: LedgerView, currency: str) -> int:
+    return view.parties.account(CURRENCIES[currency].number, "system", f"{currency}/liquidity")
+
+
+def _judged(view: LedgerView, order: Order, payment: payments_pb2.Payment, receiver: int) -> Order:
+    if payment.amount_minor <= 0:
+        order = order.refused(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
+    if payment.reference:
+        order = order.refused(PaymentStatus.REFERENCE_MALFORMED)
+    if not receiver:
+        order = order.refused(PaymentStatus.PAYEE_NOT_FOUND)
+    if view.parties.kind_of(receiver) not in REMITTANCE.payee_kinds:
+        order = order.refused(PaymentStatus.PAYEE_IS_NO_CUSTOMER)
+    flags = int(view.store.columns[receiver, Column.FLAGS])
+    if flags & AccountFlag.CLOSED:
+        order = order.refused(PaymentStatus.PAYEE_CLOSED)
+    if flags & AccountFlag.FROZEN:
+        order = order.refused(PaymentStatus.PAYEE_FROZEN)
+    if not order.payee_account or not _liquidity(view, payment.payee_currency):
+        order = order.refused(PaymentStatus.OPERATOR_ACCOUNT_MISSING)
+    return order
+
+
+def _rate(view: LedgerView, payment: payments_pb2.Payment) -> tuple[Rate, int] | None:
+    """The rate in force, and the version of its document. None: there is none that is young enough."""
+    stored = view.store.document(RATES, f"{payment.currency}/{payment.payee_currency}")
+    if stored is None:
+        return None
+    rate = parse_rate(tomllib.loads(stored.body.decode()))
+    return None if rate.is_too_old(view.time_ns() - stored.timestamp_ns) else (rate, stored.version)
+
+
+def rate_text(view: LedgerView, payment: payments_pb2.Payment) -> str:
+    """Of today, as people read it; "" = there is none."""
+    found = _rate(view, payment)
+    return found[0].text if found is not None else ""
+
+
+def _offered(view: LedgerView, order: Order, payment: payments_pb2.Payment, receiver: int) -> Order:
+    found = _rate(view, payment)
+    if found is None:
+        return order.refused(PaymentStatus.RATE_MISSING)
+    rate, version = found
+    source, target = CURRENCIES[payment.currency], CURRENCIES[payment.payee_currency]
+    minor = converted_minor(order.amount_minor, rate, source.exponent, target.exponent)
+    expires_ns = view.time_ns() + rate.valid_s * 1_000_000_000
+    quote = Quote(
+        source.number, target.number, order.payer_account, receiver, order.amount_minor, minor, NOT_PRICED, version,
+        expires_ns,
+    )  # fmt: skip
+    return _converted(view, order, payment, quote)
+
+
+def _promised(view: LedgerView, order: Order, payment: payments_pb2.Payment, receiver: int) -> Order:
+    quote = opened(view.pin_key, payment.quote)
+    target = CURRENCIES[payment.payee_currency].number
+    ordered = (order.ledger, target, order.payer_account, receiver, order.amount_minor)
+    if quote is None or ordered != (
+        quote.from_ledger, quote.to_ledger, quote.payer_account, quote.payee_account, quote.amount_minor,
+    ):  # fmt: skip
+        return order.refused(PaymentStatus.QUOTE_MALFORMED)
+    if view.time_ns() >= quote.expires_ns:
+        order = order.refused(PaymentStatus.QUOTE_HAS_EXPIRED)
+    return _converted(view, order, payment, quote)
+
+
+def _converted(view: LedgerView, order: Order, payment: payments_pb2.Payment, quote: Quote) -> Order:
+    """What goes on in the other currency."""
+    liquidity, minor = _liquidity(view, payment.payee_currency), quote.payee_amount_minor
+    if minor <= 0:
+        order = order.refused(PaymentStatus.AMOUNT_TOO_SMALL_TO_CONVERT)
+    if view.past.available_minor(liquidity) < minor:
+        order = order.refused(PaymentStatus.RATE_MISSING)
+    leg = Leg(liquidity, quote.payee_account, minor, TransferCode.CONVERTED, quote.to_ledger)
+    return replace(order, promise=Promise(quote=quote), posting=Posting(more_legs=[leg]))

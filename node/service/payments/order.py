@@ -1,0 +1,84 @@
+"""An order: who pays whom how much, with the accounts looked up. Kinds make orders; the later stages know no kind by
+name. msgspec's structs, because each payment makes several and a frozen dataclass is slow to make."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kibubu.payments.v1 import payments_pb2
+from kibubu.raft.v1 import raft_pb2
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.ledger.statuses import Answer, PaymentStatus, Question
+from node.payments.kinds import KindTerms
+from node.payments.plan import Leg
+from node.payments.rates import Quote
+
+OK = PaymentStatus.OK
+NOT_PRICED = -1  # the fee of a quote that is being made
+
+
+def first_broken(status: PaymentStatus, other: PaymentStatus) -> PaymentStatus:
+    """Of two broken rules the caller hears the one that stands first in PaymentStatus."""
+    return min(status, other) if status and other else status or other
+
+
+class Request(Struct, frozen=True, gc=False):
+    """What a kind makes an order of."""
+
+    payment_id: int
+    terms: KindTerms
+    payment: payments_pb2.Payment
+    secret: str = ""  # of a voucher
+    is_quote: bool = False
+
+
+class Promise(Struct, frozen=True, gc=False):
+    """What the payer was shown, or gets with the outcome."""
+
+    fee_max_minor: int | None = None
+    quote: Quote | None = None  # of a remittance: the rate and the exact fee
+    voucher_secret: str = ""
+
+
+class Signing(Struct, frozen=True, gc=False):
+    """What depends on the signer's PIN."""
+
+    refusal: PaymentStatus = OK  # revealed only when the PIN is right
+    if_right: raft_pb2.Command | None = None  # logged with the payment
+    if_wrong: raft_pb2.Command | None = None  # logged instead of counting the try against the account
+    alone_on: int = 0  # while this order is being decided, no other with the same number is
+    question: Question = Question.NONE
+    answer: Answer = Answer.NONE  # stands in for the PIN, which was right when the question was asked
+
+
+class Posting(Struct, frozen=True, gc=False):
+    """How the legs differ from principal, fee and duty that move at once."""
+
+    legs: Sequence[Leg] = ()  # instead of the usual ones
+    more_legs: Sequence[Leg] = ()  # behind the usual ones
+    first_id: int = 0  # of the first leg, instead of the payment's own
+    waits_s: int = 0  # reserve for so long; another command ends it
+    waits_as: PaymentStatus = OK  # the status until then
+    is_covered: bool = False  # the money is reserved already: nothing needs to be available
+
+
+class Order(Struct, frozen=True, gc=False):
+    payment_id: int
+    terms: KindTerms
+    ledger: int
+    content_hash: int
+    signer_account: int  # who enters the PIN, or stands for it: one payment of theirs is decided at a time
+    payer_account: int
+    payee_account: int = 0  # 0 = not found, or no money moves
+    payee_name: str = ""
+    amount_minor: int = 0
+    reference: bytes = b""  # bill account, the number that gets the airtime, or the payment that this one is about
+    refusal: PaymentStatus = OK
+    promise: Promise = Promise()
+    signing: Signing = Signing()
+    posting: Posting = Posting()
+
+    def refused(self, status: PaymentStatus) -> Order:
+        return replace(self, refusal=first_broken(self.refusal, status))

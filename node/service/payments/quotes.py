@@ -1,0 +1,67 @@
+"""A quote: what the first three stages find before a PIN is asked for. Nothing is logged."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from kibubu.payments.v1 import payments_pb2
+
+from node.ledger.statuses import PaymentStatus
+from node.payments.gsma import gsma_error
+from node.payments.kinds import REVERSAL_BY_PAYER
+from node.service.payments.kinds.remittances import rate_text
+from node.service.payments.order import OK, Order
+from node.service.payments.stages.clearance import refusal_before_pin
+from node.service.payments.stages.price import price_all
+from node.service.payments.stages.who import order_to_quote
+from node.service.payments.usage import add_limit
+from node.service.payments.view import LedgerView
+
+
+def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
+    order, now_ns = order_to_quote(view, payment), view.time_ns()
+    if isinstance(order, PaymentStatus):
+        error = gsma_error(order)
+        return payments_pb2.QuotePaymentResponse(
+            status=order, status_name=order.name.lower(), gsma_category=error.category, gsma_code=error.code
+        )
+    (price,) = price_all(view, [order], now_ns)
+    status = refusal_before_pin(view, order, price, now_ns)
+    error, fee, payer_name = gsma_error(status), price.fee, view.parties.name_of(order.payer_account)
+    response = payments_pb2.QuotePaymentResponse(
+        status=status,
+        status_name=status.name.lower(),
+        payee_name=order.payee_name,
+        fee_minor=fee.fee_minor,
+        excise_minor=fee.excise_minor,
+        tariff_version=price.tariff_version,
+        payer_name=payer_name,
+        gsma_category=error.category,
+        gsma_code=error.code,
+        commission_minor=fee.commission_minor,
+        payee_fee_minor=fee.payee_fee_minor,
+        amount_minor=order.amount_minor,
+        stop_s=price.stop_s,
+        asked_name=payer_name if order.terms is REVERSAL_BY_PAYER else "",
+    )
+    if status is not OK:
+        add_limit(response, view.store.columns[order.payer_account], view.store.tiers, now_ns)
+        if possible_minor := _possible_minor(view, order, status, now_ns):
+            response.payer_limit_minor = possible_minor
+    elif (quote := order.promise.quote) is not None:
+        response.quote = replace(quote, fee_minor=fee.fee_minor).sealed(view.pin_key)
+        response.payee_amount_minor, response.expire_time_ns = quote.payee_amount_minor, quote.expires_ns
+        response.payee_currency, response.rate = payment.payee_currency, rate_text(view, payment)
+    return response
+
+
+def _possible_minor(view: LedgerView, order: Order, status: PaymentStatus, now_ns: int) -> int:
+    """Instead of an amount that was refused: an agent's float, or the least or most that has a price; 0 = something
+    else was wrong."""
+    if status is PaymentStatus.AGENT_HAS_NOT_ENOUGH_FLOAT:
+        return max(view.past.available_minor(order.payer_account), 0)
+    if status is not PaymentStatus.AMOUNT_OUTSIDE_TARIFF:
+        return 0
+    tariff = view.tariffs.in_force(order.ledger, now_ns)
+    table = tariff.tables.get(order.terms.priced_as or order.terms.kind) if tariff is not None else None
+    return table.nearest_minor(order.amount_minor) if table is not None else 0

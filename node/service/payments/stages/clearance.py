@@ -1,0 +1,133 @@
+"""Stage 3, clearance: the state of both accounts, then the PIN, then funds and limits. Nothing here waits, so a whole
+round is judged on one state of the ledger."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+from msgspec import Struct
+
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.ruleset import RETURNS_AND_NUMBERS
+from node.ledger.statuses import PaymentStatus, PinVerdict, TransferCode
+from node.ledger.tiers import Tiers
+from node.payments import pin as pin_rules
+from node.payments.kinds import KindTerms, Signer
+from node.payments.limits import available_minor, limit_broken
+from node.payments.pin_tries import PIN_TRIES_MAX
+from node.service.payments.order import OK, Order, first_broken
+from node.service.payments.stages.price import Price, price_all
+from node.service.payments.view import LedgerView
+
+# Plain numbers: an operation on an enum's flags costs more than the rule that it is for.
+_FROZEN, _CLOSED, _LOCKED = int(AccountFlag.FROZEN), int(AccountFlag.CLOSED), int(AccountFlag.PIN_LOCKED)
+_TEMPORARY, _SHUT = int(AccountFlag.PIN_TEMPORARY), _FROZEN | _CLOSED
+_FLAGS, _TRIES = int(Column.FLAGS), int(Column.PIN_TRIES)
+_OF_PAYEE = [_FLAGS, int(Column.KIND)]
+_NEEDED = int(Column.FEATURES)  # the columns before the fraud features
+_NOBODY, _NOT_CHECKED, _RIGHT = Signer.NOBODY, PinVerdict.NOT_CHECKED, PinVerdict.RIGHT
+
+
+class Clearance(Struct, frozen=True, gc=False):
+    order: Order
+    price: Price
+    refusal: PaymentStatus  # of all stages so far
+    pin_verdict: PinVerdict
+
+
+def clear_all(
+    view: LedgerView, orders: Sequence[Order], prices: Sequence[Price], pins: Sequence[str], now_ns: int
+) -> list[Clearance]:
+    """At most one order of a signer may be among them, or its PIN would be tried twice against one count."""
+    if not orders:
+        return []
+    columns, tiers = view.store.columns, view.store.tiers
+    payers = columns[np.array([order.payer_account for order in orders]), :_NEEDED].tolist()
+    payees = columns[np.array([order.payee_account for order in orders])[:, None], _OF_PAYEE].tolist()
+    clearances = []
+    for order, price, pin, payer, payee in zip(orders, prices, pins, payers, payees, strict=True):
+        terms, verdict = order.terms, _NOT_CHECKED
+        refusal = first_broken(order.refusal, price.refusal) or _of_parties(terms, tiers.rules, payer[_FLAGS], payee)
+        if refusal is OK and terms.signer is not _NOBODY:
+            is_payer = order.signer_account == order.payer_account
+            signer = payer if is_payer else columns[order.signer_account, :_NEEDED].tolist()
+            refusal, verdict = _of_pin(view.pin_key, order, signer, pin)
+        if refusal is OK and terms.moves_money:
+            refusal = first_broken(_of_funds(order, price, payer), _of_limits(columns, tiers, order, now_ns))
+        clearances.append(Clearance(order, price, refusal, verdict))
+    return clearances
+
+
+def dry_run(view: LedgerView, orders: Sequence[Order], now_ns: int, pin: str = "") -> list[Clearance]:
+    """The price and the refusal that each would get now. Nothing is logged, so a wrong PIN must not be revealed."""
+    return clear_all(view, orders, price_all(view, orders, now_ns), [pin] * len(orders), now_ns)
+
+
+def refusal_before_pin(view: LedgerView, order: Order, price: Price, now_ns: int) -> PaymentStatus:
+    """For a quote. Whether a person has the money is revealed only with the PIN; an agent's float is no secret."""
+    columns, tiers, terms = view.store.columns, view.store.tiers, order.terms
+    payer, payee = columns[order.payer_account, :_NEEDED].tolist(), columns[order.payee_account, _OF_PAYEE].tolist()
+    refusal = first_broken(order.refusal, price.refusal)
+    refusal = first_broken(refusal, _of_parties(terms, tiers.rules, payer[_FLAGS], payee))
+    if terms.too_little is not PaymentStatus.INSUFFICIENT_FUNDS:
+        refusal = first_broken(refusal, _of_funds(order, price, payer))
+    return refusal or _of_limits(columns, tiers, order, now_ns)
+
+
+def _of_parties(terms: KindTerms, rules: int, payer_flags: int, payee: list[int]) -> PaymentStatus:
+    payee_flags, payee_kind = payee
+    if (payer_flags | payee_flags) & _SHUT and (refusal := _of_flags(terms, rules, payer_flags, payee_flags)):
+        return refusal
+    if terms.payee_kinds and payee_kind not in terms.payee_kinds:
+        return PaymentStatus.PAYEE_IS_NO_CUSTOMER
+    return OK
+
+
+def _of_flags(terms: KindTerms, rules: int, payer_flags: int, payee_flags: int) -> PaymentStatus:
+    if payer_flags & _CLOSED:
+        return PaymentStatus.PAYER_CLOSED
+    if not terms.moves_money:
+        return OK
+    # Money can be taken back out of a frozen account, and into one. Its holder gives nothing away, though, not even
+    # back: whoever paid it may be a friend, and somebody else the victim. Nor does its holder ask others for money.
+    is_taken_back = terms.code is TransferCode.REVERSAL and rules >= RETURNS_AND_NUMBERS
+    if payer_flags & _FROZEN and not (is_taken_back and terms.signer is not Signer.PAYER):
+        return PaymentStatus.PAYER_FROZEN
+    if payee_flags & _CLOSED:
+        return PaymentStatus.PAYEE_CLOSED
+    if payee_flags & _FROZEN and not (is_taken_back and terms.signer is not Signer.PAYEE):
+        return PaymentStatus.PAYEE_FROZEN
+    return OK
+
+
+def _of_pin(key: bytes, order: Order, signer: list[int], pin: str) -> tuple[PaymentStatus, PinVerdict]:
+    signing, flags = order.signing, signer[_FLAGS]
+    if signing.answer:  # the PIN was right when the question was asked; a lock since then counts
+        return PaymentStatus.PIN_LOCKED if flags & _LOCKED else signing.refusal, _NOT_CHECKED
+    stored = pin_rules.stored_verifier(signer)
+    if not stored:
+        return PaymentStatus.PIN_NOT_SET, _NOT_CHECKED
+    if not pin_rules.is_well_formed(pin):
+        return PaymentStatus.PIN_MALFORMED, _NOT_CHECKED
+    if flags & _LOCKED:
+        return PaymentStatus.PIN_LOCKED, _NOT_CHECKED
+    if pin_rules.is_right(key, order.signer_account, pin, stored):
+        must_change = flags & _TEMPORARY and not order.terms.takes_temporary_pin
+        return PaymentStatus.PIN_IS_TEMPORARY if must_change else signing.refusal, _RIGHT
+    if signing.if_wrong is not None:  # counted apart from the account's own tries
+        return PaymentStatus.PIN_WRONG, _NOT_CHECKED
+    locks = signer[_TRIES] + 1 >= PIN_TRIES_MAX
+    return PaymentStatus.PIN_WRONG_AND_NOW_LOCKED if locks else PaymentStatus.PIN_WRONG, PinVerdict.WRONG
+
+
+def _of_funds(order: Order, price: Price, payer: list[int]) -> PaymentStatus:
+    has_it = order.posting.is_covered or available_minor(payer) >= order.amount_minor + price.fee.fee_minor
+    return OK if has_it else order.terms.too_little
+
+
+def _of_limits(columns: Any, tiers: Tiers, order: Order, now_ns: int) -> PaymentStatus:
+    return limit_broken(
+        columns, tiers, order.payer_account, order.payee_account, order.amount_minor, order.terms.code, now_ns
+    )

@@ -1,0 +1,77 @@
+"""Stage 1, who: a request becomes an order, by the rules of its kind.
+
+A status comes instead of an order where there is no account with which the refusal could be recorded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kibubu.payments.v1 import payments_pb2
+from msgspec.structs import replace
+
+from node.ledger.records import answered_id
+from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.payments.kinds import KINDS
+from node.service.payments import questions
+from node.service.payments.kinds import airtime, pay_requests, plain, remittances, reversals, vouchers
+from node.service.payments.order import Order, Request, Signing
+from node.service.payments.past import id_of
+from node.service.payments.view import LedgerView
+
+_MAKERS: dict[PaymentKind, Callable[[LedgerView, Request], Order | PaymentStatus]] = {
+    PaymentKind.BUY_AIRTIME: airtime.buy,
+    PaymentKind.SEND_TO_UNREGISTERED: vouchers.issue,
+    PaymentKind.REDEEM_VOUCHER: vouchers.redeem,
+    PaymentKind.REMITTANCE: remittances.send,
+    PaymentKind.PAY_REQUEST: pay_requests.pay,
+    PaymentKind.REVERSAL: reversals.reverse,
+    PaymentKind.REFUND: reversals.reverse,
+}
+"""All other kinds are plain."""
+
+
+def order_of(
+    view: LedgerView, payment_id: int, payment: payments_pb2.Payment, secret: str = "", answer: str = ""
+) -> Order | PaymentStatus:
+    """`answer`: to the question that was asked about this payment. Raises InvalidRequestError."""
+    order = _answered(view, payment_id, payment, answer) if answer else _by_kind(view, payment_id, payment, secret)
+    if payment.HasField("quoted_fee_minor") and isinstance(order, Order):
+        return replace(order, promise=replace(order.promise, fee_max_minor=payment.quoted_fee_minor))
+    return order
+
+
+def order_to_quote(view: LedgerView, payment: payments_pb2.Payment) -> Order | PaymentStatus:
+    """It is never logged, so any id will do."""
+    return _by_kind(view, 1, payment, is_quote=True)
+
+
+def _by_kind(
+    view: LedgerView, payment_id: int, payment: payments_pb2.Payment, secret: str = "", *, is_quote: bool = False
+) -> Order | PaymentStatus:
+    terms = KINDS.get(payment.kind)
+    if payment_id == 0:
+        return PaymentStatus.PAYMENT_ID_MUST_NOT_BE_ZERO
+    if terms is None:
+        return PaymentStatus.KIND_UNKNOWN
+    if terms.only_in_batch:
+        return PaymentStatus.PAYMENT_ONLY_IN_A_BATCH
+    return _MAKERS.get(terms.kind, plain.pay)(view, Request(payment_id, terms, payment, secret, is_quote))
+
+
+def _answered(view: LedgerView, payment_id: int, payment: payments_pb2.Payment, answer: str) -> Order | PaymentStatus:
+    """The order that follows from the answer. A repeated answer finds the first one's outcome under the same id."""
+    stored = view.store.lookup_payment(payment_id)
+    if stored is None:
+        return PaymentStatus.QUESTION_NOT_ASKED
+    waits = int(stored.record["status"]) == PaymentStatus.PAYMENT_CHALLENGED
+    if waits and questions.is_late(view, stored):
+        return PaymentStatus.QUESTION_HAS_EXPIRED
+    order = _by_kind(view, answered_id(payment_id) if waits else id_of(stored), payment)
+    if isinstance(order, PaymentStatus):
+        return order
+    if not waits:
+        return replace(order, signing=Signing(answer=questions.earlier_answer(view, stored)))
+    if order.content_hash != int(stored.record["content_hash"]):
+        return PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT
+    return questions.with_answer(view, order, stored, answer)

@@ -1,0 +1,27 @@
+"""What payments are judged by: the applied ledger, the tariffs, the PIN key and the leader's clock. It only reads."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from node.payments.tariffs import Tariffs
+from node.service.payments.parties import PaymentParties
+from node.service.payments.past import PaymentPast
+from node.storage.books.ledger_store import LedgerStore
+
+
+class LedgerView:
+    """`airtime_waits`: a purchase of airtime is reserved until its provider answers (runners/airtime.py)."""
+
+    def __init__(
+        self, store: LedgerStore, tariffs: Tariffs, pin_key: bytes, time_ns: Callable[[], int] = time.time_ns, *,
+        airtime_waits: bool = False,
+    ) -> None:  # fmt: skip
+        self.store = store
+        self.tariffs = tariffs
+        self.pin_key = pin_key
+        self.time_ns = time_ns
+        self.airtime_waits = airtime_waits
+        self.parties = PaymentParties(store, tariffs)
+        self.past = PaymentPast(store)
