@@ -108,8 +108,7 @@ class Tariff:
         return Fee(fee_minor, excise_minor, payee_fee_minor, payee_excise_minor, commission_minor)
 
     def commission_minor(self, kind: PaymentKind, amount_minor: int) -> int:
-        """What the operator pays an agent. Several payments together may be more than one can be: the last band goes
-        on."""
+        """What the operator pays an agent. The last band has no upper end."""
         commissions = self.commissions.get(kind)
         if commissions is None or amount_minor < commissions.minimum_minor:
             return 0

@@ -166,6 +166,12 @@ class PaymentPast:
             sum_minor += self._taken_minor(transfer, TransferCode.REVERSAL)
         return REVERSALS_OF_A_PAYMENT_MAX, sum_minor
 
+    def returned_minor(self, payment_id: int) -> int:
+        """What has gone back of it for good: a reservation may still be voided."""
+        ids = (derived_id(payment_id, "reversal", number) for number in range(self.reversals(payment_id)[0]))
+        found = [one for one in map(self._store.lookup_transfer, ids) if one is not None]
+        return sum(self._taken_minor(one, TransferCode.REVERSAL) for one in found if self._end_of(one) != layout.ACTIVE)
+
     def commissions_returned_minor(self, payment_id: int, reversals: int) -> int:
         ids = (derived_id(payment_id, "commission-returned", number) for number in range(reversals))
         found = map(self._store.lookup_transfer, ids)
@@ -175,9 +181,12 @@ class PaymentPast:
         """0 = it was refused, or what it reserved is free again, or it is something else."""
         if int(transfer.outcome["status"]) or int(transfer.record["code"]) != code:
             return 0
-        is_pending = int(transfer.record["flags"]) & _PENDING
-        is_gone = is_pending and self._store.pending_end(reference_of(transfer.position, transfer.offset)) in _GONE
-        return 0 if is_gone else int(transfer.record["amount_minor"])
+        return 0 if self._end_of(transfer) in _GONE else int(transfer.record["amount_minor"])
+
+    def _end_of(self, transfer: StoredTransfer) -> int:
+        if not int(transfer.record["flags"]) & _PENDING:
+            return layout.POSTED
+        return self._store.pending_end(reference_of(transfer.position, transfer.offset)) or layout.ACTIVE
 
     def row_of(self, account: int) -> Any:
         return self._store.columns[account]

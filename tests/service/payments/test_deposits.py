@@ -1,43 +1,117 @@
-"""A deposit in pieces earns its agent what one deposit would."""
+"""However deposits are cut up and given back, their agent keeps no more than the largest that stays would earn."""
 
 from __future__ import annotations
 
+import random
+from itertools import count
+
+import pytest
 from kibubu.payments.v1 import payments_pb2
 
-from tests.service.leader import Leader
-from tests.service.one_node import OneNode
+from node.ledger.statuses import PaymentKind
+from node.service.payments.deposits import WALK_MAX
+from tests.service.leader import Leader, available_minor
+from tests.service.one_node import OneNode, raw
 
-DAY_NS = 24 * 3_600 * 10**9
+HOUR_NS = 3_600 * 10**9
 CASH_IN, REVERSAL = payments_pb2.PAYMENT_KIND_CASH_IN, payments_pb2.PAYMENT_KIND_REVERSAL
 OTIENO = "254712000002"
 
 
-async def test_pieces_of_a_day_are_paid_as_one(node: OneNode) -> None:
-    """The sample pays 8 for 101 to 510 shillings, 9 up to 1,010, 10 up to 1,510."""
-    node.people()
-    node.agents()
-    leader, numbers = Leader(node), iter(range(1, 100))
+class Counter:
+    """The sample pays 4 up to 100 shillings, 8 up to 510, 9 up to 1,010, 150 up to 50,020, then 190."""
 
-    async def deposit(amount_minor: int, agent: str = "20001", payee: str = "0712000002") -> int:
-        told = await leader.pay(
-            next(numbers), kind=CASH_IN, payer_msisdn="", payer=agent, payee=payee, amount_minor=amount_minor
+    def __init__(self, node: OneNode) -> None:
+        self.node, self.people, self.leader = node, node.people() | node.agents(), Leader(node)
+        node.fund(self.people["agent"], 200_000_000, self.people["issuance"])
+        self._ids, self.last = count(1), 0
+
+    async def _pay(self, **fields):
+        self.last = next(self._ids)
+        outcome = await self.leader.pay(self.last, **fields)
+        assert outcome.status_name in ("ok", "reversal_is_reserved")
+        return outcome
+
+    async def deposit(self, amount_minor, agent="20001", payee=OTIENO):
+        return (await self._pay(kind=CASH_IN, payer=agent, payee=payee, amount_minor=amount_minor)).commission_minor
+
+    async def reverse(self, number, *, agent=""):
+        """Otieno gives back or agrees; an agent asks."""
+        await self._pay(
+            kind=REVERSAL, payer=agent, payer_msisdn=OTIENO, amount_minor=0, original_payment_id=raw(number)
         )
-        assert told.status_name == "ok"
-        return told.commission_minor
 
-    assert [await deposit(50_000) for _ in range(4)] == [800, 100, 100, 100]
-    assert await deposit(50_000, agent="20002") == 800  # another agent's, with cash of its own
-    assert await deposit(50_000, payee="0712000003") == 800
-    leader.now_ns += DAY_NS
-    assert await deposit(50_000) == 800
+    @property
+    def kept_minor(self):
+        return -available_minor(self.node, self.people["commissions"])
 
 
-async def test_what_was_given_back_is_no_piece(node: OneNode) -> None:
-    node.people()
-    node.agents()
-    leader = Leader(node)
-    fields = {"kind": CASH_IN, "payer_msisdn": "", "payer": "20001"}
-    assert (await leader.pay(1, **fields)).commission_minor == 800
-    back = {"kind": REVERSAL, "payer_msisdn": OTIENO, "payee": "", "amount_minor": 0}
-    assert (await leader.pay(2, original_payment_id=(1).to_bytes(16, "big"), **back)).status_name == "ok"
-    assert (await leader.pay(3, **fields)).commission_minor == 800
+@pytest.fixture
+async def counter(node):
+    return Counter(node)
+
+
+async def test_pieces_of_a_day_are_paid_as_one(counter):
+    assert [await counter.deposit(minor) for minor in (50_000, 50_000, 100_000, 5_000)] == [800, 0, 100, 0]
+    assert await counter.deposit(50_000, agent="20002") == 800  # another agent's, with cash of its own
+    assert await counter.deposit(50_000, payee="0712000003") == 800
+    counter.leader.now_ns += 24 * HOUR_NS
+    assert await counter.deposit(50_000) == 800
+
+
+async def test_a_hundred_pieces_earn_no_more(counter):
+    assert sum([await counter.deposit(100_000) for _ in range(100)]) == 900
+
+
+async def test_what_was_given_back_is_no_piece(counter):
+    assert await counter.deposit(50_000) == 800
+    await counter.reverse(1)
+    assert await counter.deposit(50_000) == 800
+
+
+async def test_what_is_only_asked_back_counts_until_the_receiver_agrees(counter):
+    await counter.deposit(100_000)
+    await counter.reverse(1, agent="20001")
+    assert await counter.deposit(5_000) == 0
+    await counter.reverse(2)
+    await counter.reverse(3)
+    assert await counter.deposit(100_000) == 900
+
+
+async def test_giving_back_a_large_piece_leaves_nothing_with_the_small_ones(counter):
+    for stayed in range(5):
+        await counter.deposit(5_002_000 - stayed * 5_000)
+        await counter.deposit(5_000)
+        await counter.reverse(counter.last - 1)
+    assert counter.kept_minor == 0
+
+
+async def test_giving_back_yesterdays_deposit_hides_none_of_todays(counter):
+    await counter.deposit(1_000_000)
+    counter.leader.now_ns += 23 * HOUR_NS
+    await counter.reverse(1)
+    assert [await counter.deposit(50_000) for _ in range(3)] == [800, 0, 0]
+
+
+@pytest.mark.parametrize(("transfers", "earned_minor"), [(WALK_MAX, 800), (WALK_MAX + 1, 0)])
+async def test_no_piece_hides_behind_other_transfers(counter, transfers, earned_minor):
+    counter.leader.now_ns += 24 * HOUR_NS
+    for _ in range(transfers):
+        await counter.deposit(5_000, agent="20002")
+    assert await counter.deposit(50_000) == earned_minor
+
+
+@pytest.mark.parametrize("seed", range(5))
+async def test_any_order_of_deposits_and_returns(counter, seed):
+    chance, staying = random.Random(seed), {}
+    tariff = counter.leader.view.tariffs.in_force(404, counter.leader.now_ns)
+    amounts = [5_000, *tariff.commissions[PaymentKind.CASH_IN].uppers_minor[:-1]]
+    for _ in range(40):
+        if staying and chance.random() < 0.45:
+            number = chance.choice(list(staying))
+            await counter.reverse(number)
+            del staying[number]
+        else:
+            await counter.deposit(minor := chance.choice(amounts))
+            staying[counter.last] = minor
+        assert counter.kept_minor <= tariff.commission_minor(PaymentKind.CASH_IN, max(staying.values(), default=0))

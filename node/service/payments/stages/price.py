@@ -41,7 +41,7 @@ def _price(view: LedgerView, order: Order, tariff: Tariff | None, now_ns: int) -
     if fee is None:
         return Price(_NO_FEE, tariff.version, stop_s, PaymentStatus.AMOUNT_OUTSIDE_TARIFF)
     if fee.commission_minor and terms.agent is Agent.PAYER:
-        fee = paid_as_one(view.store, order, fee, tariff, now_ns)
+        fee = paid_as_one(view, order, fee, tariff, now_ns)
     return Price(fee, tariff.version, stop_s, _refusal(view, order, fee))
 
 
