@@ -1,12 +1,28 @@
-"""The sidecar's configuration file (TOML); every mistake names its key."""
+"""The sidecar's configuration: what its file may hold, and what the process makes of it."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Annotated
 
-from kibubu_process.config import address_at, table_of, text_at
+from kibubu_process.config import Table, reading
+from kibubu_process.settings import (
+    Address,
+    FilePath,
+    Listen,
+    TlsPaths,
+)
+
+
+class FraudListen(Listen):
+    grpc: Annotated[Address, "for the nodes, and for commands that change the model"]
+
+
+class FraudFile(Table):
+    model_dir: Annotated[FilePath, "the folder of the model and its card"]
+    listen: FraudListen
+    tls: TlsPaths
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,18 +36,13 @@ class FraudConfig:
 
 
 def load_config(path: Path) -> FraudConfig:
-    """Raises ConfigError; relative paths are taken from the file's folder."""
-    table, base = table_of(path), path.parent
-    return FraudConfig(
-        grpc_address=_address(table, "listen.grpc"),
-        metrics_address=_address(table, "listen.metrics"),
-        ca=base / text_at(table, "tls.ca"),
-        cert=base / text_at(table, "tls.cert"),
-        key=base / text_at(table, "tls.key"),
-        model_dir=base / text_at(table, "model_dir"),
-    )
-
-
-def _address(table: dict[str, Any], path: str) -> str:
-    host, port = address_at(table, path)
-    return f"{host}:{port}"
+    """Raises ConfigError."""
+    with reading(path, FraudFile) as file:
+        return FraudConfig(
+            grpc_address=file.listen.grpc,
+            metrics_address=file.listen.metrics,
+            ca=file.tls.ca,
+            cert=file.tls.cert,
+            key=file.tls.key,
+            model_dir=file.model_dir,
+        )

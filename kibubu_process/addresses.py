@@ -6,21 +6,7 @@ import ipaddress
 from collections.abc import Mapping
 from typing import Any
 
-from kibubu_process.config import ConfigError
-
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
-
-
-def networks_at(table: Mapping[str, Any], key: str, where: str = "") -> tuple[Network, ...]:
-    """A list of at least one address or network. Raises ConfigError; `where` goes before the key, for its message."""
-    value = table.get(key)
-    try:
-        networks = tuple(ipaddress.ip_network(one) for one in value or ())
-    except (TypeError, ValueError):
-        networks = ()
-    if not networks or not isinstance(value, list) or not all(isinstance(one, str) for one in value):
-        raise ConfigError(f"{where}{key}: must be a list of networks like 203.0.113.0/24, is {value!r}")
-    return networks
 
 
 def is_within(networks: tuple[Network, ...], address: str) -> bool:

@@ -1,48 +1,110 @@
-"""Reads a process's configuration file (TOML); every mistake names its key."""
+"""Reads a process's TOML file into the tables that the process declares. A mistake names file, key and rule.
+
+A setting is declared as `name: Annotated[type, Meta(...), "its meaning"] = default`, where the title of the Meta is the
+rule in words; `kibubu_process.settings` has the common ones. docs/configuration.md is made from the same declarations.
+msgspec converts one setting at a time, because its own messages leave out the names of tables such as gateways.hubtel.
+"""
 
 from __future__ import annotations
 
+import logging
 import tomllib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from types import UnionType
+from typing import Annotated, Any, ClassVar, TypeVar, get_args, get_origin
 
-PORT_MAX = 65_535
+import msgspec
+
+_RULES = {str: "a text", int: "a whole number", float: "a number", bool: "true or false", Path: "a path"}
+_log = logging.getLogger("kibubu.config")
 
 
 class ConfigError(Exception):
-    """The configuration file breaks a rule; the message names the key."""
+    """The configuration breaks a rule; the message names the key."""
 
 
-def table_of(path: Path) -> dict[str, Any]:
-    """Raises ConfigError."""
+class Table(msgspec.Struct, frozen=True):
+    """Unknown keys are ignored, unless the table is declared with `forbid_unknown_fields`. Tables that are alternatives
+    have a `tag`, which the file gives as `kind`."""
+
+    is_lenient: ClassVar[bool] = False  # a plain value in the table's place counts as an empty table
+
+
+File = TypeVar("File", bound=Table)
+
+
+class Declaration:
+    """The parts of a setting's annotation."""
+
+    def __init__(self, annotation: Any) -> None:
+        self.type, *notes = get_args(annotation) if get_origin(annotation) is Annotated else (annotation,)
+        meta = next((note for note in notes if isinstance(note, msgspec.Meta)), msgspec.Meta())
+        self.rule = meta.title or _RULES.get(self.type, "a table")
+        self.meaning = next((note for note in notes if isinstance(note, str)), "")
+        self.check = (meta.extra or {}).get("check")  # for a rule that Meta cannot express; raises ValueError
+        self.is_secret = (meta.extra or {}).get("secret", False)  # its value is never quoted
+        choices = get_args(self.type) if isinstance(self.type, UnionType) else (self.type,)
+        self.tables = {one.__struct_config__.tag: one for one in choices if isinstance(one, type(Table))}
+        self.container = get_origin(self.type)
+        self.item = get_args(self.type)[self.container is dict] if self.container in (tuple, dict) else None
+
+
+@contextmanager
+def reading(path: Path, declared: type[File]) -> Iterator[File]:
+    """The file's settings, with relative paths taken from its folder. Raises ConfigError; one that the block raises
+    gets the file's name too."""
     try:
-        return tomllib.loads(path.read_text(encoding="utf-8"))
-    except (OSError, tomllib.TOMLDecodeError) as error:
+        content = tomllib.loads(path.read_text(encoding="utf-8"))
+    except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+        raise ConfigError(f"{path}: {error}") from error
+    try:
+        yield _read(content, declared, "", path.parent)
+    except ConfigError as error:
         raise ConfigError(f"{path}: {error}") from error
 
 
-def text_at(table: dict[str, Any], path: str, where: str = "") -> str:
-    """The text under a dotted path. Raises ConfigError; `where` is the table's own place, for its message."""
-    value: Any = table
-    for part in path.split("."):
-        value = value.get(part) if isinstance(value, dict) else None
-    if not isinstance(value, str) or not value:
-        raise ConfigError(f"{where}{'.' if where else ''}{path}: must be a text, is {value!r}")
-    return value
+def _read(value: Any, annotation: Any, key: str, folder: Path) -> Any:
+    """None is a value that the file leaves out: TOML has no null."""
+    declared = Declaration(annotation)
+    if declared.tables:
+        return _table({} if value is None else value, declared.tables, key, folder)
+    if value is None:
+        raise _mistake(key, declared.rule, None)
+    items = value
+    if declared.container is tuple and isinstance(value, list):
+        items = [_read(one, declared.item, f"{key}[{number}]", folder) for number, one in enumerate(value)]
+    elif declared.container is dict and isinstance(value, dict):
+        items = {name: _read(one, declared.item, f"{key}.{name}", folder) for name, one in value.items()}
+    try:
+        converted = msgspec.convert(items, annotation, dec_hook=lambda _, name: folder / name)
+        if declared.check is not None:
+            declared.check(value)
+    except (msgspec.ValidationError, ValueError):
+        raise _mistake(key, declared.rule, value, is_secret=declared.is_secret) from None
+    return converted
 
 
-def address_at(table: dict[str, Any], path: str) -> tuple[str, int]:
-    """host:port. Raises ConfigError."""
-    value = text_at(table, path)
-    host, _, port = value.rpartition(":")
-    if not host or not (port.isascii() and port.isdecimal() and int(port) <= PORT_MAX):
-        raise ConfigError(f"{path}: must be host:port, is {value!r}")
-    return host, int(port)
+def _table(value: Any, kinds: dict[Any, type[Table]], key: str, folder: Path) -> Table:
+    if not isinstance(value, dict):
+        if not all(table.is_lenient for table in kinds.values()):
+            raise ConfigError(f"{key}: must be a table")
+        _log.warning("%s: is ignored, because it is no table", key)
+        value = {}
+    table = next((table for kind, table in kinds.items() if kind in (None, value.get("kind"))), None)
+    if table is None:
+        raise _mistake(f"{key}.kind", f"one of {', '.join(kinds)}", value.get("kind"))
+    prefix = f"{key}." if key else ""
+    unknown = [name for name in value if name not in table.__struct_fields__]
+    if unknown and table.__struct_config__.forbid_unknown_fields:
+        raise ConfigError(f"{prefix}{unknown[0]}: unknown; there are {', '.join(table.__struct_fields__)}")
+    fields = [field for field in msgspec.structs.fields(table) if field.required or field.name in value]
+    return table(**{one.name: _read(value.get(one.name), one.type, prefix + one.name, folder) for one in fields})
 
 
-def texts_at(table: dict[str, Any], key: str, *, least: int = 1) -> tuple[str, ...]:
-    """A list of at least so many texts. Raises ConfigError."""
-    value = table.get(key, None if least else [])
-    if not isinstance(value, list) or len(value) < least or not all(isinstance(one, str) for one in value):
-        raise ConfigError(f"{key}: must be a list of texts, is {value!r}")
-    return tuple(value)
+def _mistake(key: str, rule: str, value: object, *, is_secret: bool = False) -> ConfigError:
+    if value is None:
+        return ConfigError(f"{key}: missing, must be {rule}")
+    may_hold_secret = is_secret or isinstance(value, dict | list)
+    return ConfigError(f"{key}: must be {rule}" + ("" if may_hold_secret else f", is {value!r}"))

@@ -1,16 +1,33 @@
-"""The edge's configuration file (TOML); every mistake names its key."""
+"""The edge's configuration: what its file may hold, and what the process makes of it."""
 
 from __future__ import annotations
 
-import stat
 from dataclasses import dataclass
+from ipaddress import ip_network
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from kibubu_client import TlsFiles
 from kibubu_client.currencies import CURRENCIES
-from kibubu_process.addresses import is_loopback, networks_at
-from kibubu_process.config import ConfigError, address_at, table_of, text_at, texts_at
+from kibubu_process.addresses import is_loopback
+from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.settings import (
+    Address,
+    FilePath,
+    Listen,
+    Networks,
+    Nodes,
+    OptionalPath,
+    Text,
+    TlsPaths,
+    Url,
+    between,
+    host_and_port,
+    one_of,
+    secret_in,
+)
 from ussd_edge.app import EdgeSettings, GatewaySettings
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.guard import Access
@@ -24,8 +41,55 @@ from ussd_edge.limits import (
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.sessions import SessionKeyError, load_key
 
-_GATEWAY_KEYS = frozenset({"open", "secret_file", "hmac_key_file", "allow", "steps_per_second_max", "answer_ms_max"})
-_RATE_MAX = 1_000_000
+_Rate = Annotated[int, between(1, 1_000_000)]
+
+
+class EdgeListen(Listen):
+    http: Annotated[Address, "for the gateways"]
+
+
+class Sessions(Table):
+    key_file: Annotated[FilePath, "32 random bytes, mode 0400; the same on all edges"]
+    redis_url: Annotated[Url, "without it, sessions are kept in the process"] = ""
+
+
+class Gateway(Table, forbid_unknown_fields=True):
+    secret_file: Annotated[OptionalPath, "holds the secret that the gateway sends with every call"] = None
+    hmac_key_file: Annotated[OptionalPath, "holds the key with which it signs every call"] = None
+    allow: Annotated[Networks, 'where its calls may come from, as `["203.0.113.0/24"]`'] = ()
+    open: Annotated[
+        Any,  # whatever is not `true` leaves it closed
+        Meta(title="true or false"),
+        "anybody may call; a gateway has either this, or one or more of the three guards above",
+    ] = False
+    steps_per_second_max: Annotated[_Rate, "of all its phones together"] = GATEWAY_STEPS_PER_SECOND_MAX
+    answer_ms_max: Annotated[
+        int, between(ANSWER_MS_LEAST, ANSWER_MS_MOST), "how long this gateway waits for an answer"
+    ] = ANSWER_MS_MAX
+
+
+class Development(Table):
+    browser_phone: Annotated[bool, "serve the phone in the browser"] = False
+    sms_file: Annotated[OptionalPath, "what the browser's phone shows as SMS"] = None
+
+
+class EdgeFile(Table):
+    nodes: Nodes
+    currency: Annotated[str, one_of(CURRENCIES), "of the amounts in the menu"]
+    service_code: Annotated[Text, "what customers dial"]
+    listen: EdgeListen
+    tls: TlsPaths
+    sessions: Sessions
+    gateways: Annotated[
+        dict[str, Gateway],
+        Meta(min_length=1, title="at least one table, as [gateways.africastalking]"),
+        f"NAME is one of {', '.join(GATEWAYS)}",
+    ]
+    default_language: Annotated[str, one_of(LANGUAGES), "of the menu; a phone may choose another"] = "en"
+    trusted_proxies: Annotated[Networks, "whose X-Forwarded-For says where a call comes from"] = ()
+    behind_tls: Annotated[bool, "a TLS proxy or a VPN carries what gateways send, PINs included"] = False
+    handset_steps_per_minute_max: Annotated[_Rate, "of one phone"] = HANDSET_STEPS_PER_MINUTE_MAX
+    development: Annotated[Development, "for an edge that serves its own machine"] = Development()
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,27 +104,25 @@ class EdgeConfig:
 
 
 def load_config(path: Path) -> EdgeConfig:
-    """Raises ConfigError; relative paths are taken from the file's folder."""
-    table, base = table_of(path), path.parent
-    http, behind_tls = address_at(table, "listen.http"), table.get("behind_tls", False)
-    if not isinstance(behind_tls, bool):
-        raise ConfigError(f"behind_tls: must be true or false, is {behind_tls!r}")
-    settings = _settings(table, base)  # first: it knows that [sessions] is a table
-    if behind_tls or settings.trusted_proxies or not is_loopback(http[0]):
-        _check_guards(settings)
-    return EdgeConfig(
-        http_address=http,
-        metrics_address=address_at(table, "listen.metrics"),
-        tls=TlsFiles(*(base / text_at(table, f"tls.{key}") for key in ("ca", "cert", "key"))),
-        nodes=texts_at(table, "nodes"),
-        settings=settings,
-        redis_url=text_at(table, "sessions.redis_url") if "redis_url" in table["sessions"] else "",
-        takes_pins_in_clear=not (behind_tls or is_loopback(http[0])),
-    )
+    """Raises ConfigError."""
+    with reading(path, EdgeFile) as file:
+        host, port = host_and_port(file.listen.http)
+        settings = _settings(file)
+        if file.behind_tls or file.trusted_proxies or not is_loopback(host):
+            _check_guards(settings)
+        return EdgeConfig(
+            http_address=(host, port),
+            metrics_address=host_and_port(file.listen.metrics),
+            tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
+            nodes=file.nodes,
+            settings=settings,
+            redis_url=file.sessions.redis_url,
+            takes_pins_in_clear=not (file.behind_tls or is_loopback(host)),
+        )
 
 
 def _check_guards(settings: EdgeSettings) -> None:
-    """Of an edge that others than this machine reach, through a proxy at least. Raises ConfigError."""
+    """For an edge that other machines can reach, directly or through a proxy. Raises ConfigError."""
     for name, gateway in settings.gateways.items():
         if gateway.access == Access():
             raise ConfigError(
@@ -74,83 +136,34 @@ def _check_guards(settings: EdgeSettings) -> None:
         )
 
 
-def _settings(table: dict[str, Any], base: Path) -> EdgeSettings:
+def _settings(file: EdgeFile) -> EdgeSettings:
     try:
-        session_key = load_key(base / text_at(table, "sessions.key_file"))
+        session_key = load_key(file.sessions.key_file)
     except SessionKeyError as error:
         raise ConfigError(f"sessions.key_file: {error}") from error
-    language = table.get("default_language", "en")
-    if language not in LANGUAGES:
-        raise ConfigError(f"default_language: must be one of {', '.join(LANGUAGES)}, is {language!r}")
-    development = table.get("development", {})
-    phone = development.get("browser_phone", False) if isinstance(development, dict) else None
-    if not isinstance(phone, bool):
-        raise ConfigError(f"development.browser_phone: must be true or false, is {phone!r}")
     return EdgeSettings(
-        currency=_currency(table),
-        service_code=text_at(table, "service_code"),
-        gateways=_gateways(table, base),
+        currency=file.currency,
+        service_code=file.service_code,
+        gateways={name: _gateway(name, gateway) for name, gateway in file.gateways.items()},
         session_key=session_key,
-        default_language=language,
-        browser_phone=phone,
-        sms_file=base / text_at(table, "development.sms_file") if "sms_file" in development else None,
-        trusted_proxies=networks_at(table, "trusted_proxies") if "trusted_proxies" in table else (),
-        handset_steps_per_minute_max=_count(
-            table, "", "handset_steps_per_minute_max", HANDSET_STEPS_PER_MINUTE_MAX
-        ),
-    )  # fmt: skip
-
-
-def _currency(table: dict[str, Any]) -> str:
-    letters = text_at(table, "currency")
-    if letters not in CURRENCIES:
-        raise ConfigError(f"currency: must be one of {', '.join(CURRENCIES)}, is {letters!r}")
-    return letters
-
-
-def _gateways(table: dict[str, Any], base: Path) -> dict[str, GatewaySettings]:
-    gateways = table.get("gateways")
-    if not isinstance(gateways, dict) or not gateways:
-        raise ConfigError("gateways: must name at least one, as [gateways.africastalking]")
-    found = {}
-    for name, one in gateways.items():
-        if name not in GATEWAYS:
-            raise ConfigError(f"gateways.{name}: is none of {', '.join(GATEWAYS)}")
-        if not isinstance(one, dict) or not one.keys() <= _GATEWAY_KEYS:
-            raise ConfigError(f"gateways.{name}: must be a table of {', '.join(sorted(_GATEWAY_KEYS))}")
-        rate = _count(one, f"gateways.{name}.", "steps_per_second_max", GATEWAY_STEPS_PER_SECOND_MAX)
-        answer_ms = _count(one, f"gateways.{name}.", "answer_ms_max", ANSWER_MS_MAX, ANSWER_MS_LEAST, ANSWER_MS_MOST)
-        found[name] = GatewaySettings(_access(one, f"gateways.{name}", base), rate, answer_ms)
-    return found
-
-
-def _access(one: dict[str, Any], where: str, base: Path) -> Access:
-    """A gateway that anybody may call must be said to be open."""
-    access = Access(
-        secret=secret_at(one, where, "secret_file", base),
-        hmac_key=secret_at(one, where, "hmac_key_file", base),
-        networks=networks_at(one, "allow", f"{where}.") if "allow" in one else None,
+        default_language=file.default_language,
+        browser_phone=file.development.browser_phone,
+        sms_file=file.development.sms_file,
+        trusted_proxies=tuple(map(ip_network, file.trusted_proxies)),
+        handset_steps_per_minute_max=file.handset_steps_per_minute_max,
     )
-    if (one.get("open") is True) == (access != Access()):
-        raise ConfigError(f"{where}: needs secret_file, hmac_key_file or allow, or open = true and none of them")
-    return access
 
 
-def secret_at(one: dict[str, Any], where: str, key: str, base: Path) -> bytes:
-    if key not in one:
-        return b""
-    file = base / text_at(one, key, where)
-    try:
-        secret, mode = file.read_bytes().strip(), file.stat().st_mode
-    except OSError as error:
-        raise ConfigError(f"{where}.{key}: {file}: {error.strerror}") from error
-    if not secret or stat.S_IMODE(mode) & 0o077:
-        raise ConfigError(f"{where}.{key}: {file}: must hold a secret and be closed to other users")
-    return secret
-
-
-def _count(table: dict[str, Any], where: str, key: str, default: int, low: int = 1, high: int = _RATE_MAX) -> int:
-    value = table.get(key, default)
-    if not isinstance(value, int) or isinstance(value, bool) or not low <= value <= high:
-        raise ConfigError(f"{where}{key}: must be {low} to {high}, is {value!r}")
-    return value
+def _gateway(name: str, gateway: Gateway) -> GatewaySettings:
+    key = f"gateways.{name}"
+    if name not in GATEWAYS:
+        raise ConfigError(f"{key}: is none of {', '.join(GATEWAYS)}")
+    access = Access(
+        secret=secret_in(gateway.secret_file, f"{key}.secret_file"),
+        hmac_key=secret_in(gateway.hmac_key_file, f"{key}.hmac_key_file"),
+        networks=tuple(map(ip_network, gateway.allow)) or None,
+    )
+    is_open, is_guarded = gateway.open is True, access != Access()
+    if is_open == is_guarded:
+        raise ConfigError(f"{key}: needs secret_file, hmac_key_file or allow, or open = true and none of them")
+    return GatewaySettings(access, gateway.steps_per_second_max, gateway.answer_ms_max)

@@ -1,13 +1,37 @@
-"""The review page's configuration file (TOML); every mistake names its key."""
+"""The review page's configuration: what its file may hold, and what the process makes of it."""
 
 from __future__ import annotations
 
-import ipaddress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Annotated
+
+from msgspec import Meta
 
 from kibubu_client import TlsFiles
-from kibubu_process.config import ConfigError, address_at, table_of, text_at, texts_at
+from kibubu_process.addresses import is_loopback
+from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.settings import (
+    Address,
+    FilePath,
+    Listen,
+    Nodes,
+    TlsPaths,
+    host_and_port,
+)
+
+
+class PageListen(Listen):
+    http: Annotated[Address, "for browsers; a loopback address, unless `behind_tls`"]
+
+
+class PageFile(Table):
+    nodes: Nodes
+    analysts_file: Annotated[FilePath, "who may log in; `kibubu fraud analyst` writes it"]
+    listen: PageListen
+    tls: TlsPaths
+    behind_tls: Annotated[bool, "a TLS proxy stands before the page; cookies are then sent over TLS alone"] = False
+    host_names: Annotated[tuple[str, ...], Meta(title="a list of texts"), "as browsers call the proxy"] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,31 +46,20 @@ class PageConfig:
 
 
 def load_config(path: Path) -> PageConfig:
-    """Raises ConfigError; relative paths are taken from the file's folder."""
-    table = table_of(path)
-    nodes, names = texts_at(table, "nodes"), texts_at(table, "host_names", least=0)
-    behind_tls = table.get("behind_tls", False)
-    if not isinstance(behind_tls, bool):
-        raise ConfigError(f"behind_tls: must be true or false, is {behind_tls!r}")
-    http = address_at(table, "listen.http")
-    if not behind_tls and not _is_loopback(http[0]):
-        raise ConfigError(
-            "listen.http: must be a loopback address, or behind_tls = true with a TLS proxy before it: tokens and "
-            "cookies must not cross a network in the clear"
+    """Raises ConfigError."""
+    with reading(path, PageFile) as file:
+        host, port = host_and_port(file.listen.http)
+        if not file.behind_tls and not is_loopback(host):
+            raise ConfigError(
+                "listen.http: must be a loopback address, or behind_tls = true with a TLS proxy before it: tokens and "
+                "cookies must not cross a network in the clear"
+            )
+        return PageConfig(
+            http_address=(host, port),
+            metrics_address=host_and_port(file.listen.metrics),
+            tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
+            nodes=file.nodes,
+            analysts_file=file.analysts_file,
+            host_names=(f"{host}:{port}", *file.host_names),
+            behind_tls=file.behind_tls,
         )
-    return PageConfig(
-        http_address=http,
-        metrics_address=address_at(table, "listen.metrics"),
-        tls=TlsFiles(*(path.parent / text_at(table, f"tls.{key}") for key in ("ca", "cert", "key"))),
-        nodes=nodes,
-        analysts_file=path.parent / text_at(table, "analysts_file"),
-        host_names=(f"{http[0]}:{http[1]}", *names),
-        behind_tls=behind_tls,
-    )
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

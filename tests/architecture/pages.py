@@ -10,6 +10,7 @@ import click
 from cluster.cli import main
 from node.ledger.statuses import CommandStatus, PaymentStatus, Status
 from node.payments.gsma import GSMA
+from tests.architecture.settings_tables import with_fresh_tables
 from ussd_edge.menu import texts
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
@@ -67,7 +68,13 @@ def outcomes() -> str:
     return "\n".join(lines) + "\n"
 
 
-PAGES = {"commands.md": commands, "outcomes.md": outcomes}
+def configuration() -> str:
+    """Its text and examples are written by hand, its tables of settings are not."""
+    return with_fresh_tables((DOCS / "configuration.md").read_text(encoding="utf-8"))
+
+
+WHOLLY_MADE = {"commands.md": commands, "outcomes.md": outcomes}
+PAGES = {**WHOLLY_MADE, "configuration.md": configuration}
 
 if __name__ == "__main__":
     for name, make in PAGES.items():

@@ -1,12 +1,12 @@
-"""The files in docs/configuration.md are what the processes read, whole: with every setting that they look for."""
+"""The examples in docs/configuration.md are files that the processes read; its tables have every setting."""
 
 from __future__ import annotations
 
 import re
 import tomllib
 from collections.abc import Callable
+from dataclasses import fields
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -16,7 +16,12 @@ import node.service.config
 import ussd_edge.config
 import ussd_edge.smpp.config
 import ussd_edge.sms.config
+from kibubu_process.config import reading
+from node.service.calls.edge_watch import EdgeLimits
+from node.service.config_file import EdgeAllowance, Rules
+from node.service.fraud.rules import FraudRules
 from tests.architecture.pages import DOCS
+from tests.architecture.settings_tables import DECLARED, rows_of, with_fresh_tables
 
 PAGE = (DOCS / "configuration.md").read_text(encoding="utf-8")
 FILES = dict(re.findall(r"```toml\n# ([\w.]+)\n(.*?)```", PAGE, re.DOTALL))
@@ -28,29 +33,6 @@ READERS: dict[str, Callable[[Path], object]] = {
     "fraud": fraud.config.load_config,
     "fraud.review_page": fraud.review_page.config.load_config,
 }
-_OPTIONAL = re.compile(r"^# (?=\[|\w+ = )", re.MULTILINE)
-
-
-class Asked(dict[str, Any]):
-    """A table that notes which keys are looked for."""
-
-    keys_asked: set[str]
-
-    def __init__(self, table: dict[str, Any], keys_asked: set[str]) -> None:
-        super().__init__({key: Asked(one, keys_asked) if type(one) is dict else one for key, one in table.items()})
-        self.keys_asked = keys_asked
-
-    def get(self, key: str, default: Any = None) -> Any:
-        self.keys_asked.add(key)
-        return super().get(key, default)
-
-    def __getitem__(self, key: str) -> Any:
-        self.keys_asked.add(key)
-        return super().__getitem__(key)
-
-    def __contains__(self, key: object) -> bool:
-        self.keys_asked.add(str(key))
-        return super().__contains__(key)
 
 
 @pytest.fixture
@@ -62,29 +44,42 @@ def folder(tmp_path: Path) -> Path:
 
 
 def test_every_process_has_its_file() -> None:
-    assert sorted(FILES) == sorted(READERS)
+    assert sorted(FILES) == sorted(READERS) == sorted(DECLARED)
 
 
 @pytest.mark.parametrize("process", READERS)
-def test_the_file_is_read_and_names_every_setting(process: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    asked: set[str] = set()
-    loads = tomllib.loads
-    monkeypatch.setattr(tomllib, "loads", lambda text: Asked(loads(text), asked))
+def test_the_example_is_read_and_has_only_settings(process: str, folder: Path) -> None:
     file = folder / "file.toml"
     file.write_text(FILES[process], encoding="utf-8")
     READERS[process](file)
-    assert len(asked) > 5
-    assert [key for key in sorted(asked) if not re.search(rf"\b{key}\b", FILES[process])] == []
+    names = {row.key.rpartition(".")[2] for row in rows_of(DECLARED[process])}
+    assert set(re.findall(r"^(\w+) = ", FILES[process], re.MULTILINE)) <= names
 
 
 @pytest.mark.parametrize("process", READERS)
-def test_what_may_be_left_out_can_be_written(process: str, folder: Path) -> None:
-    """With the values that are shown, which are the defaults."""
-    file = folder / "file.toml"
+def test_writing_the_defaults_that_are_shown_changes_nothing(
+    process: str, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file, content = folder / "file.toml", tomllib.loads(FILES[process])
     file.write_text(FILES[process], encoding="utf-8")
-    short = READERS[process](file)
-    file.write_text(_OPTIONAL.sub("", FILES[process]), encoding="utf-8")
-    whole = READERS[process](file)
-    assert type(short) is type(whole)
-    if process == "node":
-        assert repr(short).replace("scored_codes=()", "") == repr(whole).replace("scored_codes=()", "")
+    for row in rows_of(DECLARED[process]):
+        if row.default.startswith("`"):
+            *parents, name = row.key.replace("NAME", "hubtel").split(".")
+            table = content
+            for parent in parents:
+                table = table.setdefault(parent, {})
+            table.setdefault(name, tomllib.loads(f"value = {row.default.strip('`')}")["value"])
+    with reading(file, DECLARED[process]) as short:
+        monkeypatch.setattr(tomllib, "loads", lambda _: content)
+    with reading(file, DECLARED[process]) as whole:
+        assert whole == short
+
+
+def test_a_stale_or_missing_table_is_found() -> None:
+    for stale in (PAGE.replace("| `50` |", "| `51` |"), re.sub(r"(\| setting \|.*\n)(\|.*\n)+", "", PAGE)):
+        assert with_fresh_tables(stale) != stale
+
+
+def test_every_fraud_rule_and_edge_limit_is_a_setting() -> None:
+    assert Rules.__struct_fields__ == tuple(field.name for field in fields(FraudRules))
+    assert EdgeAllowance.__struct_fields__ == tuple(field.name for field in fields(EdgeLimits))

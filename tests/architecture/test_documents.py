@@ -11,7 +11,7 @@ import click
 import pytest
 
 from cluster.cli import main
-from tests.architecture.pages import DOCS, PAGES
+from tests.architecture.pages import DOCS, PAGES, WHOLLY_MADE
 
 ROOT = DOCS.parent
 MANUAL = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", *sorted(DOCS.glob("*.md"))]
@@ -82,7 +82,7 @@ def _pin(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KIBUBU_PIN", "2468")
 
 
-@pytest.mark.parametrize("page", [page for page in MANUAL if page.name not in PAGES], ids=lambda page: page.name)
+@pytest.mark.parametrize("page", [page for page in MANUAL if page.name not in WHOLLY_MADE], ids=lambda page: page.name)
 def test_what_a_page_names_is_there(page: Path) -> None:
     assert wrong_in(page.read_text(encoding="utf-8"), page.parent) == []
 

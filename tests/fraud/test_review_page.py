@@ -225,7 +225,7 @@ def test_tokens_are_kept_as_hashes_and_replaced(tmp_path: Path) -> None:
         (lambda text: text.replace('nodes = ["127.0.0.1:1"]', "nodes = []"), "nodes: must be a list"),
         (lambda text: text.replace(HOST, "nonsense"), "listen.http: must be host:port"),
         (lambda text: "behind_tls = 1\n" + text, "behind_tls: must be true or false"),
-        (lambda text: text.replace("analysts_file", "analyst"), "analysts_file: must be a text"),
+        (lambda text: text.replace("analysts_file", "analyst"), "analysts_file: missing, must be a path"),
         (lambda text: text + "[", "review.toml"),
     ],
 )

@@ -210,10 +210,10 @@ def another_model(folder: Path) -> Path:
 @pytest.mark.parametrize(
     ("old", "new", "complaint"),
     [
-        ('model_dir = "m"', "", "model_dir: must be a text"),
+        ('model_dir = "m"', "", "model_dir: missing, must be a path"),
         ('grpc = "h:1"', 'grpc = "h"', "listen.grpc: must be host:port"),
-        ('metrics = "h:2"', "", "listen.metrics: must be a text"),
-        ('key = "k"', "key = 5", "tls.key: must be a text"),
+        ('metrics = "h:2"', "", "listen.metrics: missing, must be host:port"),
+        ('key = "k"', "key = 5", "tls.key: must be a path"),
         ("[tls]", "[tls", "f.toml"),
     ],
 )

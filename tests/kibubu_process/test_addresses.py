@@ -6,8 +6,7 @@ from ipaddress import ip_network
 
 import pytest
 
-from kibubu_process.addresses import caller_address, is_loopback, networks_at
-from kibubu_process.config import ConfigError
+from kibubu_process.addresses import caller_address, is_loopback
 
 PROXIES = (ip_network("10.0.0.1"), ip_network("192.0.2.0/24"), ip_network("2001:db8::/64"))
 
@@ -44,10 +43,3 @@ def test_a_request_without_an_address_is_nobody_s() -> None:
 def test_what_is_this_machine_s_own() -> None:
     assert [is_loopback(host) for host in ("127.0.0.1", "127.8.0.1", "::1", "[::1]", "localhost")] == [True] * 5
     assert [is_loopback(host) for host in ("0.0.0.0", "::", "10.0.0.1", "edge.example", "")] == [False] * 5
-
-
-def test_a_list_of_networks() -> None:
-    assert networks_at({"allow": ["192.0.2.0/24", "10.0.0.1"]}, "allow") == PROXIES[1::-1]
-    for wrong in (None, [], "10.0.0.1", [1], ["10.0.0.1/24"], [["10.0.0.1"]], 5):
-        with pytest.raises(ConfigError, match=r"x\.allow: must be a list of networks"):
-            networks_at({"allow": wrong}, "allow", "x.")

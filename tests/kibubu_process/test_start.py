@@ -13,25 +13,32 @@ import httpx
 import pytest
 from prometheus_client import CollectorRegistry
 
-from kibubu_process.config import ConfigError, address_at, table_of, text_at, texts_at
 from kibubu_process.start import serve_metrics
 
 PROGRAM = """
 import asyncio, sys
 from dataclasses import dataclass
-from kibubu_process.config import address_at, table_of
+from kibubu_process.config import Table, reading
+from kibubu_process.settings import Listen, host_and_port
 from kibubu_process.start import begin, until_stopped
 
 @dataclass
 class Config:
     metrics_address: tuple[str, int]
 
+class File(Table):
+    listen: Listen
+
+def load(path):
+    with reading(path, File) as file:
+        return Config(host_and_port(file.listen.metrics))
+
 async def work():
     open(sys.argv[-1] + ".made", "w").close()
     print("working", flush=True)
     await asyncio.sleep(600)
 
-config, _ = begin("sleeper", "sleeper", None, lambda path: Config(address_at(table_of(path), "listen.metrics")))
+config, _ = begin("sleeper", "sleeper", None, load)
 asyncio.run(until_stopped(work()))
 print("ended")
 """
@@ -67,32 +74,15 @@ def test_who_asks_for_metrics_and_is_silent_is_not_waited_for(unused_tcp_port: i
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("[listen]", "kibubu sleeper: listen.metrics: must be a text, is None\n"),
-        ('[listen]\nmetrics = "127.0.0.1:x"', "kibubu sleeper: listen.metrics: must be host:port, is '127.0.0.1:x'\n"),
+        ("[listen]", "kibubu sleeper: {}: listen.metrics: missing, must be host:port\n"),
+        (
+            '[listen]\nmetrics = "127.0.0.1:x"',
+            "kibubu sleeper: {}: listen.metrics: must be host:port, is '127.0.0.1:x'\n",
+        ),
         ('[listen]\nmetrics = "192.0.2.1:9"', "kibubu sleeper: [Errno 99] Cannot assign requested address\n"),
     ],
 )
 def test_a_mistake_is_one_line_and_code_two(tmp_path: Path, text: str, said: str) -> None:
     process = sleeper(tmp_path, text)
     out, error = process.communicate(timeout=60)
-    assert (process.returncode, out, error) == (2, "", said)
-
-
-def test_what_a_table_may_hold(tmp_path: Path) -> None:
-    path = tmp_path / "a.toml"
-    path.write_text('nodes = ["a", "b"]\n[listen]\nhttp = "[::1]:80"\n', encoding="utf-8")
-    table = table_of(path)
-    assert texts_at(table, "nodes") == ("a", "b")
-    assert texts_at(table, "names", least=0) == ()
-    assert address_at(table, "listen.http") == ("[::1]", 80)
-    for broken in ("a:65536", "a:", ":1", "a", "a:\u0661"):
-        with pytest.raises(ConfigError, match=r"http: must be host:port"):
-            address_at({"http": broken}, "http")
-    for key in ("listen", "names", "http"):
-        with pytest.raises(ConfigError, match=f"{key}: must be a list of texts"):
-            texts_at(table | {"http": ["a", 1]}, key)
-    with pytest.raises(ConfigError, match=r"gateways\.x\.secret_file: must be a text"):
-        text_at({}, "secret_file", "gateways.x")
-    path.write_text("=", encoding="utf-8")
-    with pytest.raises(ConfigError, match=r"a\.toml"):
-        table_of(path)
+    assert (process.returncode, out, error) == (2, "", said.format(tmp_path / "sleeper.toml"))

@@ -1,16 +1,51 @@
-"""The bridge's configuration file (TOML); every mistake names its key."""
+"""The bridge's configuration: what its file may hold, and what the process makes of it."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Annotated
 
-from kibubu_process.config import ConfigError, address_at, table_of, text_at
-from ussd_edge.config import secret_at
+from msgspec import Meta
+
+from kibubu_process.config import Table, reading
+from kibubu_process.settings import (
+    Address,
+    Listen,
+    OptionalPath,
+    Text,
+    between,
+    host_and_port,
+    one_of,
+    secret_in,
+)
 from ussd_edge.smpp.link import PSSR_RESPONSE, LinkSettings
 
 SESSION_FIELDS = ("user_message_reference", "its_session_info", "none")
+
+
+class Edge(Table):
+    url: Annotated[
+        str,
+        Meta(pattern="^https?://", title="a URL that begins with http:// or https://", extra={"secret": True}),
+        "of the edge's `[gateways.smpp]`",
+    ]
+    secret_file: Annotated[OptionalPath, "holds the same secret as that gateway's"] = None
+
+
+class Centre(Table):
+    address: Annotated[Address, "of the operator's USSD centre"]
+    system_id: Annotated[Text, "the name with which the bridge binds"]
+    password_file: Annotated[OptionalPath, "holds its password"] = None
+    system_type: Annotated[Text, "where the centre asks for one, such as USSD"] = ""
+    session_field: Annotated[str, one_of(SESSION_FIELDS), "in which the centre names a session"] = SESSION_FIELDS[0]
+    end_op: Annotated[int, between(1, 255), "ends a session; 23 for centres that write 17 as hex"] = PSSR_RESPONSE
+
+
+class BridgeFile(Table):
+    listen: Listen
+    edge: Edge
+    centre: Centre
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,41 +57,24 @@ class BridgeConfig:
 
 
 def load_config(path: Path) -> BridgeConfig:
-    """Raises ConfigError; relative paths are taken from the file's folder."""
-    table = table_of(path)
-    edge = table.get("edge", {})
-    secret = secret_at(edge, "edge", "secret_file", path.parent) if isinstance(edge, dict) else b""
-    return BridgeConfig(
-        metrics_address=address_at(table, "listen.metrics"),
-        edge_url=_url(text_at(table, "edge.url")),
-        secret=secret.decode(),
-        link=_link(table, path.parent),
-    )
+    """Raises ConfigError."""
+    with reading(path, BridgeFile) as file:
+        return BridgeConfig(
+            metrics_address=host_and_port(file.listen.metrics),
+            edge_url=file.edge.url,
+            secret=secret_in(file.edge.secret_file, "edge.secret_file").decode(),
+            link=_link(file.centre),
+        )
 
 
-def _link(table: dict[str, Any], base: Path) -> LinkSettings:
-    centre = table.get("centre")
-    if not isinstance(centre, dict):
-        raise ConfigError("centre: must be a table: address, system_id, password_file")
-    host, port = address_at(table, "centre.address")
-    field = centre.get("session_field", SESSION_FIELDS[0])
-    if field not in SESSION_FIELDS:
-        raise ConfigError(f"centre.session_field: must be one of {', '.join(SESSION_FIELDS)}, is {field!r}")
-    end_op = centre.get("end_op", PSSR_RESPONSE)
-    if not isinstance(end_op, int) or isinstance(end_op, bool) or not 0 < end_op < 256:
-        raise ConfigError(f"centre.end_op: must be 1 to 255, is {end_op!r}")
+def _link(centre: Centre) -> LinkSettings:
+    host, port = host_and_port(centre.address)
     return LinkSettings(
         host=host,
         port=port,
-        system_id=text_at(table, "centre.system_id"),
-        password=secret_at(centre, "centre", "password_file", base).decode(),
-        system_type=text_at(table, "centre.system_type") if "system_type" in centre else "",
-        session_field="" if field == "none" else field,
-        end_op=end_op,
+        system_id=centre.system_id,
+        password=secret_in(centre.password_file, "centre.password_file").decode(),
+        system_type=centre.system_type,
+        session_field="" if centre.session_field == "none" else centre.session_field,
+        end_op=centre.end_op,
     )
-
-
-def _url(url: str) -> str:
-    if not url.startswith(("http://", "https://")):
-        raise ConfigError(f"edge.url: must begin with http:// or https://, is {url!r}")
-    return url

@@ -1,4 +1,4 @@
-"""The outbox's configuration file (TOML); every mistake names its key."""
+"""The outbox's configuration: what its file may hold, and what the process makes of it."""
 
 from __future__ import annotations
 
@@ -6,11 +6,25 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from kibubu_client import TlsFiles
-from kibubu_process.config import ConfigError, address_at, table_of, text_at, texts_at
-from ussd_edge.config import secret_at
+from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.settings import (
+    Address,
+    FilePath,
+    Listen,
+    Nodes,
+    Text,
+    TlsPaths,
+    Url,
+    between,
+    host_and_port,
+    one_of,
+    secret_in,
+)
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
@@ -20,8 +34,44 @@ from ussd_edge.sms.outbox import OutboxSettings
 from ussd_edge.sms.seam import SmsGateway
 from ussd_edge.sms.writing import Style
 
-_GATEWAYS = ("file", "africastalking", "smpp")
-_AFRICASTALKING_URL = "https://api.africastalking.com/version1/messaging"
+_START_RULE = "now, beginning or a time as 2026-12-19T14:05"
+
+
+class FileGateway(Table, tag="file"):
+    file: Annotated[FilePath, "texts are written to it and not sent"]
+
+
+class AfricasTalkingGateway(Table, tag="africastalking"):
+    username: Annotated[Text, "of the account with Africa's Talking"]
+    api_key_file: Annotated[FilePath, "holds its API key"]
+    sender: Annotated[Text, "whom phones show as the sender"] = ""
+    url: Annotated[Url, "of the API"] = "https://api.africastalking.com/version1/messaging"
+
+
+class SmppGateway(Table, tag="smpp"):
+    address: Annotated[Address, "of the operator's message centre"]
+    system_id: Annotated[Text, "the name with which the outbox binds"]
+    password_file: Annotated[FilePath, "holds its password"]
+    sender: Annotated[Text, "whom phones show as the sender"]
+    system_type: Annotated[Text, "where the centre asks for one, such as SMS"] = ""
+    binds: Annotated[int, between(1, BINDS_MAX), "connections to the centre"] = 1
+
+
+class SmsFile(Table):
+    nodes: Nodes
+    book_file: Annotated[FilePath, "how far the outbox is and what waits; keep it"]
+    listen: Listen
+    tls: TlsPaths
+    gateway: Annotated[FileGateway | AfricasTalkingGateway | SmppGateway, "how texts are sent"]
+    start: Annotated[Any, Meta(title=_START_RULE), "where in the feed a new `book_file` begins"] = "now"
+    senders: Annotated[int, between(1, SENDERS_MAX), "texts on their way at once"] = SENDERS_DEFAULT
+    age_s_max: Annotated[
+        int, between(60, 30 * 86_400), "older texts are not sent but kept a week; raise it and restart to send them"
+    ] = AGE_S_DEFAULT
+    brand: Annotated[Text, 'as in "New Kibubu balance is ..."'] = "Kibubu"
+    default_language: Annotated[str, one_of(LANGUAGES), "for customers who have chosen none"] = "en"
+    utc_offset_minutes: Annotated[int, between(-720, 840), "of the times in texts, and of `start`"] = 180
+    service_code: Annotated[Text, "so that texts can say what to dial"] = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,37 +85,31 @@ class SmsConfig:
 
 
 def load_config(path: Path, start: str = "") -> SmsConfig:
-    """Raises ConfigError; relative paths are taken from the file's folder. `start` stands for the file's own."""
-    table, base = table_of(path), path.parent
-    table |= {"start": start} if start else {}
-    settings = _settings(table)
-    return SmsConfig(
-        metrics_address=address_at(table, "listen.metrics"),
-        tls=TlsFiles(*(base / text_at(table, f"tls.{key}") for key in ("ca", "cert", "key"))),
-        nodes=texts_at(table, "nodes"),
-        book_file=base / text_at(table, "book_file"),
-        settings=settings,
-        make_gateway=_gateway(table, base, settings.senders),
-    )
+    """Raises ConfigError. `start` overrides the file's own."""
+    with reading(path, SmsFile) as file:
+        return SmsConfig(
+            metrics_address=host_and_port(file.listen.metrics),
+            tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
+            nodes=file.nodes,
+            book_file=file.book_file,
+            settings=_settings(file, start or file.start),
+            make_gateway=_gateway(file),
+        )
 
 
-def _settings(table: dict[str, Any]) -> OutboxSettings:
-    language = table.get("default_language", "en")
-    if language not in LANGUAGES:
-        raise ConfigError(f"default_language: must be one of {', '.join(LANGUAGES)}, is {language!r}")
+def _settings(file: SmsFile, start: object) -> OutboxSettings:
     style = Style(
-        brand=text_at(table, "brand") if "brand" in table else "Kibubu",
-        default_language=language,
-        utc_offset=timedelta(minutes=_whole(table, "utc_offset_minutes", 180, -720, 840)),
-        service_code=text_at(table, "service_code") if "service_code" in table else "",
+        brand=file.brand,
+        default_language=file.default_language,
+        utc_offset=timedelta(minutes=file.utc_offset_minutes),
+        service_code=file.service_code,
     )
-    start = table.get("start", "now")
     return OutboxSettings(
         style,
         from_beginning=start == "beginning",
         from_ns=_time_ns(start, style.utc_offset) if start not in ("now", "beginning") else 0,
-        age_s_max=_whole(table, "age_s_max", AGE_S_DEFAULT, 60, 30 * 86_400),
-        senders=_whole(table, "senders", SENDERS_DEFAULT, 1, SENDERS_MAX),
+        age_s_max=file.age_s_max,
+        senders=file.senders,
     )
 
 
@@ -74,42 +118,19 @@ def _time_ns(value: object, utc_offset: timedelta) -> int:
     try:
         moment = datetime.fromisoformat(str(value))
     except ValueError as error:
-        raise ConfigError(f"start: must be now, beginning or a time as 2026-12-19T14:05, is {value!r}") from error
+        raise ConfigError(f"start: must be {_START_RULE}, is {value!r}") from error
     moment = moment if moment.tzinfo is not None else moment.replace(tzinfo=timezone(utc_offset))
     return int(moment.timestamp()) * 1_000_000_000
 
 
-def _gateway(table: dict[str, Any], base: Path, senders: int) -> Callable[[], SmsGateway]:
-    gateway = table.get("gateway")
-    kind = gateway.get("kind") if isinstance(gateway, dict) else None
-    if kind not in _GATEWAYS:
-        raise ConfigError(f"gateway.kind: must be one of {', '.join(_GATEWAYS)}, is {kind!r}")
-    if kind == "file":
-        file = base / text_at(table, "gateway.file")
-        return lambda: FileSink(file)
-    if kind == "africastalking":
-        username = text_at(table, "gateway.username")
-        url = text_at(table, "gateway.url") if "url" in table["gateway"] else _AFRICASTALKING_URL
-        key = _secret(table, "api_key_file", base)
-        sender = text_at(table, "gateway.sender") if "sender" in table["gateway"] else ""
-        return lambda: AfricasTalkingSms(url, username, key, sender, connections=senders)
-    host, port = address_at(table, "gateway.address")
-    password = _secret(table, "password_file", base)
-    settings = SmppSettings(
-        host, port, text_at(table, "gateway.system_id"), password, text_at(table, "gateway.sender"),
-        text_at(table, "gateway.system_type") if "system_type" in table["gateway"] else "",
-    )  # fmt: skip
-    binds = _whole(table["gateway"], "binds", 1, 1, BINDS_MAX, "gateway.")
-    return lambda: SmppPool(settings, binds)
-
-
-def _secret(table: dict[str, Any], key: str, base: Path) -> str:
-    text_at(table, f"gateway.{key}")  # it must be there
-    return secret_at(table["gateway"], "gateway", key, base).decode("ascii", "replace")
-
-
-def _whole(table: dict[str, Any], key: str, default: int, low: int, high: int, where: str = "") -> int:
-    value = table.get(key, default)
-    if not isinstance(value, int) or isinstance(value, bool) or not low <= value <= high:
-        raise ConfigError(f"{where}{key}: must be {low} to {high}, is {value!r}")
-    return value
+def _gateway(file: SmsFile) -> Callable[[], SmsGateway]:
+    gateway = file.gateway
+    if isinstance(gateway, FileGateway):
+        return lambda: FileSink(gateway.file)
+    if isinstance(gateway, AfricasTalkingGateway):
+        key = secret_in(gateway.api_key_file, "gateway.api_key_file").decode("ascii", "replace")
+        return lambda: AfricasTalkingSms(gateway.url, gateway.username, key, gateway.sender, connections=file.senders)
+    host, port = host_and_port(gateway.address)
+    password = secret_in(gateway.password_file, "gateway.password_file").decode("ascii", "replace")
+    settings = SmppSettings(host, port, gateway.system_id, password, gateway.sender, gateway.system_type)
+    return lambda: SmppPool(settings, gateway.binds)

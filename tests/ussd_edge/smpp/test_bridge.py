@@ -186,7 +186,7 @@ password_file = "smpp.secret"
         ("[centre]", '[centre]\nsession_field = "x"', "centre.session_field: must be one of"),
         ("[centre]", "[centre]\nend_op = 256", "centre.end_op: must be 1 to 255"),
         ("smpp.secret", "none", "centre.password_file"),
-        ('url = "http', 'url = "ftp', "edge.url: must begin with http://"),
+        ('url = "http', 'url = "ftp', "edge.url: must be a URL that begins with http://"),
         ('[edge]\nurl = "http://127.0.0.1:2/ussd/smpp"', "edge = 5", "edge.url"),
     ],
 )

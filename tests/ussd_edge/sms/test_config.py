@@ -110,4 +110,4 @@ def test_the_process_says_in_one_line_what_is_wrong(tmp_path: Path) -> None:
         timeout=60, env={**os.environ, "PYTHONPATH": os.pathsep.join([".", "proto/gen"])},
     )  # fmt: skip
     assert (done.returncode, done.stdout) == (2, "")
-    assert done.stderr == "kibubu sms: gateway.kind: must be one of file, africastalking, smpp, is 'pigeon'\n"
+    assert done.stderr == f"kibubu sms: {path}: gateway.kind: must be one of file, africastalking, smpp, is 'pigeon'\n"

@@ -1,0 +1,74 @@
+"""The kinds of setting and the tables that the configuration files of several processes have in common."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import stat
+from collections.abc import Collection
+from pathlib import Path
+from typing import Annotated
+
+from msgspec import Meta
+
+from kibubu_process.config import ConfigError, Table
+
+PORT_MAX = 65_535
+
+
+def between(low: int, high: int) -> Meta:
+    return Meta(ge=low, le=high, title=f"{low} to {high}")
+
+
+def one_of(names: Collection[str]) -> Meta:
+    return Meta(pattern=rf"\A({'|'.join(map(re.escape, names))})\Z", title=f"one of {', '.join(names)}")
+
+
+def host_and_port(address: str) -> tuple[str, int]:
+    """Raises ValueError."""
+    host, _, port = address.rpartition(":")
+    if not (host and port.isascii() and port.isdecimal() and int(port) <= PORT_MAX):
+        raise ValueError(f"{address!r} is not host:port")
+    return host, int(port)
+
+
+def secret_in(file: Path | None, key: str) -> bytes:
+    """The content of the file that the setting `key` names, empty if it names none. Raises ConfigError."""
+    if file is None:
+        return b""
+    try:
+        secret, mode = file.read_bytes().strip(), file.stat().st_mode
+    except OSError as error:
+        raise ConfigError(f"{key}: {file}: {error.strerror}") from error
+    if not secret or stat.S_IMODE(mode) & 0o077:
+        raise ConfigError(f"{key}: {file}: must hold a secret and be closed to other users")
+    return secret
+
+
+def _not_empty(name: str) -> None:
+    if not name:
+        raise ValueError("the path is empty")
+
+
+_PATH = Meta(title="a path", extra={"check": _not_empty, "secret": True})  # a password may stand in its file's place
+_Network = Annotated[str, Meta(title="a network like 203.0.113.0/24", extra={"check": ipaddress.ip_network})]
+
+Text = Annotated[str, Meta(min_length=1)]
+Url = Annotated[str, Meta(min_length=1, extra={"secret": True})]  # it may hold a password
+FilePath = Annotated[Path, _PATH]
+OptionalPath = Annotated[Path | None, _PATH]
+Address = Annotated[str, Meta(title="host:port", extra={"check": host_and_port})]
+Networks = Annotated[tuple[_Network, ...], Meta(min_length=1, title="a list of networks, at least one")]
+Nodes = Annotated[
+    tuple[str, ...], Meta(min_length=1, title="a list of texts, at least one"), "the `listen.api` of every node"
+]
+
+
+class Listen(Table):
+    metrics: Annotated[Address, "for Prometheus"]
+
+
+class TlsPaths(Table):
+    ca: Annotated[FilePath, "the certificate of the cluster's authority"]
+    cert: Annotated[FilePath, "this process's certificate, which names its role"]
+    key: Annotated[FilePath, "its private key"]

@@ -1,0 +1,125 @@
+"""What a node's configuration file may hold: every setting with its rule, its meaning and its default."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Any
+
+from msgspec import Meta, field
+
+from kibubu_process.config import Table
+from kibubu_process.settings import FilePath, TlsPaths, between, host_and_port, one_of
+from node.ledger.scoring import SCORED_CODES_MAX
+from node.ledger.statuses import TransferCode
+from node.service.calls.edge_watch import EdgeLimits
+from node.service.fraud.rules import LISTED_MAX, NO_LISTS
+from node.service.payments.airtime import PROVIDERS
+from node.storage.disk.room import MAP_GIB_DEFAULT
+
+
+def _up_to(high: int) -> Meta:
+    return Meta(ge=0, le=high, title=f"0 to {high:,}")
+
+
+_AddressOrEmpty = Annotated[str, Meta(title="host:port", extra={"check": lambda text: text and host_and_port(text)})]
+_Count = Annotated[int, Meta(ge=0, title="a whole number from 0")]
+_Limit = Annotated[float, _up_to(10**12)]
+_EDGE = EdgeLimits()
+
+
+class _Lenient(Table):
+    is_lenient = True
+
+
+class NodeListen(Table):
+    api: Annotated[_AddressOrEmpty, "for edges, commands and programs"]
+    peer: Annotated[_AddressOrEmpty, "for the other nodes"]
+    metrics: Annotated[_AddressOrEmpty, "for Prometheus"]
+
+
+class Pin(Table):
+    key_file: Annotated[FilePath, "32 random bytes, mode 0400, the same on all nodes; without it no PIN is right"]
+
+
+class Peer(Table):
+    node_id: Annotated[str, "the other node's name"]
+    peer_address: Annotated[str, "where its `listen.peer` is reached"]
+    api_address: Annotated[str, "where its `listen.api` is reached"]
+
+
+class Rules(Table, forbid_unknown_fields=True):
+    pin_cool_down_h: Annotated[_Count, "how long after a PIN was reset payments are held"] = NO_LISTS.pin_cool_down_h
+    pin_cool_down_from_minor: Annotated[_Count, "smaller amounts pass meanwhile"] = NO_LISTS.pin_cool_down_from_minor
+    sim_cool_down_h: Annotated[_Count, "how long after a SIM swap payments are refused"] = NO_LISTS.sim_cool_down_h
+    sim_cool_down_from_minor: Annotated[_Count, "smaller amounts pass meanwhile"] = NO_LISTS.sim_cool_down_from_minor
+    cap_minor: Annotated[_Count, "amounts from this are always held; 0 = no cap"] = NO_LISTS.cap_minor
+    lists: Annotated[
+        list[Any],
+        Meta(max_length=LISTED_MAX, title=f"a list of at most {LISTED_MAX} entries"),
+        'phones to allow, hold or refuse, each as `{msisdn = "254712000001", verdict = "hold", until = 2026-12-31}`',
+    ] = field(default_factory=list)
+
+
+class Fraud(_Lenient):
+    address: Annotated[_AddressOrEmpty, "of the sidecar; without it nothing is scored"] = ""
+    deadline_ms: Annotated[int, "for the sidecar's answer"] = 50
+    unscored_allow_max_minor: Annotated[int, "payments up to this pass when the sidecar does not answer"] = 100_000
+    score_transfers: Annotated[bool, "score raw transfers of customers' accounts, too"] = False
+    scored_codes: Annotated[
+        tuple[Annotated[int, between(1, 0xFFFF)], ...],
+        Meta(min_length=1, max_length=SCORED_CODES_MAX, title=f"1 to {SCORED_CODES_MAX} transfer codes"),
+        "which raw transfers are scored then",
+    ] = (int(TransferCode.PRINCIPAL), int(TransferCode.AIRTIME))
+    rules: Annotated[Rules, "in force until the ledger has a document `fraud_rules`"] = Rules()
+
+
+class Tariff(_Lenient):
+    file: Annotated[str, Meta(title="a path"), "prices of a currency that has no document yet; else the samples"] = ""
+
+
+class Airtime(_Lenient):
+    provider: Annotated[str, one_of(PROVIDERS), "who delivers airtime; instant = the operator sells it"] = "instant"
+
+
+class Ledger(_Lenient):
+    map_gib: Annotated[int, "limits the ledger's file; with the default, the disk is the limit"] = MAP_GIB_DEFAULT
+    checkpoint_interval_s: Annotated[float, "how often applied entries are written to the ledger's file"] = 5.0
+
+
+class Storage(_Lenient):
+    reserve_mib: Annotated[int, "with less free on the disk, the node takes no new work"] = 512
+    scrub_mib_per_s: Annotated[float, _up_to(100_000), "how fast stored data is read and checked; 0 = never"] = 8.0
+    scrub_pass_s_min: Annotated[float, _up_to(31_536_000), "from the start of one such pass to the next"] = 3_600.0
+
+
+class EdgeAllowance(Table, forbid_unknown_fields=True):
+    window_s: Annotated[_Limit, "the window's length"] = _EDGE.window_s
+    wrong_pins: Annotated[_Limit, "wrong PINs that it may send"] = _EDGE.wrong_pins
+    wrong_pins_per_pin: Annotated[_Limit, "so many more for each phone whose PIN was right"] = _EDGE.wrong_pins_per_pin
+    locked: Annotated[_Limit, "accounts that its wrong PINs may lock"] = _EDGE.locked
+    locked_per_pin: Annotated[_Limit, "so many more for each phone whose PIN was right"] = _EDGE.locked_per_pin
+    phones: Annotated[_Limit, "different phones that it may ask about"] = _EDGE.phones
+    phones_per_pin: Annotated[_Limit, "so many more for each phone whose PIN was right"] = _EDGE.phones_per_pin
+    tries_at_once: Annotated[_Limit, "PINs being checked at once; one more for each such phone"] = _EDGE.tries_at_once
+
+
+class NodeFile(Table):
+    node_id: Annotated[str, "this node's name"]
+    cluster_id: Annotated[str, "the same on all nodes, for ever"]
+    data_dir: Annotated[Path, "the folder of the log and the ledger"]
+    listen: NodeListen
+    tls: TlsPaths
+    pin: Pin
+    peers: Annotated[
+        tuple[Peer, ...], Meta(title="a list of tables"), "one for each other node: one, three or five nodes in all"
+    ] = ()
+    fraud: Fraud = Fraud()
+    tariff: Tariff = Tariff()
+    airtime: Airtime = Airtime()
+    ledger: Ledger = Ledger()
+    storage: Storage = Storage()
+    edge_limits: Annotated[EdgeAllowance, "what one edge's certificate may do in a window of time"] = EdgeAllowance()
+    raft: Annotated[
+        dict[str, Any],
+        "times and sizes of the agreement (`node/consensus/seams.py`); the defaults fit machines in one country",
+    ] = field(default_factory=dict)

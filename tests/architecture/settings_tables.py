@@ -1,0 +1,71 @@
+"""The tables of docs/configuration.md, from what each process declares of its file."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from msgspec import NODEFAULT
+from msgspec.structs import FieldInfo, fields
+
+from fraud.config import FraudFile
+from fraud.review_page.config import PageFile
+from kibubu_process.config import Declaration, Table
+from node.service.config_file import NodeFile
+from ussd_edge.config import EdgeFile
+from ussd_edge.smpp.config import BridgeFile
+from ussd_edge.sms.config import SmsFile
+
+DECLARED: dict[str, type[Table]] = {
+    "node": NodeFile,
+    "ussd_edge": EdgeFile,
+    "ussd_edge.smpp": BridgeFile,
+    "ussd_edge.sms": SmsFile,
+    "fraud": FraudFile,
+    "fraud.review_page": PageFile,
+}
+_EXAMPLE_AND_TABLE = re.compile(r"(```toml\n# ([\w.]+)\n[^`]*```\n)(?:\n(?:\|.*\n)+)?")
+
+
+class Row(NamedTuple):
+    key: str
+    rule: str
+    default: str
+    meaning: str
+
+
+def with_fresh_tables(page: str) -> str:
+    """Below each example, the table of the process that its first line names."""
+    return _EXAMPLE_AND_TABLE.sub(lambda found: f"{found[1]}\n{_table(DECLARED[found[2]])}", page)
+
+
+def _table(file: type[Table]) -> str:
+    rows = (f"| `{row.key}` | {row.rule} | {row.default} | {row.meaning} |\n" for row in rows_of(file))
+    return "| setting | type | default | meaning |\n|---|---|---|---|\n" + "".join(rows)
+
+
+def rows_of(table: type[Table], prefix: str = "") -> Iterator[Row]:
+    for field in fields(table):
+        key, declared = prefix + field.name, Declaration(field.type)
+        if len(declared.tables) > 1:
+            yield Row(f"{key}.kind", f"one of {', '.join(declared.tables)}", "required", declared.meaning)
+            for kind, one in declared.tables.items():
+                yield from (row._replace(meaning=f"{kind}: {row.meaning}") for row in rows_of(one, f"{key}."))
+        elif declared.tables:
+            if declared.meaning:
+                yield Row(key, declared.rule, "", declared.meaning)
+            yield from rows_of(declared.tables[None], f"{key}.")
+        else:
+            assert declared.meaning, f"{key} is declared without its meaning"
+            yield Row(key, declared.rule, _default(field), declared.meaning)
+            if Declaration(declared.item).tables:
+                yield from rows_of(declared.item, f"{key}.NAME." if declared.container is dict else f"{key}[].")
+
+
+def _default(field: FieldInfo) -> str:
+    if field.required:
+        return "required"
+    value = field.default_factory() if field.default is NODEFAULT else field.default
+    return "none" if value in (None, "", (), [], {}) else f"`{json.dumps(value)}`"
