@@ -16,7 +16,7 @@ from kibubu.review.v1 import review_pb2
 from prometheus_client import CollectorRegistry
 
 from cluster.setup.certificates import ensure_certificates, make_analyst, tls_paths
-from fraud.review_page import pages, pictures
+from fraud.review_page import pages
 from fraud.review_page.analysts import (
     AnalystError,
     folder_of,
@@ -26,10 +26,12 @@ from fraud.review_page.analysts import (
     remove_analyst,
     whose,
 )
-from fraud.review_page.app import BODY_BYTES_MAX, ReviewApp
+from fraud.review_page.app import ReviewApp
 from fraud.review_page.calibration import Calibration, calibration_of
 from fraud.review_page.config import PageConfig, load_config
+from fraud.review_page.guards import BODY_BYTES_MAX, FIELDS_MAX, RESPONSE_HEADERS
 from fraud.review_page.logins import COOKIE, LOGIN_S, LOGINS_MAX, Login, Logins
+from kibubu_client import KibubuError
 from kibubu_process.config import ConfigError
 
 HOST = "127.0.0.1:7171"
@@ -75,7 +77,7 @@ async def test_a_token_opens_and_its_removal_closes(browser: httpx.AsyncClient, 
     answer = await log_in(browser, token)
     assert (answer.status_code, answer.headers["location"]) == (303, "/")
     cookie = answer.headers["set-cookie"]
-    assert all(word in cookie for word in ("HttpOnly", "SameSite=Strict", "Path=/"))
+    assert all(word in cookie for word in ("HttpOnly", "SameSite=strict", "Path=/"))
     assert "Secure" not in cookie  # plain HTTP on loopback
     assert token not in cookie
     assert "location" not in (await browser.get("/elsewhere")).headers  # logged in: 404 and no way to the login
@@ -142,7 +144,10 @@ async def test_headers_forbid_scripts_frames_and_caches(browser: httpx.AsyncClie
     [
         ("PUT", "/", b"", 405),
         ("POST", "/login", b"x" * (BODY_BYTES_MAX + 1), 413),
-        ("POST", "/login", b"a=1&" * 20, 400),
+        ("HEAD", "/login", b"", 405),
+        ("POST", "/login", b"x" * BODY_BYTES_MAX, 401),
+        ("POST", "/login", b"&".join([b"a=1"] * FIELDS_MAX), 401),
+        ("POST", "/login", b"&".join([b"a=1"] * (FIELDS_MAX + 1)), 400),
         ("POST", "/login", b"\xff\xfe", 400),
         ("GET", "/payments/rubbish", b"", 303),
     ],
@@ -151,6 +156,32 @@ async def test_bad_requests(browser: httpx.AsyncClient, method: str, path: str, 
     answer = await browser.request(method, path, content=body, headers=SELF)
     assert answer.status_code == status
     assert "Traceback" not in answer.text
+    assert RESPONSE_HEADERS.items() <= dict(answer.headers).items()
+
+
+async def test_behind_tls_the_cookie_is_secure(config: PageConfig) -> None:
+    app = ReviewApp(replace(config, behind_tls=True), CollectorRegistry())
+    async with httpx.AsyncClient(transport=httpx.ASGITransport(app=app), base_url=URL) as client:
+        assert "; Secure" in (await log_in(client, new_token(config.analysts_file, "amina"))).headers["set-cookie"]
+
+
+async def test_what_fails_behind_the_page_is_shown_and_counted(
+    config: PageConfig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def no_leader(*_: object) -> None:
+        raise KibubuError("No leader.")
+
+    monkeypatch.setattr(ReviewApp, "_call", no_leader)
+    registry = CollectorRegistry()
+    async with httpx.AsyncClient(
+        transport=httpx.ASGITransport(app=ReviewApp(config, registry)), base_url=URL
+    ) as client:
+        await log_in(client, new_token(config.analysts_file, "amina"))
+        assert "No leader. Nothing is lost" in (await client.get("/")).text
+        config.analysts_file.write_text("[", encoding="utf-8")
+        assert "The file of analysts cannot be read" in (await client.get("/")).text
+    for status in ("303", "503", "500"):
+        assert registry.get_sample_value("kibubu_review_answers_total", {"status": status}) == 1
 
 
 async def test_inside_bad_ids_and_verdicts_name_the_rule(browser: httpx.AsyncClient, config: PageConfig) -> None:
@@ -271,18 +302,24 @@ def test_what_people_wrote_is_never_markup() -> None:
 
 
 def test_pictures_of_nothing_of_one_and_of_no_time_at_all() -> None:
-    assert "nothing" in pictures.history([], "x", str, str)
-    same = [review_pb2.HistoryItem(timestamp_ns=5, amount_minor=1, balance_after_minor=-1)] * 3
-    for picture in (pictures.history(same, "x", str, str), pictures.links(held().links[:1], 1, 2, str)):
-        assert "nan" not in picture
-        assert picture.startswith("<svg")
+    answer = held()
+    del answer.payer_history[:], answer.links[1:]
+    answer.payer_history.extend([review_pb2.HistoryItem(timestamp_ns=5, amount_minor=1, balance_after_minor=-1)] * 3)
+    html = pages.payment(WHO, answer)
+    assert ("nothing yet" in html, html.count("<svg"), "nan" in html) == (True, 2, False)
+
+
+def test_a_payee_who_is_in_no_link_is_drawn_too() -> None:
+    answer = held()
+    answer.payment.payee.MergeFrom(review_pb2.Party(account_number=99, name="Otieno"))
+    assert ">Otieno</text>" in pages.payment(WHO, answer)
 
 
 def test_payments_are_listed_in_the_time_of_their_texts() -> None:
     answer = held()
     answer.payer_history[0].is_pending, answer.payer_history[0].balance_after_minor = True, 1_234_500
     html = pages.payment(WHO, answer)
-    newest, *others = re.findall(r'<tr><td class="time">.*?</tr>', html)
+    newest, *others = re.findall(r'<tr><td class="time">.*?</tr>', re.sub(r">\s+<", "><", html))
     assert len(others) == 2
     assert re.findall(r">([^<>]+)<", newest) == ["1970-01-01 03:00:03", "-0.03", "reserved", "&lt;x&gt;", "12,345.00"]
     assert "highest 12,345.00" in html
