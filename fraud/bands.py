@@ -31,11 +31,11 @@ HEADER = (
 @dataclass(frozen=True, slots=True)
 class Band:
     costs: Costs
-    honest_asked: float  # shares of the honest payments
+    honest_challenged: float  # shares of the honest payments
     honest_held: float
     honest_refused: float
     victims_met: float  # share of the incidents whose first payment is asked about, held or refused
-    victims_asked: float  # ... is asked about
+    victims_challenged: float  # ... is asked about
     value_met: float  # share of the stolen money
     cost_minor: float  # expected, a payment
 
@@ -45,8 +45,8 @@ def band(
     cases: npt.NDArray[Any], costs: Costs,
 ) -> Band:  # fmt: skip
     decided = decisions(p, amounts_minor, costs)
-    asked = challenges(p, amounts_minor, costs)
-    decided[asked] = FraudDecision.CHALLENGE
+    challenged = challenges(p, amounts_minor, costs)
+    decided[challenged] = FraudDecision.CHALLENGE
     honest, met = fraud == 0, decided != FraudDecision.ALLOW
     stolen = np.where(honest, 0, amounts_minor).astype(np.float64)
     leaks = {
@@ -65,7 +65,7 @@ def band(
         float((decided[honest] == FraudDecision.HOLD).mean()),
         float((decided[honest] == FraudDecision.REFUSE).mean()),
         victims_saved(cases, fraud, met)["at_first"],
-        victims_saved(cases, fraud, asked)["at_first"],
+        victims_saved(cases, fraud, challenged)["at_first"],
         float(stolen[met].sum() / max(1.0, stolen.sum())),
         cost / len(p),
     )
@@ -93,8 +93,8 @@ def rows_of(found: Sequence[Band]) -> list[list[str]]:
         rows.append([
             "-" if is_off else f"{one.costs.challenge_friction_minor / 100:g}{name}",
             "nobody" if is_off else f"{one.costs.challenge_from:g}",
-            *(f"{share:.3%}" for share in (one.honest_asked, one.honest_held, one.honest_refused)),
-            *(f"{share:.1%}" for share in (one.victims_met, one.victims_asked, one.value_met)),
+            *(f"{share:.3%}" for share in (one.honest_challenged, one.honest_held, one.honest_refused)),
+            *(f"{share:.1%}" for share in (one.victims_met, one.victims_challenged, one.value_met)),
             f"{one.cost_minor / 100:.3f}",
         ])  # fmt: skip
     return rows

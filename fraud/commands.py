@@ -1,4 +1,4 @@
-"""What the `kibubu fraud` commands do, apart from their options: each says what it does through `say`."""
+"""What the `kibubu fraud` commands do, apart from their options: each prints its progress through `echo`."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ from fraud.simulate import simulate
 from fraud.simulate.files import read_history, write_simulated
 from node.ledger.fraud_costs import Costs, costs_from
 
-Say = Callable[[str], None]
+Echo = Callable[[str], None]
 SHIPPED_MODEL = Path(__file__).parent / "model"
 EVALUATION_BUDGET = Budget(trees_max=200, seeds=1, settings=((6, 0.1, 6.0, 0.7),))
 
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """For settings, beyond the ones that a training tries anyway; both 0 = none."""
+    """A search for settings beyond those that a training tries anyway; both 0 = no search."""
 
     trials: int = 0
     minutes: float = 0.0
@@ -39,11 +39,11 @@ class Search:
         return budget.searching(self.trials, self.minutes, seed)
 
 
-def train_paysim(data: Path, output: Path, seed: int, say: Say, search: Search, *, allow_leaky: bool) -> None:
-    """Raises DataError (a ValueError). The last line said is the report's."""
-    card = paysim.train(data, output, seed, search.of(Budget(), seed), say, allow_leaky=allow_leaky)
-    say(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
-    say(paysim.last_line(card["report"]))
+def train_paysim(data: Path, output: Path, seed: int, echo: Echo, search: Search, *, allow_leaky: bool) -> None:
+    """Raises DataError (a ValueError). The last line printed is the report's."""
+    card = paysim.train(data, output, seed, search.of(Budget(), seed), echo, allow_leaky=allow_leaky)
+    echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
+    echo(paysim.last_line(card["report"]))
 
 
 def train_kibubu(
@@ -52,7 +52,7 @@ def train_kibubu(
     days: int,
     seed: int,
     output: Path,
-    say: Say,
+    echo: Echo,
     search: Search,
     *,
     allow_leaky: bool,
@@ -63,13 +63,13 @@ def train_kibubu(
         source = {"source": "fraud/simulate", "customers": customers, "days": days, "seed": seed}
     else:
         history, source = read_history(data), {"source": data.name}
-    card = train.train(history, source, seed, output, search.of(train.BUDGET, seed), say, allow_leaky=allow_leaky)
-    say(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
-    say(train.last_line(card["report"]))
+    card = train.train(history, source, seed, output, search.of(train.BUDGET, seed), echo, allow_leaky=allow_leaky)
+    echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
+    echo(train.last_line(card["report"]))
 
 
 class Log(Protocol):
-    """A cluster's, as far as it is at the start (cluster/operations/fraud_history.py)."""
+    """A cluster's log, up to its position when the command starts (cluster/operations/fraud_history.py)."""
 
     cluster_id: str
     last_position: int
@@ -87,7 +87,7 @@ def train_ledger(
     maturity_days: float,
     seed: int,
     output: Path,
-    say: Say,
+    echo: Echo,
     search: Search,
     *,
     allow_leaky: bool,
@@ -96,37 +96,37 @@ def train_ledger(
     kept = HistoryFolder(folder, log.cluster_id, log.accounts)
     began = kept.replay.position
     new = kept.follow(log.pages(began + 1))
-    say(f"read the log from position {began + 1:,} to {kept.replay.position:,}: {new:,} new payments, in {folder}")
+    echo(f"read the log from position {began + 1:,} to {kept.replay.position:,}: {new:,} new payments, in {folder}")
     labels = log.labels()
     history = kept.history(labels, maturity_days)
-    say(
+    echo(
         f"{len(labels):,} labels; {len(history.typology):,} payments are older than {maturity_days:g} days, of which "
         f"{int(history.fraud.sum()):,} were fraud"
     )
     source = {"source": f"the ledger of {log.cluster_id}", "position": kept.replay.position,
               "label_maturity_days": maturity_days}  # fmt: skip
     budget = search.of(train.BUDGET, seed)
-    card = train.train(history, source, seed, output, budget, say, allow_leaky=allow_leaky, by_payments=True)
-    say(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
-    say(train.last_line(card["report"]))
+    card = train.train(history, source, seed, output, budget, echo, allow_leaky=allow_leaky, by_payments=True)
+    echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
+    echo(train.last_line(card["report"]))
 
 
 def evaluate(
-    data: Path | None, customers: int, days: int, seed: int, output: Path, say: Say, *, leave_one_out: bool
+    data: Path | None, customers: int, days: int, seed: int, output: Path, echo: Echo, *, leave_one_out: bool
 ) -> list[list[str]]:
     """Writes report.html and report.json; returns the main table, header first. Raises DataError (a ValueError)."""
     history = simulate(customers, days, seed) if data is None else read_history(data)
     source = f"{customers:,} simulated customers, {days} days, seed {seed}" if data is None else str(data.name)
-    compared = compare(history, seed, EVALUATION_BUDGET, say, leave_one_out=leave_one_out)
+    compared = compare(history, seed, EVALUATION_BUDGET, echo, leave_one_out=leave_one_out)
     for path in report.write(compared, source, output):
-        say(f"written {path}")
+        echo(f"written {path}")
     return report.rows_of(compared)
 
 
 def decide(data: Path | None, customers: int, days: int, seed: int, model_dir: Path) -> list[list[str]]:
     """What a model's decisions would be with other bands of questions; the table, header first. Raises DataError and
     ModelError."""
-    model = load_model(model_dir)  # first: what is wrong with it is told at once
+    model = load_model(model_dir)  # first, so that a broken model is reported at once
     history = simulate(customers, days, seed) if data is None else read_history(data)
     later = train.Split(history).later
     costs = costs_from({**asdict(Costs()), **model.card["costs"]})
@@ -137,7 +137,7 @@ def decide(data: Path | None, customers: int, days: int, seed: int, model_dir: P
     return bands.rows_of(tried)
 
 
-def simulate_to(output: Path, customers: int, days: int, seed: int, say: Say) -> None:
+def simulate_to(output: Path, customers: int, days: int, seed: int, echo: Echo) -> None:
     """Writes Parquet, with a progress bar on a terminal. Raises ValueError."""
     with Progress(TextColumn("payments"), BarColumn(), TimeRemainingColumn(), disable=not sys.stderr.isatty(),
                   console=Console(stderr=True)) as bar:  # fmt: skip
@@ -147,4 +147,4 @@ def simulate_to(output: Path, customers: int, days: int, seed: int, say: Say) ->
             output, customers, days, seed, lambda done, total: bar.update(task, completed=done, total=total)
         )
     seconds = time.perf_counter() - started_at
-    say(f"written {output}: {rows:,} payments in {seconds:.1f} s ({rows / seconds * 60 / 1e6:.1f} million a minute)")
+    echo(f"written {output}: {rows:,} payments in {seconds:.1f} s ({rows / seconds * 60 / 1e6:.1f} million a minute)")

@@ -23,7 +23,7 @@ from fraud.train import ALERT_RATES, HONEST_ROWS_MAX, Split, learn
 PREVALENCES = (1e-3, 1e-4, 1e-5)
 ALERTS_FOR_TYPOLOGIES = 0.005
 Floats = npt.NDArray[np.float64]
-Say = Callable[[str], None]
+Echo = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +34,7 @@ class Compared:
     typologies: dict[str, dict[str, float]]  # by kind of fraud: rows, recall, recall when it was never learned
 
 
-def compare(history: History, seed: int, budget: Budget, say: Say, *, leave_one_out: bool = True) -> Compared:
+def compare(history: History, seed: int, budget: Budget, echo: Echo, *, leave_one_out: bool = True) -> Compared:
     """Raises DataError when a part of the time holds no fraud."""
     split = Split(history)
     scores: dict[str, Floats] = {}
@@ -42,14 +42,14 @@ def compare(history: History, seed: int, budget: Budget, say: Say, *, leave_one_
         chosen = _sample(history, split.earlier, seed)
         score = train(history.features[chosen], history.fraud[chosen], seed)
         scores[name] = _calibrated(score(history.features), history, split, log_odds=name != "rules alone")
-        say(f"{name}: trained")
-    fitted = learn(history, split.earlier, seed, budget, say)
+        echo(f"{name}: trained")
+    fitted = learn(history, split.earlier, seed, budget, echo)
     scores["CatBoost"] = _calibrated(probabilities(fitted.classifier, history.features), history, split)
     later = split.later
     measures = {name: _measures(history, values, later) for name, values in scores.items()}
     typologies = _typologies(history, scores["CatBoost"], later)
     if leave_one_out:
-        _leave_one_out(history, split, seed, budget, typologies, say)
+        _leave_one_out(history, split, seed, budget, typologies, echo)
     on_later_days = {name: values[later] for name, values in scores.items()}
     return Compared(history.fraud[later], on_later_days, measures, typologies)
 
@@ -109,7 +109,7 @@ def _typologies(history: History, scores: Floats, later: npt.NDArray[np.bool_]) 
 
 
 def _leave_one_out(
-    history: History, split: Split, seed: int, budget: Budget, typologies: dict[str, dict[str, float]], say: Say
+    history: History, split: Split, seed: int, budget: Budget, typologies: dict[str, dict[str, float]], echo: Echo
 ) -> None:
     """What is found of a kind of fraud that nobody has seen before."""
     for name, row in typologies.items():
@@ -119,4 +119,4 @@ def _leave_one_out(
         threshold = np.quantile(scores[split.later], 1 - ALERTS_FOR_TYPOLOGIES)
         rows = split.later & (history.typology == kind)
         row["recall_unseen"] = float((scores[rows] >= threshold).mean())
-        say(f"without {name.replace('_', ' ')}: recall {row['recall_unseen']:.3f} against {row['recall']:.3f}")
+        echo(f"without {name.replace('_', ' ')}: recall {row['recall_unseen']:.3f} against {row['recall']:.3f}")

@@ -1,7 +1,7 @@
 """Has the world moved away from what the model was trained on? PSI of the score and of each feature against training.
 
 PSI = sum over ten ranges of (share now - share then) * ln(share now / share then); the ranges held a tenth each, as far
-as ties allow, in training. Under 0.1 is quiet, over 0.25 is another world (a convention of the field, no theorem).
+as ties allow, in training. Under 0.1 is stable, over 0.25 is a large shift (a convention of the field, no theorem).
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from fraud.compiled import njit
 
 RANGES = 10
 WINDOW_ROWS = 20_000  # PSI is of the last one to two windows
-ROWS_MIN = 1_000  # of fewer rows nothing is said
+ROWS_MIN = 1_000  # no PSI is reported for fewer rows
 SAMPLED_ROWS_MAX = 1_024  # of one call: counting all of a large batch costs as much as scoring it
-NEVER_S = 1e9  # how the features say that something never happened
+NEVER_S = 1e9  # a feature's value for something that never happened
 
 Floats = npt.NDArray[Any]
 
@@ -34,7 +34,7 @@ def _reference_of(values: Floats) -> dict[str, list[float]]:
 
 
 class Drift:
-    """Counts what is scored; asked now and then how far it lies from training."""
+    """Counts the rows that are scored, and computes on demand how far they lie from the training data."""
 
     def __init__(self, card_reference: dict[str, dict[str, list[float]]]) -> None:
         self.names = list(card_reference)

@@ -37,14 +37,6 @@ def average_precision(
     return float(np.sum(np.diff(found, prepend=0.0) * found / alerts) / positives)
 
 
-def recall_at_false_positives(labels: npt.NDArray[Any], scores: npt.NDArray[Any], share: float) -> float:
-    """Share of the frauds above the score that at most `share` of the honest rows reach."""
-    honest = np.sort(scores[labels == 0])[::-1]
-    allowed = int(len(honest) * share)
-    threshold = honest[allowed] if allowed < len(honest) else -np.inf
-    return float(np.mean(scores[labels == 1] > threshold))
-
-
 def calibration_error(labels: npt.NDArray[Any], probabilities: npt.NDArray[Any], bins: int = 20) -> float:
     """Expected calibration error over bins of equal weight: |mean probability - share of fraud|, weighted by rows."""
     order = np.argsort(probabilities, kind="stable")
@@ -68,11 +60,6 @@ def at_alert_rate(
         recall=float(np.sum(caught) / max(1, np.sum(labels))),
         value_recall=float(np.sum(amounts[order][caught])) / stolen if stolen else 0.0,
     )
-
-
-def threshold_for(honest_scores: npt.NDArray[Any], share: float) -> float:
-    """The score that only `share` of the honest payments reach."""
-    return float(np.quantile(honest_scores, 1.0 - share))
 
 
 def fit_platt(raw: Floats, labels: npt.NDArray[Any]) -> tuple[float, float]:

@@ -76,7 +76,7 @@ def fit(
     names: Sequence[str],
     seed: int,
     budget: Budget,
-    say: Callable[[str], None],
+    echo: Callable[[str], None],
     monotone: Sequence[int] | None = None,
     monotonic: Callable[[], float] = time.monotonic,
 ) -> Fitted:
@@ -94,7 +94,7 @@ def fit(
             if choices and budget.search_s and monotonic() - began_s > budget.search_s:
                 break
             choices.append(_try(setting, learn, watch, labels[late], weights[late], seed, budget, monotone))
-            say(f"{_named(setting)}: {choices[-1].trees} trees, AUPRC {choices[-1].auprc:.4f} on the later slice")
+            echo(f"{_named(setting)}: {choices[-1].trees} trees, AUPRC {choices[-1].auprc:.4f} on the later slice")
         best = max(choices, key=lambda choice: choice.auprc)
     everything = Pool(rows, labels, weight=weights, feature_names=list(names))
     trees = max(20, int(best.trees * (1.0 + SLICE / 2)))
@@ -102,7 +102,7 @@ def fit(
     for number in range(budget.seeds):
         member = _classifier(best.setting, trees, seed + number, monotone)
         members.append(member.fit(everything))
-        say(f"trained on all of the training time with seed {seed + number}")
+        echo(f"trained on all of the training time with seed {seed + number}")
     merged = members[0] if len(members) == 1 else sum_models(members, weights=[1.0 / len(members)] * len(members))
     return Fitted(merged, trees, *best.setting, len(choices), best.auprc)
 

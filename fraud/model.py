@@ -64,7 +64,7 @@ class Model:
         return self._raw_of_catboost(rows)
 
     def _raw_of_catboost(self, rows: Floats) -> npt.NDArray[np.float64]:
-        """It takes columns without looking at each number: half the time, for a twentieth that the copy costs."""
+        """CatBoost takes columns without checking each number, which halves its time; the copy adds a twentieth."""
         columns = np.asfortranarray(rows)
         raw = self._classifier.predict(columns, prediction_type="RawFormulaVal", thread_count=1)
         return np.asarray(raw, np.float64)
@@ -83,11 +83,11 @@ class Model:
         ):  # most batches: no cost need be compared
             return Scored(probabilities, reasons, np.full(len(rows), _ALLOW, np.uint8), np.zeros(len(rows), np.bool_))
         decided = decisions(probabilities, rows[:, AMOUNT], costs)
-        asked = challenges(probabilities, rows[:, AMOUNT], costs)
-        alerted = np.flatnonzero((decided != FraudDecision.ALLOW) | asked)
+        challenged = challenges(probabilities, rows[:, AMOUNT], costs)
+        alerted = np.flatnonzero((decided != FraudDecision.ALLOW) | challenged)
         if len(alerted):
             reasons[alerted] = strongest(self.trees.contributions(rows[alerted]))
-        return Scored(probabilities, reasons, decided, asked)
+        return Scored(probabilities, reasons, decided, challenged)
 
     def _calibrated(self, raw: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
         return platt(raw, self._slope, self._shift)
@@ -104,7 +104,7 @@ class Model:
         return self._own_rows_max
 
     def check_golden(self) -> None:
-        """Raises ModelError unless both engines say of the card's rows what they said when it was trained."""
+        """Raises ModelError unless both engines score the card's rows as they did when the model was trained."""
         rows = np.array(self.card["golden"]["rows"], dtype=np.float32)
         expected = np.array(self.card["golden"]["raw"], dtype=np.float64)
         for name, raw in (("own trees", self.trees.raw(rows)), ("CatBoost", self._raw_of_catboost(rows))):
@@ -163,7 +163,7 @@ def load_model(folder: Path, trees: Trees | None = None) -> Model:
 
 
 def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
-    """And the bytes of its model, read once: what was hashed is what is loaded."""
+    """The card and the bytes of its model, read once: what was hashed is what is loaded."""
     try:
         card = json.loads((folder / CARD_FILE).read_text(encoding="utf-8"))
         content = (folder / MODEL_FILE).read_bytes()
@@ -199,7 +199,7 @@ def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
 
 
 def _are_numbers(value: Any, length: int) -> bool:
-    """JSON as Python reads it may say NaN, and nodes refuse probabilities that are none."""
+    """Python's JSON reader accepts NaN, and nodes refuse a probability that is not a number."""
     return (
         isinstance(value, list)
         and len(value) == length

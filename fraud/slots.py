@@ -24,11 +24,11 @@ class Slots:
         self.drift = Drift(champion.card["drift"])
 
     def promote(self, model: Model) -> None:
-        """Into use."""
+        """Makes the model the champion."""
         self._use(model)
 
     def challenge(self, model: Model) -> None:
-        """Into the shadow."""
+        """Makes the model the challenger."""
         self.challenger = model
 
     def roll_back(self) -> Model:
@@ -45,11 +45,11 @@ class Slots:
             self.challenger = None
 
     def score(self, rows: npt.NDArray[np.float32], costs: Costs | None = None) -> Scored:
-        """What counts."""
+        """The champion's scores, which decide."""
         return self.champion.score(rows, costs)
 
     def note(self, rows: npt.NDArray[np.float32], scored: Scored, costs: Costs | None = None) -> Scored | None:
-        """What no payment waits for: the drift, and what the challenger would have said; one that fails is dropped."""
+        """Work that no payment waits for: the drift and the challenger's scores. A failing challenger is dropped."""
         self.drift.note(rows, scored.probabilities)
         if self.challenger is None:
             return None

@@ -26,7 +26,6 @@ from node.ledger import features
 from node.ledger.fraud_costs import Costs, decisions, hold_probability
 from node.ledger.statuses import FraudDecision
 
-CUSTOMERS, DAYS, SEED = 40_000, 60, 7
 BUDGET = Budget(trees_max=700, seeds=1, settings=((6, 0.11, 6.0, 0.7),))
 WARM_UP, TRAINED, CALIBRATED = (
     0.1,
@@ -39,7 +38,7 @@ GOLDEN_ROWS = 24
 NEVER_FALLS = ("payee_is_new", "drained_share_1h", "new_payees_1d")  # risk, as these rise
 
 Card = dict[str, Any]
-Say = Callable[[str], None]
+Echo = Callable[[str], None]
 
 
 class Split:
@@ -66,7 +65,7 @@ def train(
     seed: int,
     output: Path,
     budget: Budget,
-    say: Say,
+    echo: Echo,
     *,
     allow_leaky: bool = False,
     by_payments: bool = False,
@@ -78,7 +77,7 @@ def train(
     if leaks and not allow_leaky:
         named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
         raise LeakError(f"one feature alone passes AUPRC {AUPRC_MAX}: {named}; --allow-leaky trains anyway")
-    fitted = learn(history, split.earlier, seed, budget, say)
+    fitted = learn(history, split.earlier, seed, budget, echo)
     raw = trees_of(fitted.classifier).raw(history.features)
     slope, shift = fit_platt(raw[split.middle], history.fraud[split.middle])
     probabilities = platt(raw, slope, shift)
@@ -116,7 +115,7 @@ def train(
     return card
 
 
-def learn(history: History, where: npt.NDArray[np.bool_], seed: int, budget: Budget, say: Say) -> Fitted:
+def learn(history: History, where: npt.NDArray[np.bool_], seed: int, budget: Budget, echo: Echo) -> Fitted:
     """From the rows of a mask; honest ones beyond a number are sampled, and weigh more."""
     fraud = history.fraud
     honest = int((where & (fraud == 0)).sum())
@@ -128,7 +127,7 @@ def learn(history: History, where: npt.NDArray[np.bool_], seed: int, budget: Bud
     monotone = [1 if name in NEVER_FALLS else 0 for name in features.FEATURE_NAMES]
     times = history.times_ns[chosen]
     return fit(
-        history.features[chosen], labels, weights, times, features.FEATURE_NAMES, seed, budget, say, monotone=monotone
+        history.features[chosen], labels, weights, times, features.FEATURE_NAMES, seed, budget, echo, monotone=monotone
     )
 
 
@@ -172,7 +171,7 @@ def last_line(report_: Card) -> str:
 
 
 def _golden(history: History, raw: npt.NDArray[np.float64]) -> Card:
-    """Rows from all over the score's range, and what the model says of each."""
+    """Rows from all over the score's range, and the model's score of each."""
     order = np.argsort(raw, kind="stable")
     chosen = order[np.linspace(0, len(order) - 1, GOLDEN_ROWS).astype(np.int64)]
     return {"rows": [row.tolist() for row in history.features[chosen]], "raw": raw[chosen].tolist()}

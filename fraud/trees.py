@@ -144,7 +144,7 @@ def _evaluate(
     processor does eight at once, and a tree's leaves are in its cache for the whole block. What is left of eight it
     does one by one, which takes longer: so a block is filled up with whatever its columns hold."""
     columns = np.zeros((rows.shape[1], BLOCK_ROWS), np.float32)
-    leaf = np.empty(BLOCK_ROWS, np.uint32)  # unsigned: an index below 0 would count from the end, which takes a look
+    leaf = np.empty(BLOCK_ROWS, np.uint32)  # unsigned: an index below 0 would count from the end, which costs a check
     total = np.empty(BLOCK_ROWS, np.float64)
     zero = np.uint32(0)
     for start in range(0, rows.shape[0], BLOCK_ROWS):

@@ -66,7 +66,7 @@ def _ends_s(path: Path) -> float:
 
 
 def _authority_ends_s(files: TlsFiles) -> float:
-    """Of the one that signed, while several are trusted. Where it is not in the file, the last one there counts."""
+    """Where several authorities are trusted, the one that signed counts; if it is not there, the last to end."""
     own = x509.load_pem_x509_certificate(files.cert.read_bytes())
     trusted = x509.load_pem_x509_certificates(files.ca.read_bytes())
     signers = [one for one in trusted if _has_signed(one, own)]

@@ -44,7 +44,7 @@ class WholeAnswers(HttpToolsProtocol):
     def __init__(self, *args: Any, request_s: float, silent: dict[WholeAnswers, None], **more: Any) -> None:
         super().__init__(*args, **more)
         self._request_s = request_s
-        self._silent = silent  # the connections whose callers have the word, the longest silent first
+        self._silent = silent  # the connections that wait for their callers, the longest silent first
         self._ending: asyncio.TimerHandle | None = None
         self._head_bytes = 0
 
@@ -74,7 +74,7 @@ class WholeAnswers(HttpToolsProtocol):
         self._head_bytes = self._head_bytes + len(data) if self._is_head_open() else 0
         if self._head_bytes > HEAD_BYTES_MAX:
             self.transport.abort()
-        elif self._is_half_here() or self.cycle.response_complete:
+        elif self._is_incomplete() or self.cycle.response_complete:
             self._end_after(self._request_s)
         else:
             self._silent.pop(self, None)
@@ -93,11 +93,11 @@ class WholeAnswers(HttpToolsProtocol):
     def resume_writing(self) -> None:
         super().resume_writing()
         self._end_never()
-        if self._is_half_here():
+        if self._is_incomplete():
             self._end_after(self._request_s)
 
-    def _is_half_here(self) -> bool:
-        """The last request is not here to its end; or none was begun yet."""
+    def _is_incomplete(self) -> bool:
+        """The last request is incomplete, or none has begun yet."""
         return self._is_head_open() or self.cycle.more_body
 
     def _is_head_open(self) -> bool:
@@ -108,7 +108,7 @@ class WholeAnswers(HttpToolsProtocol):
             self._end_after(self.timeout_keep_alive)
 
     def _end_after(self, seconds: float) -> None:
-        """Unless a time runs already: what comes in the meantime does not make it longer."""
+        """Starts the timeout, unless one is running: bytes that arrive meanwhile do not extend it."""
         if self._ending is None:
             self._ending = self.loop.call_later(seconds, self._end)
 
@@ -120,7 +120,7 @@ class WholeAnswers(HttpToolsProtocol):
     def _end(self) -> None:
         self._ending = None
         if self.flow.read_paused and not (self.flow.write_paused or self.transport.is_closing()):
-            self._end_after(self._request_s)  # it is we who do not listen: the request before is being answered
+            self._end_after(self._request_s)  # reading is paused while the request before is being answered
         else:
             self.transport.abort()
 

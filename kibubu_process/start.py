@@ -1,4 +1,4 @@
-"""How a process begins and ends: --config, the log, /metrics; a mistake is said in one line and ends it with code 2."""
+"""How a process begins and ends: --config, the log, /metrics; a mistake prints one line and ends it with code 2."""
 
 from __future__ import annotations
 
@@ -46,8 +46,8 @@ def begin(
     os.umask(0o077)
     parser = argparse.ArgumentParser(prog=program, description=about)
     parser.add_argument("--config", type=Path, required=True, help="its TOML file")
-    for argument, (flag, told) in options.items():
-        parser.add_argument(flag, dest=argument, help=told)
+    for argument, (flag, help_text) in options.items():
+        parser.add_argument(flag, dest=argument, help=help_text)
     given = {argument: value for argument, value in vars(parser.parse_args()).items() if value is not None}
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s %(message)s", stream=sys.stderr)
     logging.getLogger("httpx").setLevel(logging.WARNING)  # it would log every request
@@ -67,15 +67,15 @@ def begin(
 def serve_metrics(
     address: tuple[str, int], registry: CollectorRegistry, *, call_s: float = METRICS_CALL_S_MAX
 ) -> WSGIServer:
-    """Each connection has a thread, so who is silent is not waited for. Raises OSError."""
+    """Each connection has a thread, so a silent caller holds up nobody. Raises OSError."""
     server: Any = start_http_server(address[1], address[0], registry=registry)[0]
     server.RequestHandlerClass.timeout = call_s
-    server.handle_error = lambda request, caller: None  # of who was silent
+    server.handle_error = lambda request, caller: None  # no traceback for a caller that timed out
     return cast(WSGIServer, server)
 
 
 def refuse(name: str, error: BaseException) -> NoReturn:
-    """Says why and exits."""
+    """Prints the reason and exits."""
     print(f"kibubu {name}: {error}", file=sys.stderr)  # noqa: T201
     sys.exit(REFUSED)
 

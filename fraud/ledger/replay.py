@@ -71,7 +71,7 @@ FactsOf = Callable[[list[int]], Iterable[AccountFacts]]
 
 @dataclass(slots=True)
 class Replay:
-    """`facts_of` is asked once for each account, when the log first names it."""
+    """`facts_of` is called once for each account, when the log first names it."""
 
     facts_of: FactsOf
     position: int = 0
@@ -107,7 +107,7 @@ class Replay:
             self._commands(opened.commands, one.timestamp_ns)
         applied = (outcomes["status"] == 0) & (outcomes["flags"] & _DUPLICATE == 0)
         sides = self._sides(opened.transfers, outcomes)
-        sides[~applied] = 0  # a refused transfer may name accounts that there are not
+        sides[~applied] = 0  # a refused transfer may name accounts that do not exist
         self._meet(np.unique(sides))
         wanted = self._wanted(opened.payments, applied)
         self._meet(np.union1d(wanted["payer_account"], wanted["payee_account"]))
@@ -117,7 +117,7 @@ class Replay:
             self.columns, sides, transfers["amount_minor"], transfers["code"].astype(np.int64),
             transfers["flags"] & _ENDS != 0, applied, outcomes["debit_balance_minor"],
             outcomes["debit_available_minor"], outcomes["credit_balance_minor"], outcomes["credit_available_minor"],
-            self._asked(wanted), one.timestamp_ns, rows,
+            self._to_score(wanted), one.timestamp_ns, rows,
         )  # fmt: skip
         self._note_pending(one.position, transfers, outcomes, sides, applied)
         return _paid(wanted, one.timestamp_ns), rows
@@ -131,7 +131,7 @@ class Replay:
         wanted = payments[scored & (applied[first] if len(applied) else False)]
         return wanted[np.argsort(wanted["first_transfer"], kind="stable")]
 
-    def _asked(self, wanted: Records) -> Ints:
+    def _to_score(self, wanted: Records) -> Ints:
         """(n, 5): offset of the first leg, payer, payee, amount, kind as the model was taught it."""
         kinds = np.array([int(SCORED_AS[kind]) for kind in wanted["kind"].tolist()], np.int64)
         names = ("first_transfer", "payer_account", "payee_account", "amount_minor")
@@ -180,7 +180,7 @@ class Replay:
                     self.columns[number, f.PIN_SET] = timestamp_ns
 
     def _meet(self, numbers: npt.NDArray[Any]) -> None:
-        """Room is made for accounts that there are, whatever the log names."""
+        """Makes room only for accounts that exist, whatever numbers the log names."""
         unknown = [n for n in numbers.tolist() if n and (n >= len(self.columns) or not self.columns[n, f.CREATED])]
         if not unknown:
             return
@@ -214,12 +214,12 @@ def _paid(wanted: Records, timestamp_ns: int) -> Records:
 @njit
 def _replay(
     columns: Any, sides: Any, amounts: Any, codes: Any, ends: Any, applied: Any, debit_balance: Any,
-    debit_available: Any, credit_balance: Any, credit_available: Any, asked: Any, now_ns: int, out: Any,
+    debit_available: Any, credit_balance: Any, credit_available: Any, to_score: Any, now_ns: int, out: Any,
 ) -> None:  # fmt: skip
     at = 0
     for i in range(len(sides)):
-        while at < len(asked) and asked[at, 0] == i:
-            _, payer, payee, amount, kind = asked[at]
+        while at < len(to_score) and to_score[at, 0] == i:
+            _, payer, payee, amount, kind = to_score[at]
             f.extract_one(columns[payer], columns[payee], payer, payee, amount, kind, now_ns, out[at])
             at += 1
         debit, credit = sides[i]

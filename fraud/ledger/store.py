@@ -107,9 +107,9 @@ class HistoryFolder:
         ids = [
             (int(hi) << 64 | int(lo)).to_bytes(16, "big") for hi, lo in zip(paid["id_hi"], paid["id_lo"], strict=True)
         ]
-        told = [labels.get(one) for one in ids]
-        fraud = np.array([one is True for one in told])
-        kept = np.flatnonzero((paid["held"] == 0) | np.array([one is not None for one in told]))
+        known_labels = [labels.get(one) for one in ids]
+        fraud = np.array([one is True for one in known_labels])
+        kept = np.flatnonzero((paid["held"] == 0) | np.array([one is not None for one in known_labels]))
         paid, rows, fraud = paid[kept], rows[kept], fraud[kept]
         return History(
             features=rows,

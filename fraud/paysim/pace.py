@@ -12,14 +12,14 @@ class Pace:
     """Call it with the rows that were just done."""
 
     def __init__(
-        self, say: Callable[[str], None], what: str, total: int = 0, monotonic: Callable[[], float] = time.monotonic
+        self, echo: Callable[[str], None], what: str, total: int = 0, monotonic: Callable[[], float] = time.monotonic
     ) -> None:
-        self._say, self._what, self._monotonic = say, what, monotonic
+        self._echo, self._what, self._monotonic = echo, what, monotonic
         self._of = f" of {total:,}" if total else ""
-        self._done, self._said_s = 0, monotonic()
+        self._done, self._last_line_s = 0, monotonic()
 
     def __call__(self, rows: int) -> None:
         self._done += rows
-        if self._monotonic() - self._said_s >= EVERY_S:
-            self._say(f"{self._what} {self._done:,}{self._of} rows")
-            self._said_s = self._monotonic()
+        if self._monotonic() - self._last_line_s >= EVERY_S:
+            self._echo(f"{self._what} {self._done:,}{self._of} rows")
+            self._last_line_s = self._monotonic()

@@ -4,7 +4,7 @@ Of the file only what is known before a payment is kept: new balances, flags and
 generations tell fraud apart by them). PaySim writes a fraud's two rows one behind the other, so the order of rows
 within a step is forgotten as well. Each step is put into a possible order of events that owes nothing to the file's:
 money arrives before it leaves (deposits, transfers, payments, debits, withdrawals), and among equals the order is drawn
-from a hash of what a row says.
+from a hash of a row's content.
 """
 
 from __future__ import annotations
@@ -251,8 +251,8 @@ def _checked(frame: pl.DataFrame, line: int, last_step: int) -> tuple[Block, npt
 def _number(
     frame: pl.DataFrame, name: str, line: int, least: float, most: float, *, whole: bool = False
 ) -> npt.NDArray[np.float64]:
-    told = frame[name].str.strip_chars() if frame[name].dtype == pl.String else frame[name]
-    numbers = told.cast(pl.Float64, strict=False).to_numpy()
+    cells = frame[name].str.strip_chars() if frame[name].dtype == pl.String else frame[name]
+    numbers = cells.cast(pl.Float64, strict=False).to_numpy()
     with np.errstate(invalid="ignore"):
         good = (numbers >= least) & (numbers <= most)
     if whole:
@@ -303,7 +303,7 @@ def _failed(frame: pl.DataFrame, block: Block, line: int) -> npt.NDArray[np.bool
 
 
 def _draw(*parts: npt.NDArray[np.generic]) -> npt.NDArray[np.uint64]:
-    """64 bits drawn from what a row says (never from its label or its line)."""
+    """64 bits drawn from a row's content (never from its label or its line)."""
     mixed = np.zeros(len(parts[0]), dtype=np.uint64)
     for part in parts:
         mixed = (mixed ^ part.astype(np.uint64)) * np.uint64(0x9E3779B97F4A7C15)

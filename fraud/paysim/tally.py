@@ -1,5 +1,5 @@
 """How good scores are, counted in a memory that does not grow with their number: a histogram over the log-odds, fine
-enough (one part in 8,000) that what it says differs from the exact figures by less than they are printed with."""
+enough (one part in 8,000) that its figures differ from the exact ones by less than the last printed digit."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ PART_ROWS = 50_000  # whose features are held at a time
 FALSE_POSITIVE_SHARES = (0.001, 0.01)
 
 Card = dict[str, Any]
-Say = Callable[[str], None]
+Echo = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,22 +48,22 @@ class Learned:
     weights: npt.NDArray[np.float64]
 
 
-def train(path: Path, output: Path, seed: int, budget: Budget, say: Say, *, allow_leaky: bool = False) -> Card:
+def train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, allow_leaky: bool = False) -> Card:
     """Writes model.cbm, card.json, metrics.json and CARD.md into `output`. Raises DataError, LeakError; then nothing
     was written."""
     with readable(path) as file:
-        return _train(file, output, seed, budget, say, allow_leaky=allow_leaky)
+        return _train(file, output, seed, budget, echo, allow_leaky=allow_leaky)
 
 
-def _train(path: Path, output: Path, seed: int, budget: Budget, say: Say, *, allow_leaky: bool) -> Card:
-    summary = summarise(path, Pace(say, "checked"))
+def _train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, allow_leaky: bool) -> Card:
+    summary = summarise(path, Pace(echo, "checked"))
     border = _border(path, summary)
-    say(
+    echo(
         f"{summary.rows:,} rows ({summary.failed_rows:,} failed ones dropped), steps {summary.first_step} to "
         f"{summary.last_step}; fraud in {', '.join(TYPES[number - 1] for number in summary.fraud_types)}"
     )
     sample = _Sample.of(summary, border)
-    stream = _featured(path, summary, border, sample, Pace(say, "read", summary.rows))
+    stream = _featured(path, summary, border, sample, Pace(echo, "read", summary.rows))
     learned, first_later = _learn(path, stream, sample, border)
     leaks = leaky_features(learned.rows, learned.labels, FEATURE_NAMES, learned.weights)
     if leaks and not allow_leaky:
@@ -74,7 +74,7 @@ def _train(path: Path, output: Path, seed: int, budget: Budget, say: Say, *, all
         )
     fitted = fit(
         learned.rows, learned.labels, learned.weights, learned.steps, FEATURE_NAMES, seed,
-        budget.for_rows(len(learned.labels)), say,
+        budget.for_rows(len(learned.labels)), echo,
     )  # fmt: skip
     tally = _judge(fitted.classifier, first_later, stream)
     if not tally.frauds:
@@ -102,7 +102,7 @@ def _border(path: Path, summary: Summary) -> int:
 
 @dataclass(frozen=True, slots=True)
 class _Sample:
-    """Shares of the training time's rows that are learned from, drawn by what a row says: by the lower half of
+    """Shares of the training time's rows that are learned from, drawn by a row's content: by the lower half of
     Block.draw, for the upper one is the order within a step, and the first of a step have seen nothing of it."""
 
     honest: float

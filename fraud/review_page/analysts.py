@@ -20,9 +20,9 @@ from cryptography.hazmat.primitives import serialization
 from kibubu_client import TlsFiles
 
 TOKEN_BYTES = 32
-NAME_BYTES_MAX = 20  # as a verdict in the ledger can say it
+NAME_BYTES_MAX = 20  # what fits into a verdict in the ledger
 ANALYSTS_MAX = 1_000
-_NAME = re.compile(rf"[a-z0-9][a-z0-9-]{{0,{NAME_BYTES_MAX - 1}}}", re.ASCII)  # as a certificate can say it
+_NAME = re.compile(rf"[a-z0-9][a-z0-9-]{{0,{NAME_BYTES_MAX - 1}}}", re.ASCII)  # what a certificate can hold
 
 
 class AnalystError(Exception):
@@ -65,7 +65,7 @@ def remove_analyst(path: Path, name: str) -> None:
 
 
 def whose(analysts: dict[str, str], token: str) -> str:
-    """The name, "" = nobody's. Every hash is compared, so that time tells nothing."""
+    """The name, "" = nobody's. Every hash is compared, so that the time taken gives nothing away."""
     hashed, found = _hash(token), ""
     for name, known in analysts.items():
         if hmac.compare_digest(hashed, known):

@@ -41,7 +41,7 @@ def calibration_of(labels: Iterable[review_pb2.Label]) -> Calibration:
 
 
 class CalibrationWatch(Collector):
-    """`run` asks the ledger now and then; what it said last is the metric."""
+    """`run` reads the ledger's labels at intervals; the metrics show the last result."""
 
     def __init__(self, time_ns: Callable[[], int] = time.time_ns) -> None:
         self._time_ns = time_ns
@@ -49,13 +49,13 @@ class CalibrationWatch(Collector):
         self._read_ns = time_ns()  # or when it began
 
     def collect(self) -> Iterator[Metric]:
-        for name, told, value in (
+        for name, help_text, value in (
             ("kibubu_fraud_matured_rows", "Scored payments with a label that is old enough", self.now.rows),
             ("kibubu_fraud_matured_fraud_share", "Of these, the share that was fraud", self.now.fraud_share),
             ("kibubu_fraud_matured_score_share", "Of these, the mean probability", self.now.score_share),
             ("kibubu_fraud_matured_read_timestamp_seconds", "When the labels were last read", self._read_ns / 1e9),
         ):
-            metric = GaugeMetricFamily(name, told)
+            metric = GaugeMetricFamily(name, help_text)
             metric.add_metric([], value)
             yield metric
 
@@ -73,9 +73,9 @@ class CalibrationWatch(Collector):
         found: list[review_pb2.Label] = []
         while len(found) < LABELS_MAX:
             request = review_pb2.ListLabelsRequest(page_size=PAGE, page_token=token, until_ns=until_ns)
-            answer = await leader.call(review_pb2_grpc.ReviewServiceStub, "ListLabels", request, DEADLINE_S)
-            found += answer.labels
-            token = answer.next_page_token
+            response = await leader.call(review_pb2_grpc.ReviewServiceStub, "ListLabels", request, DEADLINE_S)
+            found += response.labels
+            token = response.next_page_token
             if not token:
                 break
         return found

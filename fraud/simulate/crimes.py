@@ -1,4 +1,4 @@
-"""Ten kinds of fraud, after fraud-facts section 3.2. Each incident is a case; each of its payments carries its kind."""
+"""Ten kinds of fraud. Each incident is a case; each of its payments carries its kind."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from fraud.simulate.town import (
 )  # fmt: skip
 
 CASES_PER_CUSTOMER_MONTH = 0.012  # far above the field's, so that there is something to learn from
-VICTIMS_OF_A_CALLER = 5  # on average; fan-in is 2 to 10 a day (fraud-facts section 3.2)
+VICTIMS_OF_A_CALLER = 5  # on average; fan-in is 2 to 10 a day
 BAND_FLOORS = np.array([10_100, 50_100, 100_100, 150_100, 250_100, 350_100, 500_100])  # just above a commission's edge
 
 
@@ -124,10 +124,10 @@ def _fake_reversal(town: Town, world: Underworld, at_ns: int) -> None:
     """A faked message, sent to many, says that money came by mistake; those who believe it send it "back" soon."""
     rng = town.rng
     crook = int(_ring(town, world, at_ns, 0, 1)[0])
-    told = int(rng.choice([1_000, 1_500, 2_000, 2_500, 3_000, 5_000, 8_630])) * 100
+    claimed_minor = int(rng.choice([1_000, 1_500, 2_000, 2_500, 3_000, 5_000, 8_630])) * 100
     for _ in range(int(rng.integers(2, 9))):
         case, victim = town.case(), _victim(town, at_ns)
-        amount = min(told, int(town.typical[victim] * 6)) // 100 * 100
+        amount = min(claimed_minor, int(town.typical[victim] * 6)) // 100 * 100
         moment = at_ns + town.minutes(50)
         town.add(moment, victim, crook, SEND, amount, label=Typology.FAKE_REVERSAL, case=case)
         _cash_out(town, world, crook, moment, case)

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 
 from fraud.paysim.errors import DataError
 from fraud.paysim.reading import PARQUET, begins_with
-from fraud.simulate.replay import History, Say, simulate_in_parts
+from fraud.simulate.replay import History, OnProgress, simulate_in_parts
 from node.ledger import features as f
 
 _SCHEMA_KEY = b"kibubu_feature_schema"
@@ -33,10 +33,10 @@ SCHEMA = pa.schema(
 )
 
 
-def write_simulated(path: Path, customers: int, days: int, seed: int, say: Say) -> int:
+def write_simulated(path: Path, customers: int, days: int, seed: int, on_progress: OnProgress) -> int:
     """Returns the number of payments. Raises ValueError for a town that is too small; the file appears when whole."""
     partial = path.with_name(path.name + ".partial")
-    parts = simulate_in_parts(customers, days, seed, say)
+    parts = simulate_in_parts(customers, days, seed, on_progress)
     first = next(parts)
     rows = 0
     with pq.ParquetWriter(partial, SCHEMA, compression="zstd") as writer:
@@ -59,7 +59,7 @@ def _table(history: History) -> pa.Table:
 
 
 def read_history(path: Path) -> History:
-    """Raises DataError: no such file, not Parquet, other features, not in order of time, numbers that are none."""
+    """Raises DataError: no such file, not Parquet, other features, not in order of time, values that are NaN."""
     if not begins_with(path, PARQUET):
         raise DataError(f"{path}: is not Parquet; for a PaySim file say --format paysim")
     try:

@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from fraud.compiled import njit
 from fraud.simulate import crimes, honest
-from fraud.simulate.town import AIRTIME, FUNDING, OF_LAST_IN, PIN_RESET, SHARE, START_NS, Ints, Town, found
+from fraud.simulate.town import AIRTIME, FUNDING, OF_LAST_IN, PIN_RESET, SHARE, Ints, Town, found
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
 from node.ledger.statuses import TransferCode
@@ -28,7 +28,7 @@ CUSTOMER = int(AccountKind.CUSTOMER)
 D_POSTED, C_POSTED, KIND, FLAGS, CREATED, PIN_SET = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED, f.PIN_SET
 F_TYPOLOGY, F_TIME, F_AMOUNT, F_PAYER, F_PAYEE, F_KIND, F_CASE = range(7)
 
-Say = Callable[[int, int], None]  # events done, events in all
+OnProgress = Callable[[int, int], None]  # events done, events in all
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ def simulate(customers: int, days: int, seed: int) -> History:
     return History(*(np.concatenate([getattr(part, name) for part in parts]) for name in names))
 
 
-def simulate_in_parts(customers: int, days: int, seed: int, say: Say) -> Iterator[History]:
+def simulate_in_parts(customers: int, days: int, seed: int, on_progress: OnProgress) -> Iterator[History]:
     town = found(customers, days, seed)
     honest.live(town)
     crimes.commit(town)
@@ -67,7 +67,7 @@ def simulate_in_parts(customers: int, days: int, seed: int, say: Say) -> Iterato
         rows = np.empty((len(part), f.FEATURE_COUNT), dtype=np.float32)
         facts = np.zeros((len(part), 7), dtype=np.int64)
         made = int(_replay(columns, part, bands, rows, facts, np.zeros((4, 1), dtype=np.int64)))
-        say(begin + len(part), len(events))
+        on_progress(begin + len(part), len(events))
         facts = facts[:made]
         yield History(
             features=rows[:made].copy(),
@@ -99,9 +99,9 @@ def accounts_of(town: Town) -> Ints:
     return columns
 
 
-def tariff_bands(path: Path = TARIFF) -> Ints:
+def tariff_bands() -> Ints:
     """(kinds, bands, 3): from, to, fee in minor units, as the ledger's own tariff file has them; zeros pad."""
-    table = tomllib.loads(path.read_text(encoding="utf-8"))
+    table = tomllib.loads(TARIFF.read_text(encoding="utf-8"))
     bands = [np.array([band[:3] for band in table[kind]["bands"]], dtype=np.int64) * 100 for kind in _KINDS]
     out = np.zeros((len(bands), max(map(len, bands)), 3), dtype=np.int64)
     for number, rows in enumerate(bands):
@@ -157,7 +157,3 @@ def _replay(columns: Any, events: Any, bands: Any, rows: Any, facts: Any, one: A
         code = AIRTIME_CODE if kind == AIRTIME else PRINCIPAL
         f.update(columns, payer, payee, amount, ISSUE if kind == FUNDING else code, now_ns)
     return made
-
-
-def day_of(history: History) -> npt.NDArray[np.float64]:
-    return (history.times_ns - START_NS) / (24 * f.HOUR_NS)

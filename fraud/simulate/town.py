@@ -19,7 +19,7 @@ from node.ledger.statuses import PaymentKind
 START_NS = 1_767_225_600_000_000_000  # 2026-01-01 00:00 UTC
 HOUR_NS, DAY_NS, MINUTE_NS, SECOND_NS = f.HOUR_NS, 24 * f.HOUR_NS, 60_000_000_000, 1_000_000_000
 CUSTOMERS_MIN, DAYS_MIN = 200, 10
-# Share of payments by hour of the day, local time (PaySim's aggregates of a real operator, fraud-facts section 1).
+# Share of payments by hour of the day, local time (PaySim's aggregates of a real operator).
 HOUR_SHARE = np.array(
     [3.3, 1.2, 0.28, 0.1, 0.1, 0.1, 0.2, 0.35, 0.95, 1.4, 1.2, 1.6, 2.5, 3.6, 4.4, 4.4, 6.1, 7.0, 10.6, 12.9, 12.9,
      10.2, 8.5, 6.5]

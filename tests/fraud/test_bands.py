@@ -21,12 +21,12 @@ COSTS = Costs()
 
 def test_the_shipped_band_asks_between_allow_and_hold() -> None:
     found = band(P, AMOUNTS, FRAUD, CASES, COSTS)
-    assert (found.honest_asked, found.honest_held, found.honest_refused) == (1 / 3, 1 / 3, 0.0)
-    assert (found.victims_met, found.victims_asked) == (1.0, 0.5)
+    assert (found.honest_challenged, found.honest_held, found.honest_refused) == (1 / 3, 1 / 3, 0.0)
+    assert (found.victims_met, found.victims_challenged) == (1.0, 0.5)
     lost = 0.9 * (500_000 * COSTS.challenge_leaks_share + 0)
     assert found.cost_minor * 5 == lost + COSTS.challenge_friction_minor + COSTS.wrong_hold_minor
     nobody = band(P, AMOUNTS, FRAUD, CASES, replace(COSTS, challenge_from=1.0))
-    assert (nobody.honest_asked, nobody.victims_met) == (0.0, 0.5)
+    assert (nobody.honest_challenged, nobody.victims_met) == (0.0, 0.5)
     header, *rows = rows_of(bands(P, AMOUNTS, FRAUD, CASES, COSTS))
     assert header == list(HEADER)
     assert [row[:2] for row in rows[:2]] == [["-", "nobody"], ["5*", "0.03"]]
@@ -47,10 +47,10 @@ def test_a_question_is_asked_only_where_it_costs_less(
         return
     assert p >= asked_from
     lost = p * costs.loss_share * amount_minor
-    asked = lost * leaks + (1 - p) * friction_minor
+    challenged = lost * leaks + (1 - p) * friction_minor
     by_decision = {
         FraudDecision.ALLOW: lost,
         FraudDecision.HOLD: lost * costs.hold_leaks_share + (1 - p) * costs.wrong_hold_minor,
         FraudDecision.REFUSE: (1 - p) * costs.wrong_refusal_minor,
     }
-    assert asked < by_decision[FraudDecision(int(decisions(rows, amounts, costs)[0]))]
+    assert challenged < by_decision[FraudDecision(int(decisions(rows, amounts, costs)[0]))]

@@ -16,13 +16,12 @@ from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 from prometheus_client import CollectorRegistry, generate_latest
 
 from cluster.setup.certificates import ensure_certificates, tls_paths
-from fraud.config import FraudConfig, load_config
+from fraud.config import FraudConfig
 from fraud.fitting import QUICK
 from fraud.model import SHIPPED, Model, load_model
 from fraud.serve import ROWS_MAX, build_server
 from fraud.simulate import simulate
 from fraud.train import train
-from kibubu_process.config import ConfigError
 from node.ledger import features
 
 SCHEMA, COUNT = features.FEATURE_SCHEMA, features.FEATURE_COUNT
@@ -205,27 +204,6 @@ def another_model(folder: Path) -> Path:
     source = {"source": "test", "customers": 800, "days": 25, "seed": 2}
     train(simulate(800, 25, 2), source, 2, folder, QUICK, lambda _: None)
     return folder
-
-
-@pytest.mark.parametrize(
-    ("old", "new", "complaint"),
-    [
-        ('model_dir = "m"', "", "model_dir: missing, must be a path"),
-        ('grpc = "h:1"', 'grpc = "h"', "listen.grpc: must be host:port"),
-        ('metrics = "h:2"', "", "listen.metrics: missing, must be host:port"),
-        ('key = "k"', "key = 5", "tls.key: must be a path"),
-        ("[tls]", "[tls", "f.toml"),
-    ],
-)
-def test_a_configuration_mistake_names_its_key(tmp_path: Path, old: str, new: str, complaint: str) -> None:
-    good = 'model_dir = "m"\n[listen]\ngrpc = "h:1"\nmetrics = "h:2"\n[tls]\nca = "a"\ncert = "c"\nkey = "k"\n'
-    path = tmp_path / "f.toml"
-    path.write_text(good, encoding="utf-8")
-    assert load_config(path).model_dir == tmp_path / "m"
-    path.write_text(good.replace(old, new), encoding="utf-8")
-    with pytest.raises(ConfigError) as caught:
-        load_config(path)
-    assert complaint in str(caught.value)
 
 
 async def test_costs_that_come_with_the_question_decide(stub: Stub, model: Model) -> None:

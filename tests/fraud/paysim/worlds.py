@@ -2,7 +2,7 @@
 gigabytes take minutes. `make` also gives what only the maker knows of each row: a model that is told it shows how much
 there is to be learned.
 
-    python -m tests.fraud.paysim_worlds drain 20000 30 1 out.csv
+    python -m tests.fraud.paysim.worlds drain 20000 30 1 out.csv
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """How much there is to be learned in a made file, and how much of it is: the training command's own way beside LightGBM
 and logistic regression on the same rows, and beside a LightGBM that is told what only the file's maker knows.
 
-    python -m tests.fraud.paysim_ceiling drain,recipient 6000 30
+    python -m tests.fraud.paysim.ceiling drain,recipient 6000 30
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from fraud.paysim.history import FEATURE_NAMES, History, Labels
 from fraud.paysim.reading import Block, blocks, summarise
 from fraud.paysim.train import _border
 from fraud.rivals import light_gbm, logistic_regression
-from tests.fraud.paysim_worlds import CRIMES, make
+from tests.fraud.paysim.worlds import CRIMES, make
 
 
 def measured(

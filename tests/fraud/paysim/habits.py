@@ -5,7 +5,7 @@ step), `mimic` (the stolen amounts are the victim's usual ones; only the mules' 
 thefts within hours), `unique` (every origin's name is used once, as in the Kaggle file), `classic` (PaySim's own: the
 whole balance, in one step: leaks on purpose).
 
-    python -m tests.fraud.paysim_like takeover 4000 30 1 out.csv
+    python -m tests.fraud.paysim.habits takeover 4000 30 1 out.csv
 """
 
 from __future__ import annotations

@@ -10,19 +10,15 @@ import numpy as np
 import polars as pl
 import pytest
 
-from fraud.evaluate import average_precision, calibration_error, recall_at_false_positives
 from fraud.fitting import QUICK
-from fraud.paysim import memory
 from fraud.paysim import train as training
 from fraud.paysim.errors import DataError
-from fraud.paysim.history import CONFIRMED_MAX, History, Labels
-from fraud.paysim.memory import find, sets_for
+from fraud.paysim.history import History, Labels
 from fraud.paysim.pace import EVERY_S, Pace
 from fraud.paysim.reading import Block, blocks, readable, summarise
-from fraud.paysim.tally import Tally
 from fraud.paysim.train import train
-from tests.fraud.paysim_worlds import make
-from tests.fraud.test_paysim import GOOD, HEADER, read, silent
+from tests.fraud.paysim.test_train import GOOD, HEADER, read, silent
+from tests.fraud.paysim.worlds import make
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -122,26 +118,6 @@ def test_few_frauds_are_learned_from_all_the_same(frame: pl.DataFrame, tmp_path:
 # --- what does not grow with the file ---------------------------------------------------------------------------------
 
 
-def test_the_tally_says_what_the_exact_figures_say() -> None:
-    rng = np.random.default_rng(2)
-    labels = (rng.random(60_000) < 0.004).astype(np.int64)
-    log_odds = rng.normal(-6, 2, len(labels)) + 3 * labels
-    log_odds[:500] = 0.0
-    log_odds[500:600] = -0.0
-    chances = 1 / (1 + np.exp(-log_odds))
-    tally = Tally()
-    for part in np.array_split(np.arange(len(labels)), 7):
-        tally.add(log_odds[part], chances[part], labels[part])
-    assert (tally.rows, tally.frauds) == (len(labels), labels.sum())
-    assert tally.average_precision() == pytest.approx(average_precision(labels, chances), abs=5e-5)
-    for share in (0.001, 0.01, 0.5):
-        exact = recall_at_false_positives(labels, chances, share)
-        assert tally.recall_at_false_positives(share) == pytest.approx(exact, abs=0.005)
-    assert tally.calibration_error() == pytest.approx(calibration_error(labels, chances), abs=2e-3)
-    with pytest.raises(ValueError, match="no fraud"):
-        Tally().average_precision()
-
-
 def test_a_sample_is_learned_from_and_probabilities_stay_those_of_the_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -179,26 +155,6 @@ def test_what_is_not_wanted_is_remembered_all_the_same(plain: Path) -> None:
     halves = [np.arange(len(whole)) < 700, np.arange(len(whole)) >= 700]
     parts = [history.read(whole.take(np.flatnonzero(half)), wanted[half]) for half in halves]
     assert np.array_equal(np.concatenate(parts), every[wanted])
-
-
-def test_memories_have_a_bound_whatever_the_file_says() -> None:
-    assert sets_for(10**12, memory.ACCOUNT_SETS_MAX) == memory.ACCOUNT_SETS_MAX
-    assert sets_for(3, memory.ACCOUNT_SETS_MAX) == memory.SETS_MIN
-    history = History(Labels.of(0, 100, 10**12), 1 << 4, 1 << 4)
-    assert len(history._found) == CONFIRMED_MAX
-
-
-def test_names_that_come_once_do_not_drive_out_those_that_come_back() -> None:
-    keys, seen = np.zeros(memory.WAYS, np.uint64), np.zeros(memory.WAYS, np.int64)
-    regular, tick = np.uint64(10**15), 0
-    for one_off in range(1, 500):
-        tick += 2
-        assert find(keys, seen, regular, tick) >= 0 or one_off == 1
-        if one_off == 1:
-            find(keys, seen, regular, tick)
-        for k in range(20):  # more than there are places, between two visits
-            tick += 2
-            find(keys, seen, np.uint64(one_off * 1_000 + k), tick)
 
 
 def test_a_row_keeps_its_place_in_the_draw_whatever_its_label(plain: Path) -> None:

@@ -1,0 +1,39 @@
+"""A simulated history follows from its seed, and holds every kind of fraud."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+
+from fraud.evaluate import (
+    average_precision,
+)
+from fraud.leaks import leaky_features
+from fraud.simulate import History, Typology, simulate
+from node.ledger import features
+
+
+def test_a_history_is_its_seeds() -> None:
+    first, again, other = simulate(300, 20, 1), simulate(300, 20, 1), simulate(300, 20, 2)
+    assert np.array_equal(first.features, again.features)
+    assert np.array_equal(first.typology, again.typology)
+    assert len(first.typology) != len(other.typology)
+
+
+def test_a_history_holds_every_kind_of_fraud_and_no_single_tell(history: History) -> None:
+    assert np.isfinite(history.features).all()
+    assert (np.diff(history.times_ns) >= 0).all()
+    assert set(Typology) - {Typology.FOUND} == set(history.typology.tolist())
+    assert 0.0005 < history.fraud.mean() < 0.02
+    assert leaky_features(history.features, history.fraud, features.FEATURE_NAMES) == []
+    best = max(average_precision(history.fraud, column) for column in history.features.T)
+    assert best < 0.5
+    assert history.amounts_minor.max() <= 25_000_000  # the tariff's largest
+    assert (history.amounts_minor % 100 == 0).all()
+    assert ((history.cases > 0) == (history.typology > 0)).all()
+
+
+@pytest.mark.parametrize(("customers", "days"), [(199, 60), (1_000, 9)])
+def test_a_town_can_be_too_small(customers: int, days: int) -> None:
+    with pytest.raises(ValueError, match="at least 200 customers and 10 days"):
+        simulate(customers, days, 1)

@@ -1,0 +1,102 @@
+"""The shipped model is the one that its card describes; a folder that does not fit is refused."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from fraud.model import SHIPPED, ModelError, load_model, sha256_of
+from fraud.simulate import Typology, simulate
+from node.ledger import features
+from node.ledger.statuses import FraudDecision
+
+
+def test_the_shipped_model_is_the_cards() -> None:
+    model = load_model(SHIPPED)
+    card = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))
+    assert model.sha256 == card["model_sha256"]
+    assert tuple(card["feature_names"]) == features.FEATURE_NAMES
+    assert card["model_sha256"][:8] in (SHIPPED / "CARD.md").read_text(encoding="utf-8")
+
+
+def test_the_shipped_model_finds_a_drain_and_lets_a_shopper_pass() -> None:
+    """In a town with another seed than the one it was trained in."""
+    model, town = load_model(SHIPPED), simulate(2_500, 30, 99)
+    scored = model.score(town.features)
+    late = town.times_ns > np.quantile(town.times_ns, 0.3)  # the windows have filled
+    held = (scored.decisions != FraudDecision.ALLOW) & late
+    honest, drained = late & (town.typology == 0), late & (town.typology == Typology.TAKE_OVER)
+    assert held[drained].mean() > 0.4
+    assert held[honest].mean() < 0.01
+    assert scored.challenges[honest].mean() < 0.01
+    explained = (held | scored.challenges) & late
+    assert (scored.reasons[explained].max(axis=1) > 0).all()
+    assert (scored.reasons[~explained & late] == 0).all()
+
+
+def broken(tmp_path: Path, **changes: Any) -> Path:
+    folder = tmp_path / "model"
+    shutil.copytree(SHIPPED, folder)
+    card = json.loads((folder / "card.json").read_text(encoding="utf-8"))
+    for key, value in changes.items():
+        card.pop(key) if value is None else card.update({key: value})
+    (folder / "card.json").write_text(json.dumps(card), encoding="utf-8")
+    return folder
+
+
+ROW = [0.0] * features.FEATURE_COUNT
+
+DRIFT = json.loads((SHIPPED / "card.json").read_text(encoding="utf-8"))["drift"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "complaint"),
+    [
+        ({"model_sha256": "0" * 64}, "another model"),
+        ({"feature_schema": 1}, "trained on other features"),
+        ({"format": "paysim"}, "a node does not compute its features"),
+        ({"platt": None}, "platt: missing"),
+        ({"platt": [1]}, "platt: must be two numbers"),
+        ({"platt": [float("nan"), 0]}, "platt: must be two numbers"),
+        ({"platt": [-1, 0]}, "platt: must be two numbers, a slope above 0"),
+        ({"costs": {"loss_share": 9}}, "loss_share: must be at most 1"),
+        ({"golden": {"rows": [[1, 2]], "raw": [1]}}, r"golden\.rows: must be rows of"),
+        ({"golden": {"rows": [ROW], "raw": []}}, r"golden\.raw: must be one number a row"),
+        ({"golden": {"rows": [ROW], "raw": [0.123]}}, "own trees says otherwise"),
+        ({"drift": {}}, "drift: must have every feature"),
+        ({"drift": 3}, "drift: must have every feature"),
+        (
+            {"drift": DRIFT | {"kind": {"edges": [1] * 10, "shares": [0.1] * 11}}},
+            r"drift\.kind: must be at most 9 edges",
+        ),
+        ({"drift": DRIFT | {"kind": {"edges": [1], "shares": [1]}}}, r"drift\.kind: must be at most 9"),
+        ({"report": {}}, r"report\.honest_held_share: must be a number"),
+    ],
+)
+def test_a_card_that_does_not_fit_is_refused(tmp_path: Path, changes: dict[str, Any], complaint: str) -> None:
+    with pytest.raises(ModelError, match=complaint):
+        load_model(broken(tmp_path, **changes))
+
+
+def test_a_damaged_model_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(ModelError):
+        load_model(tmp_path / "none")
+    folder = broken(tmp_path)
+    (folder / "model.cbm").write_bytes(b"no model")
+    card = json.loads((folder / "card.json").read_text(encoding="utf-8"))
+    card["model_sha256"] = sha256_of(folder / "model.cbm")
+    (folder / "card.json").write_text(json.dumps(card), encoding="utf-8")
+    with pytest.raises(ModelError, match=r"model\.cbm"):
+        load_model(folder)
+
+
+def test_both_engines_are_tried_and_one_is_chosen() -> None:
+    model = load_model(SHIPPED)
+    assert 0 <= model.calibrate() <= 2_048
+    ticks = iter(range(10**6))
+    assert model.calibrate(lambda: float(next(ticks))) == 2_048  # equally quick: the compiled trees stay
