@@ -15,11 +15,11 @@ from kibubu_process.settings import (
 )
 
 
-class FraudListen(Listen):
+class FraudListen(Listen, frozen=True):
     grpc: Annotated[Address, "for the nodes, and for commands that change the model"]
 
 
-class FraudFile(Table):
+class FraudFile(Table, frozen=True):
     model_dir: Annotated[FilePath, "the folder of the model and its card"]
     listen: FraudListen
     tls: TlsPaths

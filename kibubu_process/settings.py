@@ -64,11 +64,11 @@ Nodes = Annotated[
 ]
 
 
-class Listen(Table):
+class Listen(Table, frozen=True):
     metrics: Annotated[Address, "for Prometheus"]
 
 
-class TlsPaths(Table):
+class TlsPaths(Table, frozen=True):
     ca: Annotated[FilePath, "the certificate of the cluster's authority"]
     cert: Annotated[FilePath, "this process's certificate, which names its role"]
     key: Annotated[FilePath, "its private key"]

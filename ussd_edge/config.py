@@ -44,16 +44,16 @@ from ussd_edge.sessions import SessionKeyError, load_key
 _Rate = Annotated[int, between(1, 1_000_000)]
 
 
-class EdgeListen(Listen):
+class EdgeListen(Listen, frozen=True):
     http: Annotated[Address, "for the gateways"]
 
 
-class Sessions(Table):
+class Sessions(Table, frozen=True):
     key_file: Annotated[FilePath, "32 random bytes, mode 0400; the same on all edges"]
     redis_url: Annotated[Url, "without it, sessions are kept in the process"] = ""
 
 
-class Gateway(Table, forbid_unknown_fields=True):
+class Gateway(Table, frozen=True, forbid_unknown_fields=True):
     secret_file: Annotated[OptionalPath, "holds the secret that the gateway sends with every call"] = None
     hmac_key_file: Annotated[OptionalPath, "holds the key with which it signs every call"] = None
     allow: Annotated[Networks, 'where its calls may come from, as `["203.0.113.0/24"]`'] = ()
@@ -68,12 +68,12 @@ class Gateway(Table, forbid_unknown_fields=True):
     ] = ANSWER_MS_MAX
 
 
-class Development(Table):
+class Development(Table, frozen=True):
     browser_phone: Annotated[bool, "serve the phone in the browser"] = False
     sms_file: Annotated[OptionalPath, "what the browser's phone shows as SMS"] = None
 
 
-class EdgeFile(Table):
+class EdgeFile(Table, frozen=True):
     nodes: Nodes
     currency: Annotated[str, one_of(CURRENCIES), "of the amounts in the menu"]
     service_code: Annotated[Text, "what customers dial"]

@@ -21,11 +21,11 @@ from kibubu_process.settings import (
 )
 
 
-class PageListen(Listen):
+class PageListen(Listen, frozen=True):
     http: Annotated[Address, "for browsers; a loopback address, unless `behind_tls`"]
 
 
-class PageFile(Table):
+class PageFile(Table, frozen=True):
     nodes: Nodes
     analysts_file: Annotated[FilePath, "who may log in; `kibubu fraud analyst` writes it"]
     listen: PageListen

@@ -27,27 +27,27 @@ _Limit = Annotated[float, _up_to(10**12)]
 _EDGE = EdgeLimits()
 
 
-class _Lenient(Table):
+class _Lenient(Table, frozen=True):
     is_lenient = True
 
 
-class NodeListen(Table):
+class NodeListen(Table, frozen=True):
     api: Annotated[_AddressOrEmpty, "for edges, commands and programs"]
     peer: Annotated[_AddressOrEmpty, "for the other nodes"]
     metrics: Annotated[_AddressOrEmpty, "for Prometheus"]
 
 
-class Pin(Table):
+class Pin(Table, frozen=True):
     key_file: Annotated[FilePath, "32 random bytes, mode 0400, the same on all nodes; without it no PIN is right"]
 
 
-class Peer(Table):
+class Peer(Table, frozen=True):
     node_id: Annotated[str, "the other node's name"]
     peer_address: Annotated[str, "where its `listen.peer` is reached"]
     api_address: Annotated[str, "where its `listen.api` is reached"]
 
 
-class Rules(Table, forbid_unknown_fields=True):
+class Rules(Table, frozen=True, forbid_unknown_fields=True):
     pin_cool_down_h: Annotated[_Count, "how long after a PIN was reset payments are held"] = NO_LISTS.pin_cool_down_h
     pin_cool_down_from_minor: Annotated[_Count, "smaller amounts pass meanwhile"] = NO_LISTS.pin_cool_down_from_minor
     sim_cool_down_h: Annotated[_Count, "how long after a SIM swap payments are refused"] = NO_LISTS.sim_cool_down_h
@@ -60,7 +60,7 @@ class Rules(Table, forbid_unknown_fields=True):
     ] = field(default_factory=list)
 
 
-class Fraud(_Lenient):
+class Fraud(_Lenient, frozen=True):
     address: Annotated[_AddressOrEmpty, "of the sidecar; without it nothing is scored"] = ""
     deadline_ms: Annotated[int, "for the sidecar's answer"] = 50
     unscored_allow_max_minor: Annotated[int, "payments up to this pass when the sidecar does not answer"] = 100_000
@@ -73,26 +73,26 @@ class Fraud(_Lenient):
     rules: Annotated[Rules, "in force until the ledger has a document `fraud_rules`"] = Rules()
 
 
-class Tariff(_Lenient):
+class Tariff(_Lenient, frozen=True):
     file: Annotated[str, Meta(title="a path"), "prices of a currency that has no document yet; else the samples"] = ""
 
 
-class Airtime(_Lenient):
+class Airtime(_Lenient, frozen=True):
     provider: Annotated[str, one_of(PROVIDERS), "who delivers airtime; instant = the operator sells it"] = "instant"
 
 
-class Ledger(_Lenient):
+class Ledger(_Lenient, frozen=True):
     map_gib: Annotated[int, "limits the ledger's file; with the default, the disk is the limit"] = MAP_GIB_DEFAULT
     checkpoint_interval_s: Annotated[float, "how often applied entries are written to the ledger's file"] = 5.0
 
 
-class Storage(_Lenient):
+class Storage(_Lenient, frozen=True):
     reserve_mib: Annotated[int, "with less free on the disk, the node takes no new work"] = 512
     scrub_mib_per_s: Annotated[float, _up_to(100_000), "how fast stored data is read and checked; 0 = never"] = 8.0
     scrub_pass_s_min: Annotated[float, _up_to(31_536_000), "from the start of one such pass to the next"] = 3_600.0
 
 
-class EdgeAllowance(Table, forbid_unknown_fields=True):
+class EdgeAllowance(Table, frozen=True, forbid_unknown_fields=True):
     window_s: Annotated[_Limit, "the window's length"] = _EDGE.window_s
     wrong_pins: Annotated[_Limit, "wrong PINs that it may send"] = _EDGE.wrong_pins
     wrong_pins_per_pin: Annotated[_Limit, "so many more for each phone whose PIN was right"] = _EDGE.wrong_pins_per_pin
@@ -103,7 +103,7 @@ class EdgeAllowance(Table, forbid_unknown_fields=True):
     tries_at_once: Annotated[_Limit, "PINs being checked at once; one more for each such phone"] = _EDGE.tries_at_once
 
 
-class NodeFile(Table):
+class NodeFile(Table, frozen=True):
     node_id: Annotated[str, "this node's name"]
     cluster_id: Annotated[str, "the same on all nodes, for ever"]
     data_dir: Annotated[Path, "the folder of the log and the ledger"]

@@ -24,7 +24,7 @@ from ussd_edge.smpp.link import PSSR_RESPONSE, LinkSettings
 SESSION_FIELDS = ("user_message_reference", "its_session_info", "none")
 
 
-class Edge(Table):
+class Edge(Table, frozen=True):
     url: Annotated[
         str,
         Meta(pattern="^https?://", title="a URL that begins with http:// or https://", extra={"secret": True}),
@@ -33,7 +33,7 @@ class Edge(Table):
     secret_file: Annotated[OptionalPath, "holds the same secret as that gateway's"] = None
 
 
-class Centre(Table):
+class Centre(Table, frozen=True):
     address: Annotated[Address, "of the operator's USSD centre"]
     system_id: Annotated[Text, "the name with which the bridge binds"]
     password_file: Annotated[OptionalPath, "holds its password"] = None
@@ -42,7 +42,7 @@ class Centre(Table):
     end_op: Annotated[int, between(1, 255), "ends a session; 23 for centres that write 17 as hex"] = PSSR_RESPONSE
 
 
-class BridgeFile(Table):
+class BridgeFile(Table, frozen=True):
     listen: Listen
     edge: Edge
     centre: Centre

@@ -37,18 +37,18 @@ from ussd_edge.sms.writing import Style
 _START_RULE = "now, beginning or a time as 2026-12-19T14:05"
 
 
-class FileGateway(Table, tag="file"):
+class FileGateway(Table, frozen=True, tag="file"):
     file: Annotated[FilePath, "texts are written to it and not sent"]
 
 
-class AfricasTalkingGateway(Table, tag="africastalking"):
+class AfricasTalkingGateway(Table, frozen=True, tag="africastalking"):
     username: Annotated[Text, "of the account with Africa's Talking"]
     api_key_file: Annotated[FilePath, "holds its API key"]
     sender: Annotated[Text, "whom phones show as the sender"] = ""
     url: Annotated[Url, "of the API"] = "https://api.africastalking.com/version1/messaging"
 
 
-class SmppGateway(Table, tag="smpp"):
+class SmppGateway(Table, frozen=True, tag="smpp"):
     address: Annotated[Address, "of the operator's message centre"]
     system_id: Annotated[Text, "the name with which the outbox binds"]
     password_file: Annotated[FilePath, "holds its password"]
@@ -57,7 +57,7 @@ class SmppGateway(Table, tag="smpp"):
     binds: Annotated[int, between(1, BINDS_MAX), "connections to the centre"] = 1
 
 
-class SmsFile(Table):
+class SmsFile(Table, frozen=True):
     nodes: Nodes
     book_file: Annotated[FilePath, "how far the outbox is and what waits; keep it"]
     listen: Listen
