@@ -19,11 +19,16 @@ import grpc
 from cluster.layout import Layout
 from cluster.setup.certificates import TlsPaths, tls_paths
 from cluster.setup.config_files import OPERATOR
+from kibubu_client.attempts import (
+    MAYBE_HAPPENED,
+    Attempts,
+    Ending,
+    Route,
+    failure_of,
+)
 from kibubu_client.channels import COMMAND_TO_NODE, Callee, Shown
-from kibubu_client.leader import ATTEMPT_S_MIN, LEADER_ADDRESS_KEY, MAYBE_HAPPENED, NOT_APPLIED_KEY
 
 DEADLINE_S = 10.0
-ATTEMPT_TIMEOUT_S = 3.0
 REPORT_TIMEOUT_S = 60.0  # a node works on a call for half a second; of the release before, for much longer
 _PAUSE_S, _REPORT_PAUSE_S = 0.05, 0.5
 _READINGS = ("Export", "Get", "List", "Lookup", "Quote", "Verify")  # how their requests are called
@@ -44,18 +49,13 @@ class UnknownOutcomeError(CallError):
     """It may or may not have been applied."""
 
 
-def marks_of(error: Any) -> dict[str, str]:
-    """What a node says about a call that it did not answer: that it surely did nothing, and who leads."""
-    return {str(key): str(value) for key, value in error.trailing_metadata() or ()}
-
-
 class Caller:
     def __init__(self, addresses: Sequence[str], tls: TlsPaths, *, deadline_s: float = DEADLINE_S) -> None:
         self._addresses = tuple(addresses)
         self._shown = Shown(tls)
         self._deadline_s = deadline_s
         self._channels: dict[str, grpc.Channel] = {}
-        self._leader = self._addresses[0]
+        self._route = Route(self._addresses, follows_unlisted=True)
         self._reporter = ""
 
     def __enter__(self) -> Self:
@@ -96,7 +96,7 @@ class Caller:
                     answer = method(self.channel(address))(request, timeout=REPORT_TIMEOUT_S)
                 except grpc.RpcError as raw:
                     error: Any = raw
-                    self._leader = marks_of(error).get(LEADER_ADDRESS_KEY) or self._leader
+                    self._route.address = failure_of(error).leader or self._route.address
                     if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED):
                         raise _as_call_error(error, address, request) from raw
                 else:
@@ -107,41 +107,27 @@ class Caller:
             time.sleep(_REPORT_PAUSE_S)
 
     def _reporters(self, *, goes_on: bool) -> list[str]:
-        others = [address for address in self._addresses if address != self._leader]
-        return sorted([*others, self._leader], key=lambda address: goes_on and address != self._reporter)
+        others = [address for address in self._addresses if address != self._route.address]
+        return sorted([*others, self._route.address], key=lambda address: goes_on and address != self._reporter)
 
     def leader(self, method: Method[Response], request: Any) -> Response:
         """To the leader, again and again with the same ids until the deadline."""
-        deadline_s = time.monotonic() + self._deadline_s
-        unknown = hint_was_followed = False
+        attempts = Attempts(self._route, time.monotonic() + self._deadline_s, (_PAUSE_S, _PAUSE_S))
+        unknown = False
         while True:
-            address = self._leader
-            left_s = deadline_s - time.monotonic()
+            address = self._route.address
             try:
-                return method(self.channel(address))(request, timeout=max(min(left_s, ATTEMPT_TIMEOUT_S), 0.001))
-            except grpc.RpcError as raw:
-                error: Any = raw
-                code, marks = error.code(), marks_of(error)
-                surely_not = NOT_APPLIED_KEY in marks
-                if not surely_not and code not in MAYBE_HAPPENED:
-                    raise _as_call_error(error, address, request) from raw
-                unknown |= not surely_not and not _only_reads(request)
-                if code is grpc.StatusCode.PERMISSION_DENIED and not unknown:
-                    raise _as_call_error(error, address, request) from raw
-                if time.monotonic() + _PAUSE_S + ATTEMPT_S_MIN >= deadline_s:
+                return method(self.channel(address))(request, timeout=attempts.timeout_s(time.monotonic()))
+            except grpc.RpcError as error:
+                failure = failure_of(error)
+                ending = attempts.failed(failure, time.monotonic(), retries_denied=unknown)
+                unknown = attempts.maybe_happened and not _only_reads(request)
+                if ending is Ending.DEADLINE:
                     kind = UnknownOutcomeError if unknown else NotAppliedError
-                    raise kind(f"no answer within {self._deadline_s:g} s: {error.details()}") from raw
-            hint = marks.get(LEADER_ADDRESS_KEY, "")
-            if code is not grpc.StatusCode.RESOURCE_EXHAUSTED:
-                self._leader = hint if hint and hint != address else self._after(address)
-            hint_was_followed = bool(hint) and not hint_was_followed
-            if not hint_was_followed:  # a named leader is tried at once; two that name each other are not
-                time.sleep(_PAUSE_S)
-
-    def _after(self, address: str) -> str:
-        if address not in self._addresses:
-            return self._addresses[0]
-        return self._addresses[(self._addresses.index(address) + 1) % len(self._addresses)]
+                    raise kind(f"no answer within {self._deadline_s:g} s: {error.details()}") from error
+                if ending is not None:
+                    raise _as_call_error(error, address, request) from error
+            time.sleep(attempts.move_on(address, failure))
 
 
 def _only_reads(request: Any) -> bool:
@@ -150,7 +136,7 @@ def _only_reads(request: Any) -> bool:
 
 def _as_call_error(error: Any, address: str, request: Any) -> CallError:
     code, details = error.code(), error.details()
-    if NOT_APPLIED_KEY in marks_of(error) or (code in MAYBE_HAPPENED and _only_reads(request)):
+    if failure_of(error).not_applied or (code in MAYBE_HAPPENED and _only_reads(request)):
         return NotAppliedError(f"{address}: {details}")
     if code in MAYBE_HAPPENED:
         return UnknownOutcomeError(f"{address}: {details}")

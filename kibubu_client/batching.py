@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from kibubu_client.attempts import ATTEMPT_S_MIN
 from kibubu_client.errors import NotAppliedError
-from kibubu_client.leader import ATTEMPT_S_MIN
 
 Ask = TypeVar("Ask")
 Answer = TypeVar("Answer")

@@ -13,8 +13,8 @@ from typing import Any
 import grpc
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 
+from kibubu_client.attempts import MAYBE_HAPPENED, PAUSE_S_MAX, PAUSE_S_MIN, trailers_of
 from kibubu_client.errors import AheadOfLogError, InvalidRequestError
-from kibubu_client.leader import MAYBE_HAPPENED, PAUSE_S_MAX, PAUSE_S_MIN
 
 NEXT_POSITION_KEY = "kibubu-next-position"
 SILENCE_S_MAX = 8.0  # a node says something every two seconds; one that does not is left
@@ -92,5 +92,5 @@ class Feed:
 
 
 def _ahead(error: grpc.aio.AioRpcError) -> AheadOfLogError:
-    told = {key: str(value) for key, value in error.trailing_metadata() or ()}
+    told = trailers_of(error)
     return AheadOfLogError(str(error.details()), int(told.get(NEXT_POSITION_KEY, 0)))

@@ -8,11 +8,11 @@ from collections.abc import Sequence
 
 from kibubu.payments.v1 import payments_pb2
 
+from kibubu_client.attempts import ATTEMPT_S_MIN, PAUSE_S_MAX, PAUSE_S_MIN
 from kibubu_client.batching import DueBatcher
 from kibubu_client.calls import Calls
 from kibubu_client.channels import TlsFiles
 from kibubu_client.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
-from kibubu_client.leader import ATTEMPT_S_MIN, PAUSE_S_MAX, PAUSE_S_MIN
 
 PAYMENTS_IN_CALL_MAX = 512
 PAYMENT_CALLS_IN_FLIGHT_MAX = 4

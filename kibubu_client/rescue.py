@@ -10,21 +10,14 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import grpc
 
+from kibubu_client.attempts import Route, failure_of
+
 SILENCE_S = 0.4  # longer than an ordinary answer takes, and about as long as an election
 BETWEEN_S_MIN, BETWEEN_S_MAX, BETWEEN_GROWTH = 0.05, 1.0, 1.2
-
-
-@dataclass(slots=True)
-class Leads:
-    """What a client's calls know in common."""
-
-    address: str  # who is tried first
-    scout: Rescue | None = None  # the one silent call that asks other nodes
 
 
 class Rescue:
@@ -32,21 +25,19 @@ class Rescue:
 
     def __init__(
         self,
-        leads: Leads,
+        route: Route,
         silent: Any,
         others: Sequence[str],
         ask: Callable[[str], Awaitable[Any]],
-        told: Callable[[grpc.aio.AioRpcError], tuple[bool, str]],  # (nothing happened, who leads if it is known)
     ) -> None:
         self.answer: Any = None
         self.address = ""  # who gave the answer
         self.maybe_happened = False
-        self._leads = leads
+        self._route = route
         self._silent = silent
-        self._silent_address = leads.address
+        self._silent_address = route.address
         self._others, self._known = itertools.cycle(others), frozenset(others)
         self._ask = ask
-        self._told = told
         self._hint = ""  # what the last refusal named
         self._task: asyncio.Task[None] | None = None
         loop = asyncio.get_running_loop()
@@ -67,21 +58,21 @@ class Rescue:
 
     def _target(self) -> str:
         """Whom another call has found; else the next one, when this call is the scout; else nobody."""
-        if self._leads.address != self._silent_address:
-            return self._leads.address
-        if self._leads.scout is None:
-            self._leads.scout = self
-        return next(self._others) if self._leads.scout is self else ""
+        if self._route.address != self._silent_address:
+            return self._route.address
+        if self._route.scout is None:
+            self._route.scout = self
+        return next(self._others) if self._route.scout is self else ""
 
     async def _try(self, address: str) -> bool:
         self.maybe_happened, before, self._hint = True, self.maybe_happened, ""
         try:
             self.answer = await self._ask(address)
         except grpc.aio.AioRpcError as error:
-            surely_not, self._hint = self._told(error)
-            self.maybe_happened = before or not surely_not
+            failure = failure_of(error)
+            self.maybe_happened, self._hint = before or not failure.not_applied, failure.leader
             return False
-        self.address = self._leads.address = address
+        self.address = self._route.address = address
         self._silent.cancel()
         return True
 
@@ -96,5 +87,5 @@ class Rescue:
             self._timer.cancel()
         if self._task is not None:
             self._task.cancel()
-        if self._leads.scout is self:
-            self._leads.scout = None
+        if self._route.scout is self:
+            self._route.scout = None

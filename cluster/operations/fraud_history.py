@@ -12,7 +12,7 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.calls import Caller, CallError
 from cluster.operations import labels
 from fraud.ledger.replay import AccountFacts, LogEntry
-from kibubu_client.leader import MAYBE_HAPPENED
+from kibubu_client.attempts import MAYBE_HAPPENED
 
 LOOKUPS_MAX = 1_000  # in a call
 PAGE_TIMEOUT_S = 60.0  # for a whole stream of pages

@@ -15,7 +15,7 @@ import pytest
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller, marks_of, operator_caller
+from cluster.calls import Caller, operator_caller
 from cluster.chaos.arena import Arena, open_arena
 from cluster.chaos.ground import wait_for
 from cluster.chaos.needs import forbidden
@@ -28,8 +28,8 @@ from cluster.setup import demo
 from cluster.setup.certificates import tls_paths
 from cluster.setup.config_files import OPERATOR
 from cluster.vocabulary import CODE_ISSUE
+from kibubu_client.attempts import NOT_APPLIED_KEY, trailers_of
 from kibubu_client.channels import COMMAND_TO_NODE, Shown
-from kibubu_client.leader import NOT_APPLIED_KEY
 from node.service.calls.auth import STREAMS_PER_CONNECTION_MAX
 from node.service.limits import ENTRIES_IN_FLIGHT_MAX, QUEUED_TRANSFERS_MAX, TRANSFERS_IN_CALL_MAX
 
@@ -104,7 +104,7 @@ def test_a_full_queue_refuses_at_once_and_surely(cluster: Layout, operator: Call
         refused = [one for one, call in zip(packed, calls, strict=True) if is_exhausted(call)]
         assert refused, [call.code() for call in calls]
         assert all(is_exhausted(call) for call in ended[: len(refused)])
-        assert all(NOT_APPLIED_KEY in marks_of(call.exception()) for call in ended[: len(refused)])
+        assert all(NOT_APPLIED_KEY in trailers_of(call.exception()) for call in ended[: len(refused)])
     assert wait_for(lambda: bool(find_leader(operator, cluster)), WAIT_S)
     assert not any(is_there(operator, one) for one in refused)
     for one in refused:
@@ -151,7 +151,7 @@ def test_full_disks_stop_new_work_before_they_are_full(tmp_path: Path) -> None:
             refused = batch_of(accounts, 10)
             call = wait_for(lambda: refused_by_leader(layout, caller, refused), WAIT_S)
             assert is_exhausted(call), call.code()
-            assert NOT_APPLIED_KEY in marks_of(call.exception())
+            assert NOT_APPLIED_KEY in trailers_of(call.exception())
             assert not is_there(caller, refused)  # and reads are served
             for volume in arena.volumes.values():
                 volume.make_room()
@@ -170,7 +170,7 @@ def refused_by_leader(layout: Layout, caller: Caller, packed: bytes) -> Any:
         return None
     with connection(layout, leader) as channel:
         call = send(channel, packed)
-        moved = call.code() is grpc.StatusCode.UNAVAILABLE and NOT_APPLIED_KEY in marks_of(call.exception())
+        moved = call.code() is grpc.StatusCode.UNAVAILABLE and NOT_APPLIED_KEY in trailers_of(call.exception())
         return None if moved else call
 
 
