@@ -11,7 +11,9 @@ import binascii
 import hashlib
 import json
 import os
+import re
 import stat
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -19,9 +21,16 @@ from typing import Any
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable, WrongPin
+
 KEY_BYTES = 32
 _NONCE_BYTES = 12
 EVER_MS = 1
+# In a sealed path a mark is a control character, which no phone has a key for, and a number. Edges of different
+# releases share a store, so these forms are fixed.
+_WRONG_PIN, _STOPPABLE, _CHALLENGED, _STALE_QUOTE = "\x18", "\x19", "\x1a", "\x18q"
+_MARKS: dict[str, Callable[[int], Mark]] = {_WRONG_PIN: WrongPin, _STOPPABLE: Stoppable, _CHALLENGED: Challenged}
+_NUMBER = re.compile(r"[0-9]{1,3}")
 
 
 class SessionKeyError(Exception):
@@ -45,7 +54,7 @@ class Dropped:
     0 = that did not happen. `looks`: there is more to look at than to go on with."""
 
     origin: Origin
-    inputs: tuple[str, ...]
+    inputs: tuple[Input, ...]
     tried_ms: int = 0
     looks: bool = False
 
@@ -53,7 +62,7 @@ class Dropped:
 @dataclass(frozen=True, slots=True)
 class Kept:
     origin: Origin
-    inputs: tuple[str, ...]
+    inputs: tuple[Input, ...]
     at_ms: int
     offered: Dropped | None = None
     ended: bool = False
@@ -117,7 +126,8 @@ def store_key(*context: str) -> str:
 
 def _plain(kept: Kept) -> dict[str, Any]:
     """Edges of before read it, too: what they do not know stands behind or beside what they do."""
-    plain: dict[str, Any] = {"o": [kept.origin.gateway, kept.origin.session_id], "i": kept.inputs, "t": kept.at_ms}
+    inputs = list(map(_encoded, kept.inputs))
+    plain: dict[str, Any] = {"o": [kept.origin.gateway, kept.origin.session_id], "i": inputs, "t": kept.at_ms}
     if kept.origin.begun_ms:
         plain["b"] = kept.origin.begun_ms
     if kept.ended:
@@ -126,14 +136,38 @@ def _plain(kept: Kept) -> dict[str, Any]:
         plain["u"] = 1
     if kept.offered is not None:
         dropped, origin = kept.offered, kept.offered.origin
-        plain["d"] = [origin.gateway, origin.session_id, dropped.inputs]
+        plain["d"] = [origin.gateway, origin.session_id, list(map(_encoded, dropped.inputs))]
         plain["d"] += [origin.begun_ms, dropped.tried_ms, dropped.looks]
     return plain
 
 
 def _kept(plain: dict[str, Any]) -> Kept:
     dropped = plain.get("d")
-    offered = Dropped(Origin(*dropped[:2], *dropped[3:4]), tuple(dropped[2]), *dropped[4:]) if dropped else None
+    offered = Dropped(Origin(*dropped[:2], *dropped[3:4]), _path(dropped[2]), *dropped[4:]) if dropped else None
     gateway, session_id = plain["o"]
     origin = Origin(gateway, session_id, plain.get("b", 0))
-    return Kept(origin, tuple(plain["i"]), int(plain["t"]), offered, "e" in plain, "u" in plain)
+    return Kept(origin, _path(plain["i"]), int(plain["t"]), offered, "e" in plain, "u" in plain)
+
+
+def _path(stored: list[str]) -> tuple[Input, ...]:
+    return tuple(map(_decoded, stored))
+
+
+def _decoded(stored: str) -> Input:
+    if stored[:1] in _MARKS and _NUMBER.fullmatch(stored[1:]):
+        return _MARKS[stored[0]](int(stored[1:]))
+    return StaleQuote() if stored == _STALE_QUOTE else stored
+
+
+def _encoded(one: Input) -> str:
+    match one:
+        case str():
+            return "" if one[:1] in _MARKS else one  # no field accepts either
+        case WrongPin(tries_left):
+            return f"{_WRONG_PIN}{tries_left}"
+        case Stoppable(stop_s):
+            return f"{_STOPPABLE}{stop_s}"
+        case Challenged(question):
+            return f"{_CHALLENGED}{question}"
+        case StaleQuote():
+            return _STALE_QUOTE

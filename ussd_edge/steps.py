@@ -33,8 +33,9 @@ from ussd_edge.limits import (
 )
 from ussd_edge.menu import texts
 from ussd_edge.menu.asks import MAY_BE_STOPPED, NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, Ask, Screen
+from ussd_edge.menu.marks import Mark, stoppable_s
 from ussd_edge.menu.resuming import GO_ON, Left, lately, left, offer
-from ussd_edge.menu.session import MARKS, converse, dialled_inputs, made_s
+from ussd_edge.menu.session import converse, dialled_inputs
 from ussd_edge.menu.texts import Words
 from ussd_edge.places import Place, chosen
 from ussd_edge.promises import Promises
@@ -171,7 +172,7 @@ class Steps:
         that a PIN was wrong and types another, within a second."""
         if not kept.inputs or len(typed) < REPLAY_CHARACTERS_MIN or self._clock_ms() - kept.at_ms >= REPLAY_MS_MAX:
             return False
-        return kept.inputs[-1] == typed or kept.inputs[-1].startswith(MARKS)
+        return kept.inputs[-1] == typed or isinstance(kept.inputs[-1], Mark)
 
     # --- the screen -------------------------------------------------------------------------------------------------
 
@@ -179,7 +180,7 @@ class Steps:
         self, gateway: Gateway, step: Step, place: Place, dropped: Dropped, language: str, until_s: float
     ) -> Place:
         """What was dropped, as the ledger knows it now; a gateway that sends the whole path needs it again."""
-        if not made_s(dropped.inputs):
+        if not stoppable_s(dropped.inputs):
             conversation = left(self._left(dropped), step.msisdn, self._words_of, language)
             now = await self._asked(conversation, dropped.origin, step, until_s)
             tried_ms = dropped.tried_ms if now.tried_s is not None else 0
@@ -255,7 +256,7 @@ class Steps:
             if not screen.ends and screen.depth:
                 sealed = self._sealer.seal(Kept(place.origin, screen.path, self._clock_ms()), *context)
                 await self._store.put(store_key(*context), sealed, RESUME_S_MAX)
-            elif screen.outcome == UNKNOWN and not made_s(screen.path[:-1]):
+            elif screen.outcome == UNKNOWN and not stoppable_s(screen.path[:-1]):
                 kept = Kept(place.origin, screen.path[:-1], self._clock_ms(), tried=True)
                 await self._store.put(store_key(*context), self._sealer.seal(kept, *context), RESUME_S_MAX)
             elif screen.outcome not in _OPEN_ENDS:
@@ -266,7 +267,7 @@ class Steps:
         kept = self._opened(await self._store.get(store_key(*context)), context, RESUME_S_MAX)
         if kept is None or kept.origin == origin:
             return None
-        stop_s = made_s(kept.inputs)
+        stop_s = stoppable_s(kept.inputs)
         if stop_s and self._clock_ms() - kept.at_ms >= stop_s * 1_000:
             return None  # too late to stop it, and nothing else is left to do
         return Dropped(kept.origin, kept.inputs, kept.at_ms if kept.tried else 0)
@@ -290,7 +291,7 @@ class Steps:
 
 def _begins(screen: Screen) -> bool:
     """A step that is only sent again, late, begins no session: none in which a PIN was typed."""
-    return not screen.ends and all(one and one[0] not in MARKS for one in screen.path)
+    return not screen.ends and all(one and isinstance(one, str) for one in screen.path)
 
 
 def _context(gateway: Gateway, step: Step) -> tuple[str, ...]:

@@ -40,6 +40,7 @@ from ussd_edge.menu.asks import (
     Waiting,
 )
 from ussd_edge.menu.journeys import HOME as MENU
+from ussd_edge.menu.marks import Input
 from ussd_edge.menu.session import converse
 from ussd_edge.menu.texts import Words
 
@@ -247,7 +248,7 @@ class SmallLedger:
 
 
 def screen(
-    inputs: Sequence[str],
+    inputs: Sequence[Input],
     ledger: Callable[[Ask], Answer],
     own_number: str = OWN_NUMBER,
     words_of: Mapping[str, Words] | None = None,

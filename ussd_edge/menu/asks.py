@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import IntEnum
 
+from ussd_edge.menu.marks import Input
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, shortened
 
 
@@ -238,7 +239,7 @@ class Screen:
     text: str
     ends: bool
     outcome: str  # for the metrics: continue, or how it ended
-    path: tuple[str, ...] = field(default=(), compare=False)  # the inputs that led here, without PINs
+    path: tuple[Input, ...] = field(default=(), compare=False)  # the inputs that led here, without PINs
     language: str = ""
     depth: int = 0  # how many of them would be lost if the session dropped
 

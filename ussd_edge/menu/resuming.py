@@ -23,15 +23,16 @@ from ussd_edge.menu.asks import (
     Order,
     Screen,
 )
-from ussd_edge.menu.session import ASKED, HOME, MADE, SPENT_PIN, left_order
+from ussd_edge.menu.marks import Challenged, Input, Mark, Stoppable, WrongPin
+from ussd_edge.menu.session import HOME, left_order
 from ussd_edge.menu.texts import Words
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length, shortened
 
 GO_ON, START_AGAIN = "1", ("2", HOME)
-_MARKS: Mapping[str, Callable[[Answer], tuple[str, int]]] = {  # the next input goes on behind one
-    "pin_wrong": lambda answer: (SPENT_PIN, min(answer.tries_left, 9)),
-    CHALLENGED: lambda answer: (ASKED, min(answer.question, 9)),
-    STOPPABLE: lambda answer: (MADE, answer.left_s),
+_MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the next input goes on behind one
+    "pin_wrong": lambda answer: WrongPin(min(answer.tries_left, 9)),
+    CHALLENGED: lambda answer: Challenged(min(answer.question, 9)),
+    STOPPABLE: lambda answer: Stoppable(answer.left_s),
 }
 
 
@@ -40,7 +41,7 @@ class Left:
     """A session as it was left. `tried_s`: how long ago a PIN was typed without an outcome that was known, None = that
     did not happen. `looks`: what GO_ON means, to ask the ledger again instead of going on."""
 
-    inputs: tuple[str, ...]
+    inputs: tuple[Input, ...]
     tried_s: float | None = None
     looks: bool = False
 
@@ -55,9 +56,9 @@ def left(session: Left, own_number: str, words_of: Mapping[str, Words], language
         return session
     order, answer = found
     if answer.status in _MARKS:
-        mark, number = _MARKS[answer.status](answer)
-        is_marked = session.inputs[-1:] == (f"{mark}{number}",)
-        return Left(session.inputs if is_marked else (*session.inputs, f"{mark}{number}"))
+        mark = _MARKS[answer.status](answer)
+        is_marked = session.inputs[-1:] == (mark,)
+        return Left(session.inputs if is_marked else (*session.inputs, mark))
     is_told = not _is_unmade(answer) and order.kind is not Kind.SEND_TO_UNREGISTERED
     return replace(session, looks=is_told or _is_unsure(session, answer))
 

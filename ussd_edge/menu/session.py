@@ -4,17 +4,12 @@ Every request brings all inputs of the session; they are read again from the fir
 takes the last accepted one back, `00` takes back all. A question to the ledger is asked only where its answer is shown,
 except a wrong PIN: asked again under the same id the ledger says again that it was wrong, so three tries stay three.
 
-A screen names the path that led to it, its PINs taken out: what an edge may keep for gateways that send only the last
-input. A PIN that was wrong leaves a mark there, with the tries that were left, so that the next is a step of its own;
-so does one that came too late for a rate or a price, whose screen then shows the new one, and a right one after which
-the fraud check asks something, with the question's number: the next input answers.
-So does one that made a payment which may still be stopped, with the seconds for that: the next input stops it, or leads
-home.
+A screen carries the path that led to it, with marks in place of PINs (marks.py). An edge keeps that path for gateways
+that send only the last input.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -43,18 +38,13 @@ from ussd_edge.menu.asks import (
 )
 from ussd_edge.menu.journeys import LANGUAGE, NEW_PIN, REQUEST, RETURN, STOP, YES, Caller, Field, place_of
 from ussd_edge.menu.listings import LISTINGS, listed
+from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable, WrongPin, text_of
 from ussd_edge.menu.paging import NEXT
 from ussd_edge.menu.texts import LANGUAGES, Words
 
 Conversation = Generator[Ask, Answer, Screen]
 BACK, HOME = "0", "00"
-SPENT_PIN = "\x18"  # no key of a phone; a digit follows
-ASKED = "\x1a"  # the same, after a right PIN
-MADE = "\x19"  # the same, and up to three digits
-MARKS = (SPENT_PIN, ASKED, MADE)
 STOP_IT = "1"
-_SPENT, _ASKED, _MADE = (re.compile(mark + r"[0-9]{1,3}", re.ASCII) for mark in MARKS)
-STALE_QUOTE = SPENT_PIN + "q"  # stands for a PIN that came too late for its quote
 
 
 def dialled_inputs(tail: Sequence[str], currency: Currency) -> tuple[str, ...] | None:
@@ -81,11 +71,6 @@ class _Question:
     step: int
 
 
-def made_s(path: Sequence[str]) -> int:
-    """For how many seconds the payment at the end of a path could be stopped; 0 = there is none."""
-    return int(path[-1][1:]) if path and _MADE.fullmatch(path[-1]) else 0
-
-
 @dataclass(frozen=True, slots=True)
 class _Made:
     """A payment that could be stopped when it was made, the place of its PIN, and what was just heard of it."""
@@ -108,18 +93,18 @@ class _Folding:
     asked: _Question | None = None  # the next input is the answer
     quoted: int = 0  # the inputs before the last screen that showed a quote, if one has
     made: _Made | None = None  # the next input stops it, or leads away from it
-    path: list[str] = field(default_factory=list)
+    path: list[Input] = field(default_factory=list)
 
 
 def converse(
-    inputs: Sequence[str],
+    inputs: Sequence[Input],
     own_number: str,
     words_of: Mapping[str, Words],
     language: str = "en",
 ) -> Conversation:
     """The screen for these inputs; yields what it must ask first. `own_number` is the caller's, without +; `words_of`
     holds the languages that there are, `language` is the one that the session begins in."""
-    if len(inputs) > INPUTS_MAX or any(len(text) > INPUT_CHARACTERS_MAX for text in inputs):
+    if len(inputs) > INPUTS_MAX or any(isinstance(one, str) and len(one) > INPUT_CHARACTERS_MAX for one in inputs):
         return Screen(words_of[language](texts.TOO_LONG), ends=True, outcome="too_long", language=language)
     at = _Folding(Caller(own_number, words_of[language].currency), language)
     screen = yield from _fold(inputs, at, words_of)
@@ -129,7 +114,7 @@ def converse(
 
 
 def left_order(
-    inputs: Sequence[str], own_number: str, words_of: Mapping[str, Words], language: str
+    inputs: Sequence[Input], own_number: str, words_of: Mapping[str, Words], language: str
 ) -> Generator[Ask, Answer, tuple[Order, int] | None]:
     """What a session was about to pay where it was left, and the place of its PIN. None = nothing."""
     at = _Folding(Caller(own_number, words_of[language].currency), language)
@@ -150,10 +135,12 @@ def _depth(at: _Folding, screen: Screen) -> int:
     return len(at.accepted) if place.given or is_last else 0
 
 
-def _fold(inputs: Sequence[str], at: _Folding, words_of: Mapping[str, Words]) -> Generator[Ask, Answer, Screen | None]:
+def _fold(
+    inputs: Sequence[Input], at: _Folding, words_of: Mapping[str, Words]
+) -> Generator[Ask, Answer, Screen | None]:
     """None = the session goes on."""
     for step, raw in enumerate(inputs):
-        text, expected = raw.strip(), place_of(at.accepted).field
+        text, expected = text_of(raw), place_of(at.accepted).field
         at.complaint, last_wrong, at.wrong = "", at.wrong, None
         last_page, at.page = at.page, 0
         at.path.append(raw)
@@ -173,8 +160,8 @@ def _fold(inputs: Sequence[str], at: _Folding, words_of: Mapping[str, Words]) ->
             at.accepted.pop()
         elif text == NEXT and (yield from _has_next(expected, last_page, words_of[at.language])):
             at.page = last_page + 1
-        elif expected.is_secret and _is_marked(at, text, step):
-            pass
+        elif expected.is_secret and not isinstance(raw, str):
+            _restore(at, raw, step)
         elif not expected.accepts(text, at.who.currency):
             at.complaint, at.wrong, at.page = expected.complaint, last_wrong, last_page
             at.path[-1] = "" if expected.is_secret else raw  # it may be a PIN that was mistyped
@@ -193,19 +180,17 @@ def _fold(inputs: Sequence[str], at: _Folding, words_of: Mapping[str, Words]) ->
     return None
 
 
-def _is_marked(at: _Folding, text: str, step: int) -> bool:
-    """Whether there stands, where a PIN was typed, what became of it."""
-    if _SPENT.fullmatch(text):
-        at.wrong = Answer("pin_wrong", tries_left=int(text[1:]))
-    elif _ASKED.fullmatch(text):
-        at.asked = _Question(int(text[1:]), step)
-    elif text == STALE_QUOTE:
-        at.complaint = _new_quote(at)
-    elif _MADE.fullmatch(text):
-        at.made = _made(at, step)
-    else:
-        return False
-    return True
+def _restore(at: _Folding, mark: Mark, step: int) -> None:
+    """Sets the state that the PIN at this step led to."""
+    match mark:
+        case WrongPin(tries_left):
+            at.wrong = Answer("pin_wrong", tries_left=tries_left)
+        case Challenged(question):
+            at.asked = _Question(question, step)
+        case StaleQuote():
+            at.complaint = _new_quote(at)
+        case Stoppable():
+            at.made = _made(at, step)
 
 
 def _done(at: _Folding, text: str, step: int, words: Words, *, is_last: bool) -> Generator[Ask, Answer, Screen | None]:
@@ -215,13 +200,13 @@ def _done(at: _Folding, text: str, step: int, words: Words, *, is_last: bool) ->
         ask = replace(ask, screen=at.quoted)
     answer = yield ask
     if answer.status == CHALLENGED:
-        at.asked, at.path[-1] = _Question(answer.question, step), f"{ASKED}{min(answer.question, 9)}"
+        at.asked, at.path[-1] = _Question(answer.question, step), Challenged(min(answer.question, 9))
     elif isinstance(ask, AskPay) and answer.status in NEW_QUOTE:
-        at.complaint, at.path[-1] = _new_quote(at), STALE_QUOTE
+        at.complaint, at.path[-1] = _new_quote(at), StaleQuote()
     elif answer.stop_s and (answer.status == STOPPABLE or not is_last):
-        at.made, at.path[-1] = _made(at, step, answer), f"{MADE}{answer.stop_s}"
+        at.made, at.path[-1] = _made(at, step, answer), Stoppable(answer.stop_s)
     elif answer.status == "pin_wrong":
-        at.wrong, at.path[-1] = answer, f"{SPENT_PIN}{min(answer.tries_left, 9)}"
+        at.wrong, at.path[-1] = answer, WrongPin(min(answer.tries_left, 9))
     else:
         return _ending(at, answer, words)
     return None

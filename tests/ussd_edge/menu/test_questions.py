@@ -11,7 +11,7 @@ from ussd_edge import septets
 from ussd_edge.catalogues import load_words
 from ussd_edge.menu import questions, texts
 from ussd_edge.menu.asks import Answer, Ask, AskAnswer, AskPay
-from ussd_edge.menu.session import ASKED, MARKS
+from ussd_edge.menu.marks import Challenged, Input, Mark
 
 TO_PIN = ["1", ASKED_ABOUT, "500", PIN]
 WORDS = load_words(KES)
@@ -35,15 +35,15 @@ def test_every_question_fits_a_screen_with_its_complaint(question: int, language
 def test_the_screen_stays_open_and_the_pin_leaves_the_path() -> None:
     shown = screen(TO_PIN, asked(2))
     assert (shown.ends, shown.outcome) == (False, "question")
-    assert shown.path == ("1", ASKED_ABOUT, "500", f"{ASKED}2")
+    assert shown.path == ("1", ASKED_ABOUT, "500", Challenged(2))
     answered = screen([*shown.path, "2"], paid_by(shown.path))
     assert answered.outcome == "ok"
 
 
-def paid_by(path: tuple[str, ...]) -> SmallLedger:
+def paid_by(path: tuple[Input, ...]) -> SmallLedger:
     """A ledger in which this path has paid, as another edge asked it to."""
     ledger = asked(2)
-    screen([PIN if text.startswith(MARKS) else text for text in path], ledger)
+    screen([PIN if isinstance(text, Mark) else text for text in path], ledger)
     return ledger
 
 
@@ -81,7 +81,7 @@ def test_whatever_is_no_answer_is_asked_again(question: int, typed: str) -> None
 
 def test_a_mark_that_no_pin_made_pays_nothing() -> None:
     ledger = SmallLedger()
-    told = screen(["1", ASKED_ABOUT, "500", f"{ASKED}1", "2"], ledger)
+    told = screen(["1", ASKED_ABOUT, "500", Challenged(1), "2"], ledger)
     assert told.ends
     assert ledger.balance_minor == 1_000_000
 

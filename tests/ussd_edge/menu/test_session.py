@@ -32,7 +32,8 @@ from ussd_edge.menu.asks import (
     Waiting,
 )
 from ussd_edge.menu.journeys import HOME
-from ussd_edge.menu.session import SPENT_PIN, dialled_inputs
+from ussd_edge.menu.marks import Input, WrongPin
+from ussd_edge.menu.session import dialled_inputs
 
 JOURNEYS = {
     "send": ["1", "0712000002", "500", PIN],
@@ -177,7 +178,7 @@ def test_a_pin_is_changed_in_one_input_that_is_not_kept() -> None:
     assert recorder.asks == []
     wrong = screen(["9", "5", "111113571357"], recorder)
     assert wrong.text.startswith("Wrong PIN. 2 tries left.\n" + texts.NEW_PIN)
-    assert wrong.path == ("9", "5", f"{SPENT_PIN}2")
+    assert wrong.path == ("9", "5", WrongPin(2))
     done = screen([*wrong.path, "246813571357"], recorder)
     assert (done.text, done.ends, done.path[-1]) == ("Your PIN is changed.", True, "")
     assert recorder.asks == [AskChangePin("1111", "1357", 2), AskChangePin(PIN, "1357", 3)]
@@ -274,7 +275,7 @@ def test_a_path_that_is_kept_holds_no_pin_and_leads_to_the_same_screens(name: st
     *before, pin = JOURNEYS[name]
     typed = [*before, "12345", "1111", "0", *before[-1:], pin]
     whole, bit_by_bit = SmallLedger(), Recorder()
-    path: tuple[str, ...] = ()
+    path: tuple[Input, ...] = ()
     for at, one in enumerate(typed):
         expected = screen(typed[: at + 1], whole)
         shown = screen([*path, one], bit_by_bit)
@@ -284,7 +285,7 @@ def test_a_path_that_is_kept_holds_no_pin_and_leads_to_the_same_screens(name: st
     assert shown.outcome == "ok"
     tries = [ask.step for ask in bit_by_bit.asks if isinstance(ask, AskPay | AskBalance | AskChangePin | AskBlock)]
     assert tries == [typed.index("1111"), len(typed) - 1]
-    assert f"{SPENT_PIN}2" in path
+    assert WrongPin(2) in path
 
 
 @pytest.mark.parametrize(
@@ -548,7 +549,7 @@ MANY = st.lists(
 def test_one_input_at_a_time_is_the_same_session_as_all_of_them(inputs: list[str], language: str) -> None:
     """From the path that was kept, without its PINs, every screen and every question about money are the same."""
     whole, bit_by_bit = SmallLedger(), Recorder()
-    path: tuple[str, ...] = ()
+    path: tuple[Input, ...] = ()
     for at in range(len(inputs) + 1):
         expected = screen(inputs[:at], whole, words_of=WORDS_OF, language=language)
         bit_by_bit.asks.clear()
@@ -556,7 +557,7 @@ def test_one_input_at_a_time_is_the_same_session_as_all_of_them(inputs: list[str
         assert shown == expected
         tries = [ask for ask in bit_by_bit.asks if isinstance(ask, AskPay | AskBalance | AskChangePin | AskBlock)]
         assert [ask.step for ask in tries] in ([], [at - 1])  # a PIN is asked about once, where it was typed
-        assert all(shown.path[ask.step].strip(SPENT_PIN) != ask.pin for ask in tries)
+        assert all(shown.path[ask.step] != ask.pin for ask in tries)
         if shown.ends:
             return
         path = shown.path

@@ -7,7 +7,8 @@ import pytest
 from tests.ussd_edge.phone import KES, PIN, STOPPABLE_ONE, SmallLedger, screen
 from ussd_edge.catalogues import load_words
 from ussd_edge.menu.asks import Answer, Ask, AskMade, AskPay, AskStop, Kind, Order
-from ussd_edge.menu.session import MADE, dialled_inputs, made_s
+from ussd_edge.menu.marks import Stoppable, stoppable_s
+from ussd_edge.menu.session import dialled_inputs
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length
 
@@ -28,8 +29,13 @@ class Noting(SmallLedger):
 def test_the_session_stays_open_and_its_path_has_a_mark_where_the_pin_was() -> None:
     shown = screen(SENT, SmallLedger())
     assert (shown.ends, shown.outcome) == (False, "may_be_stopped")
-    assert shown.path == (*SENT[:3], f"{MADE}15")
-    assert (made_s(shown.path), made_s(SENT), made_s(()), made_s((*shown.path, "00"))) == (15, 0, 0, 0)
+    assert shown.path == (*SENT[:3], Stoppable(15))
+    assert (stoppable_s(shown.path), stoppable_s(SENT), stoppable_s(()), stoppable_s((*shown.path, "00"))) == (
+        15,
+        0,
+        0,
+        0,
+    )
 
 
 @pytest.mark.parametrize("from_mark", [True, False])

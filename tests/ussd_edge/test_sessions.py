@@ -1,0 +1,28 @@
+"""Sealed sessions: edges of different releases share a store, so each reads what the other wrote."""
+
+from __future__ import annotations
+
+import pytest
+
+from ussd_edge.menu.marks import Challenged, Mark, StaleQuote, Stoppable, WrongPin
+from ussd_edge.sessions import Dropped, Kept, Origin, Sealer
+
+SEALER, ORIGIN = Sealer(b"k" * 32), Origin("hubtel", "s1")
+RELEASED = [(WrongPin(2), "\x182"), (StaleQuote(), "\x18q"), (Challenged(3), "\x1a3"), (Stoppable(120), "\x19120")]
+
+
+@pytest.mark.parametrize(("mark", "stored"), RELEASED)
+def test_marks_are_read_and_written_as_released(mark: Mark, stored: str) -> None:
+    path = ["1", "", "500", stored]
+    released = {"o": ["hubtel", "s1"], "i": path, "t": 5, "d": ["hubtel", "s1", path]}
+    kept = Kept(ORIGIN, ("1", "", "500", mark), 5, Dropped(ORIGIN, ("1", "", "500", mark)))
+    assert SEALER.open(SEALER.seal_plain(released), now_ms=5, age_ms_max=0) == kept
+    written = SEALER.open_plain(SEALER.seal(kept), now_ms=5, age_ms_max=0)
+    assert written is not None
+    assert written | {"d": written["d"][:3]} == released
+
+
+@pytest.mark.parametrize("typed", [stored for _, stored in RELEASED])
+def test_a_text_never_comes_back_as_a_mark(typed: str) -> None:
+    sealed = SEALER.seal(Kept(ORIGIN, (typed, "1"), 5))
+    assert SEALER.open(sealed, now_ms=5, age_ms_max=0) == Kept(ORIGIN, ("", "1"), 5)
