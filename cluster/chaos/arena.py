@@ -9,15 +9,16 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Literal
 
 from cluster.chaos import shim
-from cluster.chaos.faults.kinds import Need
 from cluster.chaos.network import Network, open_network
 from cluster.chaos.shim import Shim
 from cluster.chaos.volumes import Volume, open_volume
 from cluster.layout import NODE_IDS, Launch, Layout, free_port_base
 from cluster.operations import lifecycle
 
+Need = Literal["prometheus", "network", "hub", "shim", "strace", "volumes", "faketime", "cgroup"]
 Say = Callable[[str], None]
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from cluster.chaos import memory, shim
-from cluster.chaos.faults.kinds import Need
+from cluster.chaos.arena import Need
 from cluster.chaos.faults.machine import FAKETIME
 from cluster.chaos.network import NetworkError, open_network
 from cluster.chaos.volumes import VolumeError, open_volume

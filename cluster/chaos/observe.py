@@ -19,7 +19,7 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.calls import Caller, CallError
 from cluster.chaos.checker import EXPIRED, LOGGED
 from cluster.chaos.checker.model import FRAUD_HOLDS, HELD_FOR_REVIEW, PENDING
-from cluster.chaos.checker.records import BALANCES, CONTENT, Records
+from cluster.chaos.checker.records import BALANCES, CONTENT, OFFSET_LAST, Records, position_of
 from cluster.layout import Layout
 from cluster.operations.health import node_status
 from cluster.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, STATUS_NOT_FOUND
@@ -103,7 +103,9 @@ def _read_log(caller: Caller, address: str, aside: Records, upto: int) -> NodeLo
             if (entry.position, entry.chain_hash) != (position, chain) and len(found.problems) < _PROBLEMS_MAX:
                 found.problems.append(f"position {entry.position}: the hash chain is broken, or entries are missing")
             parts.append(_rows(entry, aside))
-            expired += [(entry.position, entry.timestamp_ns, ref >> 16, ref & 0xFFFF) for ref in entry.expired]
+            expired += [
+                (entry.position, entry.timestamp_ns, position_of(ref), ref & OFFSET_LAST) for ref in entry.expired
+            ]
     found.expired = np.array(expired, EXPIRED)
     if parts:
         rows = np.concatenate([rows for rows, _ in parts])

@@ -13,7 +13,6 @@ import click
 from cluster.layout import layout_from_environment
 
 _TERMINATED = 128 + signal.SIGTERM
-_SAVED = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
 @click.command()

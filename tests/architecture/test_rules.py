@@ -57,6 +57,7 @@ def test_imports_point_one_way() -> None:
         ("ussd_edge/config.py", "import node.ledger.statuses", "the edge knows no node BROKEN"),
         ("kibubu_process/start.py", "import ussd_edge.app", "knows no process BROKEN"),
         ("cluster/chaos/checker/model.py", "import node.ledger.statuses", "a model of its own BROKEN"),
+        ("cluster/chaos/arena.py", "import cluster.chaos.faults.kinds", "no circle of imports BROKEN"),
     ],
 )
 def test_a_planted_import_is_found(tmp_path: Path, module: str, planted: str, broken: str) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from cluster.chaos.checker.records import Records
+from cluster.chaos.checker.records import Records, order_at, position_of
 
 LINKED, PENDING, POST, VOID = 1, 2, 4, 8
 OK, CHAIN_FAILED = 0, 10
@@ -159,20 +159,22 @@ class _TimeOuts:
         while self._next < len(self._listed) and self._listed[self._next][0] <= position:
             at, when_ns, pending_position, offset = self._listed[self._next]
             self._next += 1
-            self._take(at, when_ns, pending_position << 16 | offset)
+            self._take(at, when_ns, order_at(pending_position, offset))
         self.next_position = self._listed[self._next][0] if self._next < len(self._listed) else _NEVER
         while (top := self._top()) is not None and top[0] <= timestamp_ns:
-            self._wrong(f"position {position}: what waits since {top[1] >> 16} is due, and has not timed out")
+            self._wrong(f"position {position}: what waits since {position_of(top[1])} is due, and has not timed out")
             self._end(position, heapq.heappop(self._due)[2])
         self.next_ns = self._due[0][0] if self._due else _NEVER
 
     def _take(self, position: int, when_ns: int, order: int) -> None:
         top = self._top()
         if top is None or top[1] != order:
-            self._wrong(f"position {position}: {order >> 16} timed out, {top[1] >> 16 if top else 'nothing'} is next")
+            due = position_of(top[1]) if top else "nothing"
+            self._wrong(f"position {position}: {position_of(order)} timed out, {due} is next")
             return
         if top[0] > when_ns:
-            self._wrong(f"position {position}: {order >> 16} timed out {(top[0] - when_ns) / 1e9:.3f} s too early")
+            early_s = (top[0] - when_ns) / 1e9
+            self._wrong(f"position {position}: {position_of(order)} timed out {early_s:.3f} s too early")
         self._end(position, heapq.heappop(self._due)[2])
 
     def _top(self) -> tuple[int, int, int] | None:
@@ -187,7 +189,7 @@ class _TimeOuts:
         books.reserved_minor[held.debit] -= held.amount_minor
         for account in (held.debit, held.credit):
             balance = books.balance_minor[account]
-            state = (account, position << 16, balance, balance - books.reserved_minor[account])
+            state = (account, order_at(position), balance, balance - books.reserved_minor[account])
             self._told.timed_out.append(state)
 
     def _wrong(self, text: str) -> None:
@@ -223,7 +225,7 @@ def replay(books: Books, log: Records, expired: Records) -> Replayed:
             expected.append(answer)
         for row in range(at, end + 1) if end > at or is_timed[at] else ():
             if is_timed[row] and expected[row][0] in GOOD:
-                order = positions[row] << 16 | int(log["offset"][row])
+                order = order_at(positions[row], int(log["offset"][row]))
                 time_outs.wait(rows[row][0], order, times[row] + int(timeouts_s[row]) * _SECOND_NS)
         at = end + 1
     time_outs.upto(_NEVER, 0)

@@ -9,11 +9,19 @@ import numpy.typing as npt
 
 from cluster.chaos.checker.model import GOOD
 from cluster.chaos.checker.problems import Rule, Verdict
-from cluster.chaos.checker.records import Evidence, Outcome, Records, id_at, order_of
+from cluster.chaos.checker.records import (
+    OFFSET_BITS,
+    OFFSET_LAST,
+    Evidence,
+    Outcome,
+    Records,
+    id_at,
+    order_of,
+    position_of,
+)
 
 Ints = npt.NDArray[np.int64]
 _ACCOUNT_SHIFT = 48  # above the order, which stays below 2^48 for four thousand million positions
-_BATCH_LAST = 0xFFFF
 _READ_STEPS_MAX = 100_000
 
 
@@ -73,7 +81,7 @@ def check_reads(
     _check_covers(reads, order, completed_ns, verdict)
     history = _AccountHistory(log, order, timed_out)
     began_by = np.maximum.accumulate(invoked_ns) if len(log) else invoked_ns
-    as_of = reads["as_of_position"].astype(np.int64) << 16 | _BATCH_LAST
+    as_of = reads["as_of_position"].astype(np.int64) << OFFSET_BITS | OFFSET_LAST
     # Most reads show the very state of their position; the others are looked at one by one.
     for row in np.flatnonzero(~history.show(reads, as_of)).tolist():
         read = reads[row]
@@ -89,7 +97,7 @@ def _check_covers(reads: Records, order: Ints, completed_ns: Ints, verdict: Verd
     by_completion = np.argsort(completed_ns, kind="stable")
     highest = np.maximum.accumulate(order[by_completion]) if len(order) else order
     before = np.searchsorted(completed_ns[by_completion], reads["invoked_ns"], side="left")
-    as_of = reads["as_of_position"].astype(np.int64) << 16 | _BATCH_LAST
+    as_of = reads["as_of_position"].astype(np.int64) << OFFSET_BITS | OFFSET_LAST
     needed = np.where(before > 0, highest[np.maximum(before - 1, 0)], 0) if len(order) else np.zeros_like(as_of)
     _note_stale(reads, np.flatnonzero(needed > as_of), needed, verdict)
     earlier = np.argsort(reads["completed_ns"], kind="stable")
@@ -102,7 +110,7 @@ def _check_covers(reads: Records, order: Ints, completed_ns: Ints, verdict: Verd
 def _note_stale(reads: Records, rows: npt.NDArray[Any], needed: Ints, verdict: Verdict) -> None:
     for row in rows.tolist():
         text = f"account {reads['account'][row]}: as of {reads['as_of_position'][row]}, must be at least"
-        verdict.add(Rule.STALE_READ, f"{text} {int(needed[row]) >> 16}")
+        verdict.add(Rule.STALE_READ, f"{text} {position_of(int(needed[row]))}")
 
 
 class _AccountHistory:
@@ -120,7 +128,7 @@ class _AccountHistory:
         key = np.concatenate(keys)
         by_key = np.argsort(key, kind="stable")
         # A batch is applied in one step: only the state after all of it can be seen.
-        last = np.append(np.diff(key[by_key] >> 16) != 0, True)[: len(key)]
+        last = np.append(np.diff(key[by_key] >> OFFSET_BITS) != 0, True)[: len(key)]
         ordered = np.concatenate(states)[by_key]
         known = np.maximum.accumulate(np.where(ordered[:, 2] >= 0, np.arange(len(ordered)), 0))
         ordered[:, 2] = ordered[known, 2]

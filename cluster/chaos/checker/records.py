@@ -14,6 +14,8 @@ import numpy as np
 import numpy.typing as npt
 
 Records = npt.NDArray[Any]  # a structured array of one of the dtypes below
+OFFSET_BITS = 16  # a place in the ledger's order: the position above these bits, the offset in the batch within them
+OFFSET_LAST = (1 << OFFSET_BITS) - 1
 NEVER_NS = (1 << 63) - 1  # completion of what was not answered
 
 _TRANSFER: list[tuple[str, str]] = [
@@ -103,8 +105,18 @@ class Evidence:
 
 def order_of(records: Records) -> npt.NDArray[np.int64]:
     """The place in the ledger's one order: position, then place in the batch."""
-    order: npt.NDArray[np.int64] = records["position"].astype(np.int64) << 16 | records["offset"].astype(np.int64)
+    order: npt.NDArray[np.int64] = records["position"].astype(np.int64) << OFFSET_BITS | records["offset"].astype(
+        np.int64
+    )
     return order
+
+
+def order_at(position: int, offset: int = 0) -> int:
+    return position << OFFSET_BITS | offset
+
+
+def position_of(order: int) -> int:
+    return order >> OFFSET_BITS
 
 
 def id_at(records: Records, row: int) -> int:

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal
 
-if TYPE_CHECKING:  # the ground is prepared for needs, which are declared here
-    from cluster.chaos.ground import Ground
+from cluster.chaos.arena import Need
+from cluster.chaos.ground import Ground
 
-Need = Literal["prometheus", "network", "hub", "shim", "strace", "volumes", "faketime", "cgroup"]
-Strike = Callable[["Ground"], None]
+Strike = Callable[[Ground], None]
 
 
 @dataclass(frozen=True, slots=True)
