@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import secrets
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 from cluster.layout import Layout, free_port_base
 from cluster.operations import lifecycle
-
-Say = Callable[[str], None]
+from cluster.progress import Say
 
 
 @contextmanager

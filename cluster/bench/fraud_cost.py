@@ -32,6 +32,7 @@ from cluster.clients import operator_client
 from cluster.layout import Layout
 from cluster.operations import rolling
 from cluster.operations.health import find_leader
+from cluster.progress import Say
 from cluster.setup.certificates import tls_paths
 from cluster.setup.config_files import OPERATOR
 from cluster.temporary import temporary_cluster
@@ -43,7 +44,6 @@ WARM_UP_TIMES = 4  # as long: a payment costs more until its payer is known
 ROWS = (1, 64, 256, 1_024, 8_000)
 CALLS_MAX, CALL_ROWS_MAX = 2_000, 200_000  # of each size
 _ON, _OFF = Setting(PAYMENTS, 1, 256, fraud_in_path=True), Setting(PAYMENTS, 1, 256)
-Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)

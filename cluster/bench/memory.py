@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from types import TracebackType
 from typing import Any
@@ -19,7 +18,6 @@ ACCOUNTS_MIN = 100_000  # what fewer cost is lost in the rest
 SETTLED_BYTES = 1 << 20  # less change is none
 SETTLED_S, SETTLE_S_MAX = 6.0, 60.0  # a checkpoint is due every five seconds
 _SAMPLE_S = 0.25
-Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)

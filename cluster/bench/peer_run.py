@@ -27,6 +27,7 @@ from cluster.calls import operator_caller
 from cluster.clients import operator_client
 from cluster.layout import Layout
 from cluster.operations.health import find_leader
+from cluster.progress import Say
 from kibubu_client.records import TRANSFER
 
 PEER = "postgresql"
@@ -38,7 +39,6 @@ SETTINGS = (
     Setting(TRANSFERS, 1_000, 4),
 )
 _CALL = "SELECT make_transfers(%b, %b, %b, %b)"
-Say = Callable[[str], None]
 Connection = psycopg.AsyncConnection[tuple[Any, ...]]
 
 

@@ -26,6 +26,7 @@ from cluster.calls import Caller
 from cluster.clients import operator_client
 from cluster.layout import Layout
 from cluster.packed import IdSource
+from cluster.progress import Say
 from cluster.setup.demo import DEMO_PIN, DemoAccount, create_accounts
 from cluster.vocabulary import AccountKind
 from kibubu_client import Client
@@ -34,7 +35,6 @@ FILL_DEADLINE_S = 60.0
 BUFFERED = 1_200_000  # transfers: more than two checkpoints and the log in memory hold
 _CHUNK = 500
 _OPENING_MINOR = 100_000_000
-Say = Callable[[str], None]
 Answer = TypeVar("Answer")
 
 

@@ -22,6 +22,7 @@ from cluster.bench.meters import FOLLOWERS, LEADER
 from cluster.layout import LOOPBACK, free_port_base
 from cluster.operations.processes import kill_group, log_tail, wait_ended
 from cluster.packages import ensure_packages
+from cluster.progress import Say
 
 DATABASE = "postgres"
 SUPERUSER = "kibubu"
@@ -96,7 +97,6 @@ BEGIN
     RETURN verdicts;
 END $$ LANGUAGE plpgsql;
 """
-Say = Callable[[str], None]
 
 
 class PeerError(Exception):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from typing import Any
 
@@ -19,7 +18,6 @@ from cluster.vocabulary import CODE_BENCH, STATUS_OK
 
 SERVING_S_MAX = 10.0  # the target
 GIVE_UP_S = 600.0
-Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)

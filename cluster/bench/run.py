@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 import uvloop
@@ -28,6 +27,7 @@ from cluster.clients import operator_client
 from cluster.layout import Layout
 from cluster.operations import inspection
 from cluster.operations.health import find_leader
+from cluster.progress import Say
 from kibubu_client import Client
 
 WARM_UP_S = 1.0
@@ -36,7 +36,6 @@ UNARY_WARM_UP_TIMES = 3  # Node.js compiles what has run some thousand times
 CLIENT_DEADLINE_S = 30.0
 ANSWER_S_MAX = 45.0  # behind the end of a repeat: a load that hangs ends the run
 SIZE = Size()
-Say = Callable[[str], None]
 
 
 class WrongBooksError(RuntimeError):

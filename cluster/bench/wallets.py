@@ -12,6 +12,7 @@ from cluster.bench.feed import TransferFeed
 from cluster.ids import counted_id
 from cluster.operations.accounts import LEDGER_KES
 from cluster.packed import IdSource, fresh_batch, template
+from cluster.progress import Say
 from cluster.setup.demo import ISSUANCE, SeedError
 from cluster.vocabulary import CODE_ISSUE, COMMAND_EXISTS, COMMAND_OK, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from kibubu_client import Client
@@ -21,7 +22,6 @@ ACCOUNTS_IN_CALL = 500
 TRANSFERS_IN_CALL = 8_000
 CALLS_IN_FLIGHT = 4
 SAY_EVERY = 5_000_000
-Say = Callable[[str], None]
 
 
 async def make_wallets(client: Client, count: int, ids: IdSource, say: Say, *, first: int = 0) -> list[int]:

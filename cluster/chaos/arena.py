@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import secrets
 import shutil
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,9 +17,9 @@ from cluster.chaos.shim import Shim
 from cluster.chaos.volumes import Volume, open_volume
 from cluster.layout import NODE_IDS, Launch, Layout, free_port_base
 from cluster.operations import lifecycle
+from cluster.progress import Say
 
 Need = Literal["prometheus", "network", "hub", "shim", "strace", "volumes", "faketime", "cgroup"]
-Say = Callable[[str], None]
 
 
 @dataclass(slots=True)

@@ -3,15 +3,13 @@ during an ordeal. The checker does not follow them one by one; their money is co
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from cluster.bench.people import run_with_client
 from cluster.bench.wallets import make_wallets, store_transfers
 from cluster.layout import Layout
 from cluster.packed import IdSource
+from cluster.progress import Say
 
 WALLETS = 1_000
-Say = Callable[[str], None]
 
 
 class Ballast:

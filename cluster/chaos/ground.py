@@ -23,13 +23,13 @@ from cluster.chaos.watches import LeaderWatch, MemoryWatch, memory_bytes
 from cluster.layout import NODE_IDS, Launch
 from cluster.operations import lifecycle, processes
 from cluster.operations.health import find_leader, is_serving, listens, node_status
+from cluster.progress import Say
 
 LEADER_WAIT_S = 30.0
 RECOVERY_WAIT_S = 120.0
 ADDRESS_WAIT_S = 15.0
 TRACER_WAIT_S, TRACED_WAIT_S = 2.0, 20.0
 _POLL_S = 0.05
-Say = Callable[[str], None]
 T = TypeVar("T")
 
 

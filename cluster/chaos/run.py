@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -40,6 +40,7 @@ from cluster.operations import bulk, inspection
 from cluster.operations.accounts import LEDGER_KES
 from cluster.operations.health import find_leader, node_status
 from cluster.packed import IdSource, fresh_batch, template
+from cluster.progress import Say
 from cluster.vocabulary import CODE_ISSUE, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from kibubu_client import Client
 
@@ -50,7 +51,6 @@ CLIENT_DEADLINE_S = 8.0
 CALM_S_MIN, CALM_S_MAX = 3.0, 10.0
 WARM_OPERATIONS = 1_000
 AFTER_S = 1.0
-Say = Callable[[str], None]
 
 
 def ordeal(

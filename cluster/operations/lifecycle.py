@@ -13,6 +13,7 @@ from cluster.operations import processes
 from cluster.operations.health import checks, listens, node_status, proves_role, wait_healthy
 from cluster.operations.wellness import wait_well
 from cluster.packages import ensure_packages
+from cluster.progress import Say
 from cluster.setup import demo, system_accounts
 from cluster.setup.authority import CertificateError, roles_are_proved
 from cluster.setup.certificates import demand_roles, renew_authority, tls_paths
@@ -22,7 +23,6 @@ from kibubu_client.channels import NODE
 HEALTHY_TIMEOUT_S = 180.0  # the first start compiles the kernels; later ones load them from the cache
 SEED_DEADLINE_S = 30.0
 WELL_TIMEOUT_S = 10.0  # the cluster works by then: what a node still lacks is only told
-Say = Callable[[str], None]
 
 
 class ClusterError(Exception):

@@ -4,7 +4,7 @@ over, last. The next one goes only when all are well."""
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from cluster.calls import Caller
 from cluster.layout import Layout
@@ -12,9 +12,9 @@ from cluster.operations import processes
 from cluster.operations.health import find_leader
 from cluster.operations.lifecycle import ClusterError, start_service
 from cluster.operations.wellness import wait_well
+from cluster.progress import Say
 
 CAUGHT_UP_TIMEOUT_S = 180.0
-Say = Callable[[str], None]
 
 
 def restart(layout: Layout, caller: Caller, nodes: Sequence[str], say: Say) -> None:

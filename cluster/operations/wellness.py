@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from kibubu.admin.v1.admin_pb2 import GetStatusResponse
@@ -12,10 +11,10 @@ from cluster.calls import Caller
 from cluster.layout import Layout
 from cluster.operations import processes
 from cluster.operations.health import node_status
+from cluster.progress import Say
 
 _POLL_S = 0.05
 _SAID_AFTER_S, _SAID_EVERY_S = 3.0, 10.0  # a node that restarts needs a second or two, of which nobody must hear
-Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
