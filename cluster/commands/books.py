@@ -21,7 +21,7 @@ from cluster.layout import Layout, LayoutError, existing_layout
 from cluster.money import currency_named, currency_of, money
 from cluster.operations import books
 from cluster.operations.accounts import AccountNameError, find_account
-from cluster.operations.statement_files import PDF_LINES_MAX, Heading, TooLongError, write_csv, write_pdf
+from cluster.operations.statement_files import PDF_LINES_MAX, TooLongError, write_csv
 from cluster.vocabulary import AccountKind
 from kibubu_client import KibubuError
 from node.ledger.currencies import Currency
@@ -64,6 +64,8 @@ def statement(
             if csv_file:
                 click.echo(f"{write_csv(csv_file, lines, currency):,} lines in {csv_file}")
             elif pdf_file:
+                from cluster.operations.statement_pdf import Heading, write_pdf
+
                 told = [line for line, _ in zip(lines, range(PDF_LINES_MAX + 1), strict=False)]
                 ends = books.ends_of(caller, number, told, from_ns)
                 write_pdf(pdf_file, Heading(found.name, account, currency, _period(from_day, to_day), *ends), told)

@@ -3,7 +3,6 @@ for number 12."""
 
 from __future__ import annotations
 
-import phonenumbers
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
@@ -33,6 +32,8 @@ def _in_full(number: str) -> str:
     digits = number.replace(" ", "").replace("-", "").removeprefix("+")
     if not (digits.startswith("0") and digits.isascii() and digits.isdecimal()):
         return digits
+    import phonenumbers  # slow to import, and most commands never get here
+
     try:
         parsed = phonenumbers.parse(digits, HOME)
     except phonenumbers.NumberParseException:

@@ -12,7 +12,8 @@ import pytest
 from pypdf import PdfReader
 
 from cluster.operations.books import Line
-from cluster.operations.statement_files import PDF_LINES_MAX, Heading, TooLongError, write_csv, write_pdf
+from cluster.operations.statement_files import PDF_LINES_MAX, TooLongError, write_csv
+from cluster.operations.statement_pdf import Heading, write_pdf
 from node.ledger.currencies import CURRENCIES
 
 KES = CURRENCIES["KES"]

@@ -1,0 +1,72 @@
+"""A statement as a PDF. Its libraries are slow to import, so the command imports this only when it needs it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import matplotlib
+from fpdf import FPDF
+from fpdf.enums import TableCellFillMode
+from fpdf.fonts import FontFace
+
+from cluster.operations.books import Line
+from cluster.operations.statement_files import PDF_LINES_MAX, TooLongError
+from cluster.operations.whole_file import whole_file
+from node.ledger.currencies import Currency
+
+_FONTS = Path(matplotlib.get_data_path()) / "fonts" / "ttf"  # letters of every language of the menu
+_PDF_TITLES = ("Date and time", "Receipt", "Other party", "Note", "In or out", "Balance")
+_PDF_WIDTHS = (32, 22, 44, 36, 26, 30)
+
+
+@dataclass(frozen=True, slots=True)
+class Heading:
+    name: str
+    account: str
+    currency: Currency
+    period: str
+    opening_minor: int
+    closing_minor: int
+
+
+class _Page(FPDF):
+    def footer(self) -> None:
+        self.set_y(-12)
+        self.set_font("DejaVu", size=7)
+        self.cell(0, 6, f"{self.page_no()} / {{nb}}", align="C")
+
+
+def write_pdf(path: Path, heading: Heading, lines: Sequence[Line]) -> None:
+    if len(lines) > PDF_LINES_MAX:
+        raise TooLongError(f"a PDF has at most {PDF_LINES_MAX:,} lines; choose a shorter span, or --csv")
+    text_of = heading.currency.text
+    pdf = _Page(format="A4")
+    pdf.set_creator("Kibubu")
+    pdf.set_title(f"Statement of {heading.name}")
+    pdf.add_font("DejaVu", fname=_FONTS / "DejaVuSans.ttf")
+    pdf.add_font("DejaVu", style="B", fname=_FONTS / "DejaVuSans-Bold.ttf")
+    pdf.add_page()
+    pdf.set_font("DejaVu", "B", 15)
+    pdf.cell(0, 9, heading.name, new_x="LMARGIN", new_y="NEXT")
+    pdf.set_font("DejaVu", size=9)
+    for text in (
+        f"Account {heading.account}, {heading.currency.letters}, {heading.period}",
+        f"Opening balance {text_of(heading.opening_minor)}, closing balance {text_of(heading.closing_minor)}",
+    ):
+        pdf.cell(0, 5, text, new_x="LMARGIN", new_y="NEXT")
+    pdf.ln(3)
+    pdf.set_font("DejaVu", size=7)
+    with pdf.table(
+        col_widths=_PDF_WIDTHS, text_align=("LEFT", "LEFT", "LEFT", "LEFT", "RIGHT", "RIGHT"), line_height=4.4,
+        headings_style=FontFace(emphasis="BOLD", fill_color=(225, 230, 238)),
+        cell_fill_color=(245, 247, 250), cell_fill_mode=TableCellFillMode.ROWS,
+    ) as table:  # fmt: skip
+        table.row(_PDF_TITLES)
+        for line in lines:
+            other = f"{line.other_name or '-'} (#{line.other_account})"
+            cells = (f"{line.time:%d/%m/%Y %H:%M:%S}", line.receipt, other, line.note)
+            table.row((*cells, text_of(line.amount_minor), text_of(line.balance_minor)))
+    with whole_file(path) as partial:
+        pdf.output(str(partial))
