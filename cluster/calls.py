@@ -29,9 +29,9 @@ from kibubu_client.attempts import (
 from kibubu_client.channels import COMMAND_TO_NODE, Callee, Shown
 
 DEADLINE_S = 10.0
-REPORT_TIMEOUT_S = 60.0  # a node works on a call for half a second; of the release before, for much longer
+REPORT_TIMEOUT_S = 60.0  # a node ends a page after half a second, but one of release 0.1.0 may take much longer
 _PAUSE_S, _REPORT_PAUSE_S = 0.05, 0.5
-_READINGS = ("Export", "Get", "List", "Lookup", "Quote", "Verify")  # how their requests are called
+_READINGS = ("Export", "Get", "List", "Lookup", "Quote", "Verify")  # prefixes of requests that only read
 
 Response = TypeVar("Response")
 Method = Callable[[grpc.Channel], Callable[..., Response]]
@@ -86,9 +86,9 @@ class Caller:
             raise _as_call_error(error, address, request) from error
 
     def report(self, method: Method[Response], request: Any) -> Response:
-        """What lies in the past is the same at every node: followers are asked first, so that no payment waits for it,
-        and the next page where the last one came from. While a node may still be at it, no other is asked the same. A
-        follower that cannot know yet says so at once."""
+        """Reads history, which is the same on every node. Followers are tried first, to spare the leader, and a next
+        page goes to the node that made the last. After a timeout no other node is tried, since the first may still be
+        working. A follower that lags refuses at once."""
         end_s = time.monotonic() + self._deadline_s
         while True:
             for address in self._reporters(goes_on=bool(request.page_token)):

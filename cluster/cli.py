@@ -40,7 +40,7 @@ from cluster.setup.first_accounts import SeedError
 from cluster.vocabulary import CODE_OPERATOR, STATUS_OK, STATUS_WAITS
 
 _NODE = click.argument("node", type=click.Choice(NODE_IDS))
-_PASSES_S = 1.0  # what is over by then was nothing to speak of
+_PASSES_S = 1.0  # `status` does not report trouble that ends within this time
 _console = Console(width=None if sys.stdout.isatty() else 120)  # a pipe has no width of its own
 _EXPECTED = (
     AccountNameError,

@@ -10,7 +10,7 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu_client.calls import Calls
 
 
-class BookCalls(Calls):
+class LedgerCalls(Calls):
     async def create_accounts(self, request: ledger_pb2.CreateAccountsRequest) -> ledger_pb2.CreateAccountsResponse:
         response: ledger_pb2.CreateAccountsResponse = await self._ledger("CreateAccounts", request)
         return response

@@ -86,8 +86,8 @@ TO_PEER = Callee(
 
 
 class Shown:
-    """What a process shows of itself and whom it trusts, as its files say now: they may be replaced while it runs.
-    `key`: the private key as PEM, where the file holds it sealed; then nothing is read anew."""
+    """A process's certificate, key and trusted authorities, whose files may be replaced while it runs. `key`: the
+    private key as PEM, where the file is encrypted; then the files are never reloaded."""
 
     def __init__(self, files: Files, key: bytes = b"") -> None:
         """Raises OSError when a file is missing."""
@@ -96,7 +96,8 @@ class Shown:
         self.ca, self.cert, self.key = files.ca.read_bytes(), files.cert.read_bytes(), key or files.key.read_bytes()
 
     def renew(self) -> bool:
-        """Whether there is something new. Files that do not fit together are being replaced: not yet."""
+        """Reloads the files; True if they changed. Files that do not match are still being replaced, and are
+        ignored."""
         try:
             state = self._state()
             if self._is_fixed or state == self._seen:
@@ -119,24 +120,24 @@ class Shown:
         return grpc.ssl_channel_credentials(self.ca, private_key=self.key, certificate_chain=self.cert)
 
     def options(self, callee: Callee, name: str = "") -> tuple[tuple[str, Any], ...]:
-        """Of a channel to it. `name`: that its certificate must have, instead of the one of its role."""
+        """Channel options for the callee. `name`: what its certificate must name instead of its role."""
         return (("grpc.ssl_target_name_override", name or server_name(self.ca, callee.role)), *callee.options.items())
 
 
 def name_of(role: str) -> str:
-    """That the certificate of each such server has."""
+    """The name that the callee's certificate must have."""
     return f"{role}.{ANY_SERVER}"
 
 
-_said: set[str] = set()
+_warned: set[str] = set()
 
 
 def server_name(ca: bytes, role: str) -> str:
     """What a server's certificate must name, by the file of trusted authorities."""
     if ROLES_PROVED in ca.splitlines():
         return name_of(role)
-    if role not in _said:
-        _said.add(role)
+    if role not in _warned:
+        _warned.add(role)
         _log.warning("the role of %s servers is not checked: any certificate of this cluster passes for theirs", role)
     return ANY_SERVER
 

@@ -17,7 +17,7 @@ from kibubu_client.attempts import MAYBE_HAPPENED, PAUSE_S_MAX, PAUSE_S_MIN, tra
 from kibubu_client.errors import AheadOfLogError, InvalidRequestError
 
 NEXT_POSITION_KEY = "kibubu-next-position"
-SILENCE_S_MAX = 8.0  # a node says something every two seconds; one that does not is left
+SILENCE_S_MAX = 8.0  # a node sends a page every two seconds; after this silence the next node is tried
 _REFUSED = frozenset(
     {grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.UNAUTHENTICATED}
 )
@@ -56,7 +56,7 @@ class Feed:
                     async for response in responses:
                         pause_s = PAUSE_S_MIN
                         yield response
-                return  # it was to end, and has
+                return  # a finite feed has reached its end
             except grpc.aio.AioRpcError as error:
                 before, first = first, self._channels[0]
                 if first is not before:
@@ -92,5 +92,5 @@ class Feed:
 
 
 def _ahead(error: grpc.aio.AioRpcError) -> AheadOfLogError:
-    told = trailers_of(error)
-    return AheadOfLogError(str(error.details()), int(told.get(NEXT_POSITION_KEY, 0)))
+    trailers = trailers_of(error)
+    return AheadOfLogError(str(error.details()), int(trailers.get(NEXT_POSITION_KEY, 0)))

@@ -26,7 +26,7 @@ class LeaderCaller:
         self._shown = Shown(tls, key)
         self._addresses = tuple(addresses)
         self._channels = self._connected()
-        self._replaced: list[grpc.aio.Channel] = []  # what runs on them goes on
+        self._replaced: list[grpc.aio.Channel] = []  # kept open for calls in flight
         self._methods: dict[tuple[str, type[Any], str], Any] = {}
         self._route = Route(self._addresses)
 
@@ -37,7 +37,7 @@ class LeaderCaller:
 
     @property
     def channels(self) -> Sequence[grpc.aio.Channel]:
-        """To every node, for what any of them answers; each time one is taken, by the certificate that is in force."""
+        """A channel to each node, for calls that any node answers. Each access uses the current certificate."""
         return _Channels(self)
 
     async def close(self) -> None:

@@ -57,7 +57,7 @@ class Rescue:
                 pause_s = min(pause_s * BETWEEN_GROWTH, BETWEEN_S_MAX)
 
     def _target(self) -> str:
-        """Whom another call has found; else the next one, when this call is the scout; else nobody."""
+        """The leader that another call found; else the next node, if this call is the scout; else ""."""
         if self._route.address != self._silent_address:
             return self._route.address
         if self._route.scout is None:
@@ -77,12 +77,12 @@ class Rescue:
         return True
 
     async def _try_named(self, refused_by: str) -> bool:
-        """Whom the refusal named; not the silent one, which is no longer it."""
+        """Tries the leader that the refusal named, unless that is the silent node."""
         named = self._hint
         return named in self._known and named != refused_by and await self._try(named)
 
     def end(self) -> None:
-        """What was asked of others and not answered may happen: it is in `maybe_happened`."""
+        """Stops trying. An unanswered attempt at another node may still be applied: see `maybe_happened`."""
         if self._timer is not None:
             self._timer.cancel()
         if self._task is not None:

@@ -47,9 +47,9 @@ def caller_address(scope: Mapping[str, Any], trusted_proxies: tuple[Network, ...
     address = str(client[0]) if client else ""
     if not trusted_proxies:
         return address
-    told = [one for name, value in scope["headers"] if name == b"x-forwarded-for" for one in value.split(b",")]
-    while told and is_within(trusted_proxies, address):
-        address = _without_port(told.pop().decode("latin-1").strip())
+    forwarded = [one for name, value in scope["headers"] if name == b"x-forwarded-for" for one in value.split(b",")]
+    while forwarded and is_within(trusted_proxies, address):
+        address = _without_port(forwarded.pop().decode("latin-1").strip())
     return address
 
 

@@ -66,7 +66,7 @@ class EdgeSettings:
 
 
 class UssdApp:
-    """`make_client` and `make_store` are called once the event loop runs, and again never."""
+    """`make_client` and `make_store` are called once, when the event loop runs."""
 
     def __init__(
         self,
@@ -88,7 +88,7 @@ class UssdApp:
         self._gateway_rates = {
             name: RateLimit(one.steps_per_second_max, 1.0, keys_max=1) for name, one in settings.gateways.items()
         }
-        self._has_told_of_proxies = False
+        self._has_warned_of_proxies = False
         self._handset_rate = RateLimit(settings.handset_steps_per_minute_max, 60.0, keys_max=HANDSETS_MAX)
         self._steps = Counter("kibubu_ussd_steps", "USSD steps answered", ["gateway", "outcome"], registry=registry)
         self._endings = Counter(
@@ -160,7 +160,7 @@ class UssdApp:
         if not may_call(access, gateway, call):
             self._count(gateway, "forbidden")
             if access.networks is not None and b"x-forwarded-for" in call.headers:
-                self._tell_of_proxies(gateway)
+                self._warn_of_proxies(gateway)
             await _respond(send, 403, b"wrong gateway secret, signature or address")
         elif not self._gateway_rates[gateway.name].allows("", time.monotonic()):
             self._count(gateway, "gateway_too_often")
@@ -168,10 +168,10 @@ class UssdApp:
         else:
             await self._step(gateway, call, send)
 
-    def _tell_of_proxies(self, gateway: Gateway) -> None:
-        """Once: an operator whose proxy is not trusted yet would look for the reason in vain."""
-        if not (self._settings.trusted_proxies or self._has_told_of_proxies):
-            self._has_told_of_proxies = True
+    def _warn_of_proxies(self, gateway: Gateway) -> None:
+        """Logs once that a proxy is not trusted, which an operator could not find out otherwise."""
+        if not (self._settings.trusted_proxies or self._has_warned_of_proxies):
+            self._has_warned_of_proxies = True
             _log.warning(
                 "gateways.%s.allow refused a call that came through a proxy; if the proxy is yours, name its address "
                 "in trusted_proxies, so that the caller's own address counts", gateway.name,

@@ -47,10 +47,10 @@ def load_sentences() -> Mapping[str, Sentences]:
     return MappingProxyType(sentences)
 
 
-class LanguageBook(Protocol):
+class Languages(Protocol):
     @property
     def default(self) -> str:
-        """Where nothing is known."""
+        """The language of a phone whose choice is not known."""
 
     async def language_of(self, msisdn: str) -> str: ...
 
@@ -58,7 +58,7 @@ class LanguageBook(Protocol):
 
 
 class LedgerLanguages:
-    """A store or a ledger that is down costs the choice, not the step."""
+    """If the store or the ledger is down, the chosen language may be lost, but the step succeeds."""
 
     def __init__(self, client: Client, store: SessionStore, currency: str, default: str) -> None:
         self._client = client

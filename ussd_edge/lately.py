@@ -1,5 +1,5 @@
-"""A session store that lost its memory has also lost that some outcomes were not known. For as long as it would have
-kept that, a phone that dials is shown above the menu what it sent shortly before the loss."""
+"""A session store that lost its data has also forgotten which payments had an unknown outcome. For RESUME_S_MAX after
+the loss, the menu therefore shows a phone what it sent shortly before."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ _SINCE, _SINCE_S_MAX = "kibubu:ussd:since", 400 * 24 * 3_600
 class Lately:
     def __init__(self, store: SessionStore, clock_ms: Callable[[], int]) -> None:
         self._store, self._clock_ms = store, clock_ms
-        self._rate = RateLimit(LATELY_PER_SECOND_MAX, 1.0, keys_max=1)  # the ledger has better to do after a crash
+        self._rate = RateLimit(LATELY_PER_SECOND_MAX, 1.0, keys_max=1)  # spares the ledger after a crash
 
     async def lost_ms(self) -> int:
         """When the store began to remember; 0 = so long ago that nothing of use is missing. Raises StoreDownError."""
         now_ms = self._clock_ms()
         since = await self._store.get(_SINCE) or str(now_ms)
-        if since == str(now_ms) or not self._store.waits:  # the oldest goes first where memory is short: not this
+        if since == str(now_ms) or not self._store.waits:  # refreshed, or a full store would evict it first
             await self._store.put(_SINCE, since, _SINCE_S_MAX)
         is_lately = now_ms - int(since) < RESUME_S_MAX * 1_000
         return int(since) if is_lately and self._rate.allows("", now_ms / 1_000) else 0

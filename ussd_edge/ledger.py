@@ -1,4 +1,4 @@
-"""Puts the menu's questions to the ledger, under ids that a gateway's retry meets again."""
+"""Sends the menu's requests to the ledger, under ids that are the same when a gateway retries."""
 
 from __future__ import annotations
 
@@ -52,8 +52,8 @@ def _promised(promise: Promise) -> Answer:
     )  # fmt: skip
 
 
-def _told(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer:
-    """The node tells a payment of before with the receiver's number; what was promised has the name."""
+def _answer_of(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer:
+    """For an earlier payment the node returns the receiver's number; the name comes from the promise."""
     return Answer(
         outcome.status_name,
         payee_name=promise.name if promise is not None else outcome.payee_name,
@@ -85,16 +85,16 @@ class LedgerAnswers:
         self._currency = currency
 
     async def answer(self, ask: Ask, until_s: float) -> Answer:
-        """`until_s` is of the event loop's clock: whoever has not answered by then has not."""
+        """Gives up at `until_s`, a time of the event loop's clock."""
         try:
             async with asyncio.timeout_at(until_s):
-                return await self._asked(ask)
+                return await self._dispatch(ask)
         except (UnknownOutcomeError, TimeoutError):
             return Answer(NOT_APPLIED if isinstance(ask, AskQuote | AskOfList) else UNKNOWN)
         except (NotAppliedError, InvalidRequestError):
             return Answer(NOT_APPLIED)
 
-    async def _asked(self, ask: Ask) -> Answer:
+    async def _dispatch(self, ask: Ask) -> Answer:
         if isinstance(ask, AskQuote):
             return await self._quote(ask)
         if isinstance(ask, AskPay):
@@ -146,11 +146,11 @@ class LedgerAnswers:
     async def _pay(self, order: Order, step: int, screen: int, *, pin: str = "", answer: str = "") -> Answer:
         payment, what = self._payment(order, self._ids.of_payment(order, step)), what_of(order)
         promise = await self._promises.shown(screen, what) if order.to_currency else None
-        told_fee_minor = None if order.to_currency else await self._promises.fee_shown(screen, what)
+        shown_fee_minor = None if order.to_currency else await self._promises.fee_shown(screen, what)
         if promise is not None:
             payment.quote = promise.sealed_quote
-        if told_fee_minor is not None:
-            payment.quoted_fee_minor = told_fee_minor
+        if shown_fee_minor is not None:
+            payment.quoted_fee_minor = shown_fee_minor
         request = payments_pb2.MakePaymentRequest(payment=payment, pin=pin, secret=order.secret, answer=answer)
         outcome = await self._outcome(request)
         if outcome.duplicate and self._ids.is_of_another_session(outcome):
@@ -159,12 +159,12 @@ class LedgerAnswers:
                 return Answer(SESSION_LOST)
             outcome = await self._outcome(request)
         if outcome.stop_until_ns and outcome.duplicate:
-            return await self._made(request.payment.payment_id)  # this is what was told first, not how it is now
-        return _told(outcome, promise)
+            return await self._made(request.payment.payment_id)  # a retry returns the first outcome, not today's state
+        return _answer_of(outcome, promise)
 
     async def _outcome(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
-        """Also of a step whose quote is no longer here, or is here again: without it, the step is another one to the
-        node. Whatever the node decided first stands; what it has not decided yet is not known."""
+        """The payment's outcome, even if the step's quote was lost or replaced, so that the node sees a different
+        request under the same id. The node's first decision stands; without one the outcome is unknown."""
         outcome = await self._client.pay(request)
         if not request.payment.payee_currency or outcome.status_name != "payment_id_used_for_another_payment":
             return outcome
@@ -175,7 +175,7 @@ class LedgerAnswers:
         return found.outcome
 
     async def _payment_id(self, order: Order, step: int) -> bytes:
-        """Of one that was made."""
+        """The id under which this step's payment was made."""
         payment_id, anew = self._ids.of_payment(order, step), self._ids.of_payment_anew(order, step)
         if anew:
             found = await self._client.lookup_payment(payment_id, self._msisdn)
@@ -185,10 +185,10 @@ class LedgerAnswers:
 
     async def _made(self, payment_id: bytes, unless_found: str = UNKNOWN) -> Answer:
         found = await self._client.lookup_payment(payment_id, self._msisdn)
-        told = _told(found.outcome, None)
-        if not found.found or told.status != STOPPABLE:
-            return told if found.found else Answer(unless_found)
-        return replace(told, status=_ENDED.get(found.end, STOPPABLE), left_s=-(-found.stop_left_ms // 1_000))
+        answer = _answer_of(found.outcome, None)
+        if not found.found or answer.status != STOPPABLE:
+            return answer if found.found else Answer(unless_found)
+        return replace(answer, status=_ENDED.get(found.end, STOPPABLE), left_s=-(-found.stop_left_ms // 1_000))
 
     async def _stop(self, ask: AskOfStop) -> Answer:
         if isinstance(ask, AskMade | AskLeft):
@@ -235,21 +235,21 @@ class LedgerAnswers:
         what = "change PIN" if isinstance(ask, AskChangePin) else f"block {number}"
         request_id = self._ids.of(ask.step, what)
         if isinstance(ask, AskChangePin):
-            told = await self._client.change_pin(
+            response = await self._client.change_pin(
                 payments_pb2.ChangePinRequest(
                     request_id=request_id, msisdn=number, currency=self._currency, pin=ask.pin, new_pin=ask.new_pin
                 )
             )
         else:
-            told = await self._client.block_account(
+            response = await self._client.block_account(
                 payments_pb2.BlockAccountRequest(
                     request_id=request_id, msisdn=number, currency=self._currency, pin=ask.pin,
                     from_msisdn=self._msisdn,
                 )
             )  # fmt: skip
         is_own = isinstance(ask, AskChangePin)
-        status = told.status_name if is_own or told.status_name != "pin_locked" else "cannot_be_blocked_here"
-        return Answer(status, tries_left=told.pin_tries_left)
+        status = response.status_name if is_own or response.status_name != "pin_locked" else "cannot_be_blocked_here"
+        return Answer(status, tries_left=response.pin_tries_left)
 
     async def _request(self, ask: AskOfRequest) -> Answer:
         if isinstance(ask, AskReturnable):
@@ -277,9 +277,9 @@ class LedgerAnswers:
             currency=self._currency,
             pin=ask.pin,
         )
-        told = await self._client.request_payment(request)
-        status = "payer_is_no_merchant" if told.status_name == "payee_not_found" else told.status_name
-        return Answer(status, tries_left=told.pin_tries_left)
+        response = await self._client.request_payment(request)
+        status = "payer_is_no_merchant" if response.status_name == "payee_not_found" else response.status_name
+        return Answer(status, tries_left=response.pin_tries_left)
 
 
 def _stop_s(outcome: payments_pb2.Outcome) -> int:

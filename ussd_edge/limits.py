@@ -17,16 +17,16 @@ INPUT_CHARACTERS_MAX = 64
 # What the edge keeps, and for how long.
 SESSIONS_MAX = 200_000  # in the embedded store; beyond it the oldest is forgotten
 SESSION_S_MAX = 300  # networks end a session after 120 to 180 seconds
-RESUME_S_MAX = 600  # a dropped session can be gone on with for so long
+RESUME_S_MAX = 600  # how long a dropped session can be resumed
 UNSURE_S_MAX = 30  # a payment that the ledger does not have by then was not made
 LATELY_PER_SECOND_MAX = 20  # phones that are told what they sent before the store lost its memory
 PROMISE_S_MAX = SESSION_S_MAX + RESUME_S_MAX  # how long a quote that was shown is kept; its own time may be shorter
 LANGUAGE_S_MAX = 400 * 24 * 3_600  # a choice of language that the ledger could not take
-LANGUAGE_REMEMBERED_S_MAX = 300  # what it has, none as well: another edge may have changed it
+LANGUAGE_REMEMBERED_S_MAX = 300  # the ledger's answer is cached only briefly: another edge may change it
 LANGUAGE_UNKNOWN_S_MAX = 30  # the operator's own language, where the ledger did not answer
 REPLAY_MS_MAX = 1_000  # no person types the same number again this soon: it is the gateway's retry
-RETRY_MS_MAX = 15_000  # a gateway that has heard nothing sends again within its own patience
-CLOCKS_APART_MS_MAX = 300_000  # an edge's and a leader's: no payment is judged by its time more exactly than this
+RETRY_MS_MAX = 15_000  # a gateway that got no answer retries within this time
+CLOCKS_APART_MS_MAX = 300_000  # the clock skew between an edge and the leader that is tolerated
 REPLAY_CHARACTERS_MIN = 4
 
 # How much one gateway and one handset may ask; a configuration may set others.
@@ -38,7 +38,7 @@ HANDSETS_MAX = 200_000  # whose rate is remembered
 # gateway's configuration may say otherwise.
 ANSWER_MS_MAX = 5_000
 ANSWER_MS_LEAST, ANSWER_MS_MOST = 1_000, 60_000
-KEEPING_S_MAX = 0.5  # of it is left to the session store once the ledger has answered, or has not
+KEEPING_S_MAX = 0.5  # the part of that time that is reserved for storing the session
 LEDGER_DEADLINE_S = 4.0
 LANGUAGE_DEADLINE_S = LATELY_DEADLINE_S = 1.0
 STORE_TIMEOUT_S = 0.5

@@ -61,7 +61,7 @@ class Promises:
         return None
 
     async def fee_shown(self, screen: int, what: str) -> int | None:
-        """None also where the store is down: then the payment costs what it costs."""
+        """The fee that the screen showed. None also if the store is down: then the current fee applies."""
         with contextlib.suppress(StoreDownError):
             fee = await self._store.get(store_key(*self._context, str(screen), what))
             return int(fee) if fee else None
@@ -72,8 +72,8 @@ class Promises:
             await self._store.add(store_key(*self._context, str(screen), what), str(fee_minor), PROMISE_S_MAX)
 
     async def keep(self, screen: int, promise: Promise) -> Promise:
-        """The one to be shown: another call for the same screen may have been first. Raises StoreDownError: what cannot
-        be kept must not be shown."""
+        """Stores the promise and returns the one to show, which a concurrent call may have stored first. Raises
+        StoreDownError: a quote that is not stored must not be shown."""
         context = (*self._context, str(screen))
         plain = {"p": asdict(promise), "t": self._clock_ms()}
         sealed = self._sealer.seal_plain(plain, *context)

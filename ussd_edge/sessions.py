@@ -50,8 +50,8 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class Dropped:
-    """An unfinished session that the phone may go on with. `tried_ms`: when a PIN in it had no outcome that was known,
-    0 = that did not happen. `looks`: there is more to look at than to go on with."""
+    """An unfinished session that the phone may resume. `tried_ms`: the time of a PIN whose outcome stayed unknown, 0 =
+    there was none. `looks`: the phone is offered to look the payment up again, not to resume."""
 
     origin: Origin
     inputs: tuple[Input, ...]
@@ -66,7 +66,7 @@ class Kept:
     at_ms: int
     offered: Dropped | None = None
     ended: bool = False
-    tried: bool = False  # at the end of a dropped session, a PIN without an outcome that was known
+    tried: bool = False  # the session dropped at a PIN whose outcome is unknown
 
 
 def load_key(path: Path) -> bytes:
@@ -125,7 +125,7 @@ def store_key(*context: str) -> str:
 
 
 def _plain(kept: Kept) -> dict[str, Any]:
-    """Edges of before read it, too: what they do not know stands behind or beside what they do."""
+    """Older edges read this too, so new fields get new keys or go at the end of a list."""
     inputs = list(map(_encoded, kept.inputs))
     plain: dict[str, Any] = {"o": [kept.origin.gateway, kept.origin.session_id], "i": inputs, "t": kept.at_ms}
     if kept.origin.begun_ms:

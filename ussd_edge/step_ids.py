@@ -1,10 +1,8 @@
-"""Under which ids a session asks the ledger: what is sent again meets the same one, another session never does.
+"""The ids of a session's requests: a retry gets the same id, another session never does.
 
-A session whose steps the edge joins has an origin of its own. A gateway that sends the whole path each time is answered
-without any memory, so there a payment is asked for under the gateway's own session number, which may come again: where
-the ledger has had the payment since before this session began, that was another one, and this one gets an id with its
-beginning in it.
-"""
+A session whose path the edge keeps has a unique origin. Where the gateway sends the whole path, the id comes from the
+gateway's session number, which may be reused. If the ledger's payment under that id is older than this session, it
+belongs to another, and this session uses an id that includes its start time."""
 
 from __future__ import annotations
 
@@ -36,14 +34,14 @@ class StepIds:
         self._since_ns = since_ms * 1_000_000
 
     def of(self, step: int, what: str) -> bytes:
-        """For whatever pays nothing."""
+        """The id of a request that is no payment."""
         return step_id(self._gateway, self._begun or self._session_id, self._msisdn, step, what)
 
     def of_payment(self, order: Order, step: int) -> bytes:
         return step_id(self._gateway, self._session_id, self._msisdn, step, what_of(order))
 
     def of_payment_anew(self, order: Order, step: int) -> bytes:
-        """Where another session has had that one; b"" when it is not known that this one has begun since."""
+        """The id to use if another session took the usual one; b"" if this session's start time is unknown."""
         return step_id(self._gateway, self._begun, self._msisdn, step, what_of(order)) if self._begun else b""
 
     def is_of_another_session(self, outcome: payments_pb2.Outcome) -> bool:

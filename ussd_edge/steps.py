@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from kibubu_client import Client
-from ussd_edge.catalogues import LanguageBook
+from ussd_edge.catalogues import Languages
 from ussd_edge.gateways.seam import Gateway, Phase, Step
 from ussd_edge.lately import Lately
 from ussd_edge.ledger import LedgerAnswers
@@ -43,16 +43,16 @@ from ussd_edge.sessions import EVER_MS, Dropped, Kept, Origin, Sealer, store_key
 from ussd_edge.step_ids import StepIds
 from ussd_edge.store import SessionStore, StoreDownError
 
-_OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, "error"})  # gone on with, these still find their true outcome
+_OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, "error"})  # the session stays resumable, to learn the real outcome
 
 
-Told = TypeVar("Told")
+Result = TypeVar("Result")
 
 
 @dataclass(slots=True)
-class _Told:
-    """What is shown when the store is down or time is up: a screen that ends the session stands, for what it says is
-    done. As long as it is not known where the session stands, the step may be one that has paid and is sent again."""
+class _Fallback:
+    """What to show if the store is down or time runs out. A final screen is shown anyway, because what it reports has
+    happened. Until the session is found (`is_placed`), the step may be the retry of one that paid."""
 
     words: Words
     is_placed: bool
@@ -72,7 +72,7 @@ class Steps:
         store: SessionStore,
         sealer: Sealer,
         words_of: Mapping[str, Words],
-        languages: LanguageBook,
+        languages: Languages,
         *,
         clock_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
@@ -86,33 +86,36 @@ class Steps:
         self._lately = Lately(store, clock_ms)
 
     async def take(self, gateway: Gateway, step: Step, within_s: float = ANSWER_MS_MAX / 1_000) -> tuple[Screen, str]:
-        """The screen, and the token for a gateway that carries one; `within_s`, whoever does not answer us."""
-        told = _Told(self._words_of[self._languages.default], is_placed=step.phase is Phase.BEGIN)
-        asked_until_s = asyncio.get_running_loop().time() + within_s - KEEPING_S_MAX
+        """The screen, and the token for a gateway that carries one. Returns `within_s`, even if store or ledger
+        hang."""
+        fallback = _Fallback(self._words_of[self._languages.default], is_placed=step.phase is Phase.BEGIN)
+        ledger_until_s = asyncio.get_running_loop().time() + within_s - KEEPING_S_MAX
         try:
             async with asyncio.timeout(within_s) if self._store.waits else contextlib.nullcontext():
-                return await self._taken(gateway, step, told, asked_until_s)
+                return await self._taken(gateway, step, fallback, ledger_until_s)
         except (StoreDownError, TimeoutError):
-            return told.shown(), ""
+            return fallback.shown(), ""
 
-    async def _taken(self, gateway: Gateway, step: Step, told: _Told, asked_until_s: float) -> tuple[Screen, str]:
+    async def _taken(
+        self, gateway: Gateway, step: Step, fallback: _Fallback, ledger_until_s: float
+    ) -> tuple[Screen, str]:
         language = await self._languages.language_of(step.msisdn)
-        words = told.words = self._words_of[language]
+        words = fallback.words = self._words_of[language]
         place = await self._place(gateway, step)
         if place is None:
             return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
         if place.offered is not None and not place.inputs:
-            place = await self._offering(gateway, step, place, place.offered, language, asked_until_s)
-        place, told.is_placed = chosen(place), True
+            place = await self._offering(gateway, step, place, place.offered, language, ledger_until_s)
+        place, fallback.is_placed = chosen(place), True
         if place.pin_dialled:
             return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
-        screen = await self._screen(place, step, language, asked_until_s)
+        screen = await self._screen(place, step, language, ledger_until_s)
         if not (place.inputs or place.offered or screen.ends):
-            screen = await self._with_lately(screen, place, step, words, asked_until_s)
+            screen = await self._with_lately(screen, place, step, words, ledger_until_s)
         if place.is_unknown:
             place = self._begun_now(place) if _begins(screen) else replace(place, is_unknown=False)
         if screen.ends or screen.outcome == MAY_BE_STOPPED:
-            told.screen = screen
+            fallback.screen = screen
         elif screen.language not in ("", language):
             await self._languages.choose(step.msisdn, screen.language)
         return screen, await self._kept_for_next(gateway, step, place, screen)
@@ -135,7 +138,7 @@ class Steps:
 
     async def _whole(self, gateway: Gateway, step: Step) -> Place:
         origin = Origin(gateway.name, step.session_id, EVER_MS if gateway.is_unique(step.session_id) else 0)
-        with contextlib.suppress(StoreDownError):  # then there is no going on with a dropped session, and no more
+        with contextlib.suppress(StoreDownError):  # only resuming a dropped session needs the store
             kept = await self._stored(gateway, step)
             if kept is not None:
                 return Place(kept.origin, step.inputs, kept.offered)
@@ -179,10 +182,10 @@ class Steps:
     async def _offering(
         self, gateway: Gateway, step: Step, place: Place, dropped: Dropped, language: str, until_s: float
     ) -> Place:
-        """What was dropped, as the ledger knows it now; a gateway that sends the whole path needs it again."""
+        """Updates the dropped session from the ledger, and stores the offer if the gateway sends whole paths."""
         if not stoppable_s(dropped.inputs):
             conversation = left(self._left(dropped), step.msisdn, self._words_of, language)
-            now = await self._asked(conversation, dropped.origin, step, until_s)
+            now = await self._run(conversation, dropped.origin, step, until_s)
             tried_ms = dropped.tried_ms if now.tried_s is not None else 0
             dropped = Dropped(dropped.origin, now.inputs, tried_ms, now.looks)
         if place.is_unknown:
@@ -200,23 +203,23 @@ class Steps:
     async def _screen(self, place: Place, step: Step, language: str, until_s: float) -> Screen:
         if place.offered is None:
             conversation = converse(place.inputs, step.msisdn, self._words_of, language)
-            return await self._asked(conversation, place.origin, step, until_s)
+            return await self._run(conversation, place.origin, step, until_s)
         looked = place.offered.looks and place.inputs[-1:] == (GO_ON,)
         complaint = texts.NOT_A_CHOICE if place.inputs and not looked else ""
         conversation = offer(self._left(place.offered), complaint, step.msisdn, self._words_of, language)
-        return await self._asked(conversation, place.offered.origin, step, until_s)
+        return await self._run(conversation, place.offered.origin, step, until_s)
 
     async def _with_lately(self, screen: Screen, place: Place, step: Step, words: Words, until_s: float) -> Screen:
         with contextlib.suppress(StoreDownError):
             lost_ms = await self._lately.lost_ms()
             if lost_ms:
                 soon_s = min(until_s, asyncio.get_running_loop().time() + LATELY_DEADLINE_S)
-                return await self._asked(lately(screen, lost_ms, words), place.origin, step, soon_s)
+                return await self._run(lately(screen, lost_ms, words), place.origin, step, soon_s)
         return screen
 
-    async def _asked(
-        self, conversation: Generator[Ask, Answer, Told], origin: Origin, step: Step, until_s: float
-    ) -> Told:
+    async def _run(
+        self, conversation: Generator[Ask, Answer, Result], origin: Origin, step: Step, until_s: float
+    ) -> Result:
         promises = Promises(self._store, self._sealer, origin, step.msisdn, self._clock_ms)
         ids = StepIds(origin, step.msisdn, self._clock_ms())
         answers = LedgerAnswers(self._client, ids, step.msisdn, self._currency.letters, promises)
@@ -225,13 +228,13 @@ class Steps:
             while True:
                 ask = conversation.send(await answers.answer(ask, until_s))
         except StopIteration as stop:
-            told: Told = stop.value
-            return told
+            result: Result = stop.value
+            return result
 
     # --- what is kept -----------------------------------------------------------------------------------------------
 
     async def _kept_for_next(self, gateway: Gateway, step: Step, place: Place, screen: Screen) -> str:
-        """An ended session is kept as it was before its last input: sent again, that is the same step again."""
+        """An ended session is stored without its last input, so that a retry of that input is the same step."""
         await self._remember_dropped(step, place, screen)
         if step.phase is Phase.PATH:
             if place.is_unknown:
@@ -244,7 +247,7 @@ class Steps:
         kept = Kept(place.origin, path, self._clock_ms(), place.offered, ended=screen.ends)
         if gateway.carries_token:
             return self._sealer.seal(kept, *_context(gateway, step))
-        with contextlib.suppress(*([StoreDownError] if screen.ends else [])):  # what is done is done, and is told
+        with contextlib.suppress(*([StoreDownError] if screen.ends else [])):  # a final screen is shown in any case
             await self._store_session(gateway, step, kept)
         return ""
 
@@ -290,7 +293,7 @@ class Steps:
 
 
 def _begins(screen: Screen) -> bool:
-    """A step that is only sent again, late, begins no session: none in which a PIN was typed."""
+    """Whether the step may begin a session. One with a PIN in its path may be a late retry, and does not."""
     return not screen.ends and all(one and isinstance(one, str) for one in screen.path)
 
 

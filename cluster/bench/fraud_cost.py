@@ -40,7 +40,7 @@ from kibubu_client.channels import COMMAND_TO_SIDECAR, Shown
 
 SHARE_MIN = 0.95  # of the throughput without the check
 P99_MS_MAX, ONE_ROW_MS_MAX = 5.0, 0.5  # of a call, with a core free
-WARM_UP_TIMES = 4  # as long: a payment costs more until its payer is known
+WARM_UP_TIMES = 4  # times the usual warm-up: a payment costs more until its payer is known
 ROWS = (1, 64, 256, 1_024, 8_000)
 CALLS_MAX, CALL_ROWS_MAX = 2_000, 200_000  # of each size
 _ON, _OFF = Setting(PAYMENTS, 1, 256, fraud_in_path=True), Setting(PAYMENTS, 1, 256)
@@ -136,7 +136,7 @@ async def call_times(layout: Layout) -> list[CallTimes]:
         schema = (await stub.GetModel(fraud_pb2.GetModelRequest())).feature_schema
         found = [await _times(ask, _request(layout, schema, rows), "on the nodes' stream") for rows in ROWS]
         await stream.done_writing()
-        await stream.read()  # its end: what gRPC still has to tell when this loop is closed, it keeps from the next one
+        await stream.read()  # read to the end, or gRPC's pending events block the next event loop
         return [*found, await _times(stub.Score, _request(layout, schema, 1), "as a call of its own")]
 
 

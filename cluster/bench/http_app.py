@@ -25,7 +25,7 @@ def _client() -> Client:
     return Client(["127.0.0.1:1"], TlsFiles(paths.ca, paths.cert, paths.key))
 
 
-_STEPS_MAX = 1_000_000  # one handset asks as fast as it can here, and the rates must not answer for the menu
+_STEPS_MAX = 1_000_000  # one handset sends as fast as it can, and must not be rate-limited
 _settings = EdgeSettings(
     CURRENCY,
     SERVICE_CODE,

@@ -1,5 +1,5 @@
-"""The same work asked for by ten and by a hundred times as many callers: how much of the best is still done by the
-most, and how long what is taken takes."""
+"""Overload: the same work from ten and a hundred times as many callers. Measures the share of the best throughput that
+remains, and the latency of accepted calls."""
 
 from __future__ import annotations
 

@@ -74,7 +74,7 @@ def ratios(rows: list[Measured]) -> list[Ratio]:
 def measure(layout: Layout, wanted: list[Setting], pace: Pace, accounts: int, acks: int, say: Say) -> list[Measured]:
     """Pairs of rows. Raises PeerError, or WrongBooksError when Kibubu's books are not right afterwards."""
     rows: list[Measured] = []
-    told = 0
+    acknowledged = 0
     with (
         postgresql.running(layout.home / "peer", accounts, acks, say) as peer,
         operator_caller(layout, deadline_s=60) as caller,
@@ -89,9 +89,9 @@ def measure(layout: Layout, wanted: list[Setting], pace: Pace, accounts: int, ac
                 reference = synced_records_per_second(layout.home, setting.batch)
                 rows.append(summary(what, part, reference, os.getloadavg()[0]))
                 say(line_of(rows[-1]))
-            told += sum(run.tally.done for run in runs[1])
+            acknowledged += sum(run.tally.done for run in runs[1])
         check_books(layout, caller, say)
-        say(postgresql.check(peer, accounts, told))
+        say(postgresql.check(peer, accounts, acknowledged))
     return rows
 
 

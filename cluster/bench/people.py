@@ -81,7 +81,7 @@ def grow(layout: Layout, people: People, accounts: int, say: Say) -> None:
 
 
 def fill_buffers(layout: Layout, people: People, say: Say) -> None:
-    """A node keeps the memory that it needed once for its log and its checkpoints; after this it has needed it."""
+    """Grows the nodes' log and checkpoint buffers to their full size, which they then keep."""
     run_with_client(layout, lambda client: store_transfers(client, people.accounts, BUFFERED, people.ids, say))
 
 

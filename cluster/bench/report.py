@@ -44,7 +44,7 @@ def table(rows: list[Measured]) -> Table:
             f"{row.p50_ms.median:.1f}",
             f"{row.p99_ms.median:.1f}",
             f"{row.ratio_to_reference:.2f}",
-            told(setting.target),
+            target_text(setting.target),
             ", ".join(f"{ratio:.2f}" for ratio in row.ratios_to_target().values()) or "-",
             f"{row.foreign_cores.median:.2f}{' !' if row.foreign_cores.median > NOISE_CORES else ''}",
         )
@@ -55,7 +55,7 @@ def _ranged(value: Spread, form: str) -> str:
     return f"{value.median:{form}} ({value.low:{form}}..{value.high:{form}})"
 
 
-def told(target: Target) -> str:
+def target_text(target: Target) -> str:
     parts = []
     if target.per_second is not None:
         parts.append(f"{target.per_second:,.0f}/s")

@@ -66,7 +66,7 @@ def measure(
     with operator_caller(layout, deadline_s=60) as caller:
         people = make_people(layout, caller, present, size, say)
         is_large = size.accounts > len(people.accounts)
-        if is_large:  # what the large ledger's speed is held against
+        if is_large:  # the baseline for the large ledger's speed
             _measure_all(layout, caller, present, people, pace, say, results)
             grow(layout, people, size.accounts, say)
             present = [replace(setting, accounts=size.accounts) for setting in present]
@@ -180,7 +180,8 @@ async def _repeats(layout: Layout, leader_id: str, setting: Setting, people: Peo
 
 
 async def warm_up(load: Load, seconds: float) -> None:
-    """Again while nothing is done: after a start the sidecar's first calls may be late, and then it is left alone."""
+    """Repeats until something succeeds: after a start the sidecar may answer late, and nodes then skip it for a
+    while."""
     for _ in range(WARM_UPS_MAX):
         async with asyncio.timeout(seconds + ANSWER_S_MAX):
             if (await load.run(seconds)).done:

@@ -13,7 +13,7 @@ ACCOUNTS = 10_000
 CUSTOMERS = 20_000
 REPLICAS = 3
 SESSIONS = 500  # at the edge at the same time
-THINK_S = 0.5  # people take some three seconds: so these are as many screens as of six times as many sessions
+THINK_S = 0.5  # people take about three seconds, so this is the load of six times as many sessions
 
 TRANSFERS, PAYMENTS, UNARY, USSD = "transfers", "payments", "unary", "ussd"
 

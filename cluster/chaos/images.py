@@ -157,7 +157,7 @@ class Image:
     """The files after a crash behind step number `at`, or within it."""
 
     at: int
-    says: str
+    description: str
     files: dict[str, bytes]
 
 
@@ -182,8 +182,8 @@ def _after(disk: Disk, at: int, rng: random.Random) -> Iterator[Image]:
         yield Image(at, f"{len(chosen)} of {len(writes)} open writes", disk.image(chosen))
         if disk.open_names:
             kept = rng.randrange(len(disk.open_names))
-            says = f"{len(chosen)} of {len(writes)} open writes, {kept} of {len(disk.open_names)} names"
-            yield Image(at, says, disk.image(chosen, kept))
+            description = f"{len(chosen)} of {len(writes)} open writes, {kept} of {len(disk.open_names)} names"
+            yield Image(at, description, disk.image(chosen, kept))
     if not writes:
         return
     for _ in range(TORN_PER_POINT):

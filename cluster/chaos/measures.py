@@ -77,8 +77,8 @@ class MemoryFigures:
 
 
 def acknowledgement_times(operations: Records) -> Times:
-    told = operations["outcome"] == Outcome.ACKNOWLEDGED
-    return np.sort(operations["completed_ns"][told])
+    answered = operations["outcome"] == Outcome.ACKNOWLEDGED
+    return np.sort(operations["completed_ns"][answered])
 
 
 def silence_s(times: Times, started_ns: int, ended_ns: int) -> float:
@@ -93,11 +93,11 @@ def silence_s(times: Times, started_ns: int, ended_ns: int) -> float:
 
 def waits_within(operations: Records, spans_ns: Sequence[tuple[int, int]]) -> Waits:
     """Of all that were answered within these spans."""
-    told = operations[operations["outcome"] == Outcome.ACKNOWLEDGED]
-    within = np.zeros(len(told), dtype=bool)
+    answered = operations[operations["outcome"] == Outcome.ACKNOWLEDGED]
+    within = np.zeros(len(answered), dtype=bool)
     for started_ns, ended_ns in spans_ns:
-        within |= (told["completed_ns"] >= started_ns) & (told["completed_ns"] <= ended_ns)
-    return waits_of((told["completed_ns"] - told["invoked_ns"])[within] / _NS)
+        within |= (answered["completed_ns"] >= started_ns) & (answered["completed_ns"] <= ended_ns)
+    return waits_of((answered["completed_ns"] - answered["invoked_ns"])[within] / _NS)
 
 
 def failed(operations: Records, started_ns: int, ended_ns: int) -> int:

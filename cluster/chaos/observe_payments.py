@@ -34,13 +34,13 @@ def read_payments(caller: Caller, layout: Layout, problems: list[str]) -> dict[s
 
 
 def _seen(event: feed_pb2.Event) -> Seen:
-    told, payment, outcome = event.payment, event.payment.payment, event.payment.outcome
+    details, payment, outcome = event.payment, event.payment.payment, event.payment.outcome
     return Seen(
         event.position,
         event.offset,
         int.from_bytes(payment.payment_id, "big"),
         int(payment.kind),
-        State(told.state),
+        State(details.state),
         outcome.status_name,
         outcome.amount_minor,
         outcome.fee_minor,
@@ -49,8 +49,8 @@ def _seen(event: feed_pb2.Event) -> Seen:
         outcome.payee_amount_minor,
         outcome.receipt,
         int.from_bytes(payment.original_payment_id, "big"),
-        told.payer_account,
-        told.payee_account,
+        details.payer_account,
+        details.payee_account,
         outcome.duplicate,
     )
 

@@ -81,8 +81,8 @@ def customers(caller: Caller) -> dict[str, int]:
     return demo.create_accounts(caller, accounts)
 
 
-def never_asked() -> list[str]:
-    """The first half: a payment is asked about where neither of its two is of them."""
+def never_challenged() -> list[str]:
+    """The first half of the people. The fraud check challenges only payments in which neither party is one of them."""
     return [f"25473{n:07d}" for n in range(1, PEOPLE // 2 + 1)]
 
 
@@ -209,9 +209,9 @@ def judge_people(paid: Iterable[Paid], moved: Counter[Moved]) -> list[str]:
     most: Counter[Moved] = Counter()
     least: Counter[Moved] = Counter()
     for one in paid:
-        told = one.outcome is Outcome.ACKNOWLEDGED
-        least[one.key] += told and one.moved
-        most[one.key] += one.moved if told else one.outcome is Outcome.UNKNOWN
+        is_answered = one.outcome is Outcome.ACKNOWLEDGED
+        least[one.key] += is_answered and one.moved
+        most[one.key] += one.moved if is_answered else one.outcome is Outcome.UNKNOWN
     problems = []
     for key in sorted({*most, *moved}):
         payer, payee, amount_minor = key

@@ -71,9 +71,9 @@ class Report:
 
     def note_people(self, paid: Sequence[Paid], problems: list[str]) -> None:
         self.payments = dict(Counter(f"{one.way} {one.ended()}" for one in paid))
-        told = [one for one in paid if one.outcome is Outcome.ACKNOWLEDGED]
-        for way in sorted({one.way for one in told}):
-            self.payment_waits[way] = waits_of([one.waited_s for one in told if one.way == way])
+        answered = [one for one in paid if one.outcome is Outcome.ACKNOWLEDGED]
+        for way in sorted({one.way for one in answered}):
+            self.payment_waits[way] = waits_of([one.waited_s for one in answered if one.way == way])
         self.problems += problems
 
     def note_trade(self, done: Sequence[tuple[str, str]], rows: int) -> None:

@@ -30,7 +30,7 @@ from cluster.chaos.report import Report
 from cluster.chaos.salaries import Salaries, employer
 from cluster.chaos.saved import Saved
 from cluster.chaos.scenarios import HARMLESS, Plan, carry_out
-from cluster.chaos.streets import never_asked, settle, streets
+from cluster.chaos.streets import never_challenged, settle, streets
 from cluster.chaos.trade import Trade
 from cluster.chaos.traffic import THINK_S, Traffic
 from cluster.clients import operator_client
@@ -94,7 +94,7 @@ async def _ordeal(
     with operator_caller(layout, deadline_s=30.0) as caller:
         numbers = await asyncio.to_thread(customers, caller)
         traders, payer = await asyncio.to_thread(settle, caller), await asyncio.to_thread(employer, caller)
-        await asyncio.to_thread(second_thoughts.decide, caller, [*never_asked(), *people.never_asked()])
+        await asyncio.to_thread(second_thoughts.decide, caller, [*never_challenged(), *people.never_challenged()])
         before = await asyncio.to_thread(read_holdings, caller, [*traders.values(), *payer.values()])
         async with operator_client(layout, deadline_s=CLIENT_DEADLINE_S) as client:
             issuance, accounts = await _accounts(client)
@@ -124,7 +124,7 @@ async def _ordeal(
     report.note_trade(load.trade.done, len(rows))
     _judge_waits(load.people.paid, report)
     report.problems += [f"a payment's call was refused: {text}" for text in load.trade.refused_calls]
-    payments = PaymentEvidence(load.trade.told, seen, before, holds, rows, load.trade.stops, reserved)
+    payments = PaymentEvidence(load.trade.attempts, seen, before, holds, rows, load.trade.stops, reserved)
     saved = Saved(evidence, payments, load.people.paid, moved)
     judge(saved, report)
     arena.keep |= bool(report.problems)  # whatever may explain them
@@ -178,7 +178,9 @@ async def _storm(arena: Arena, load: Load, report: Report, plan: Plan, say: Say,
         faulted_to_ns = time.monotonic_ns()
         await asyncio.sleep(AFTER_S)
         report.events = ground.events
-        report.load = f"{load.traffic.says()}; {psutil.cpu_count()} cores, {psutil.cpu_times_percent().idle:.0f} % idle"
+        report.load = (
+            f"{load.traffic.description()}; {psutil.cpu_count()} cores, {psutil.cpu_times_percent().idle:.0f} % idle"
+        )
         _note_watches(ground, report, calm_from_ns)
     load.stop()
     await running
@@ -221,7 +223,7 @@ def _measure(history: History, traffic: Traffic, report: Report, marks_ns: tuple
 
 
 def _judge_waits(paid: Sequence[Paid], report: Report) -> None:
-    """Whoever pays hears in time: by the client's deadline, or by one of the gateway's repeats."""
+    """Every payer must get an answer in time: by the client's deadline, or by one of the gateway's repeats."""
     open_ends = [one for one in paid if one.outcome is not Outcome.ACKNOWLEDGED]
     if open_ends and all(event.fault.startswith(HARMLESS) for event in report.events):
         report.problems.append(f"{len(open_ends)} payments had no answer in time, though only the sidecar was away")
@@ -247,7 +249,7 @@ def judge(saved: Saved, report: Report) -> None:
     payments = saved.payments
     if payments.seen:
         report.problems += check_payments(payments).problems
-        report.payments_checked = len(payments.told) + sum(len(events) for events in payments.seen.values())
+        report.payments_checked = len(payments.attempts) + sum(len(events) for events in payments.seen.values())
 
 
 async def _accounts(client: Client) -> tuple[int, list[int]]:

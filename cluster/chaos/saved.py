@@ -12,7 +12,7 @@ from typing import Any, TypeVar, get_type_hints
 import numpy as np
 
 from cluster.chaos.checker import Evidence
-from cluster.chaos.checker.payment_evidence import PaymentEvidence, Row, Seen, Told, ToldStop
+from cluster.chaos.checker.payment_evidence import Attempt, PaymentEvidence, Row, Seen, StopAttempt
 from cluster.chaos.people import Moved, Paid
 
 _WIDE = frozenset({"payment_id", "original", "request"})  # 128 bits: kept as 32 hexadecimal digits
@@ -101,8 +101,8 @@ def _pairs(numbers: Mapping[int, int]) -> Any:
 
 
 def _of_payments(evidence: PaymentEvidence) -> Arrays:
-    arrays = _columns("told", evidence.told, Told) | _columns("rows", evidence.rows, Row)
-    arrays |= _columns("stops", evidence.stops, ToldStop)
+    arrays = _columns("told", evidence.attempts, Attempt) | _columns("rows", evidence.rows, Row)
+    arrays |= _columns("stops", evidence.stops, StopAttempt)
     for node, events in evidence.seen.items():
         arrays |= _columns(f"{_SEEN}{node}", events, Seen)
     return arrays | {name: _pairs(getattr(evidence, name)) for name in ("own", "holds", "reserved")}
@@ -111,12 +111,12 @@ def _of_payments(evidence: PaymentEvidence) -> Arrays:
 def _to_payments(arrays: Arrays) -> PaymentEvidence:
     nodes = sorted({name.split(".")[1] for name in arrays if name.startswith(_SEEN)})
     return PaymentEvidence(
-        _rows("told", arrays, Told),
+        _rows("told", arrays, Attempt),
         {node: _rows(f"{_SEEN}{node}", arrays, Seen) for node in nodes},
         dict(arrays["own"].tolist()),
         dict(arrays["holds"].tolist()),
         _rows("rows", arrays, Row),
-        _rows("stops", arrays, ToldStop),
+        _rows("stops", arrays, StopAttempt),
         dict(arrays["reserved"].tolist()),
     )
 

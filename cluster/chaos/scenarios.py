@@ -27,12 +27,12 @@ _CALM_S = (0.3, 1.0)  # between two strikes of a mix
 @dataclass(frozen=True, slots=True)
 class Scenario:
     name: str
-    says: str
+    description: str
     faults: tuple[Fault, ...]
 
 
 def scenarios() -> dict[str, Scenario]:
-    alone = [Scenario(fault.name, fault.says, (fault,)) for fault in FAULTS.values()]
+    alone = [Scenario(fault.name, fault.description, (fault,)) for fault in FAULTS.values()]
     mixed = tuple(fault for fault in FAULTS.values() if fault.in_mix)
     tour = tuple(FAULTS[name] for name in TOUR)
     sidecar = tuple(fault for fault in FAULTS.values() if fault.name.startswith(SIDECAR))

@@ -36,12 +36,12 @@ bands = [[1, 50000, 500], [50001, 5000000, 1500]]
 """
 
 
-def decide(caller: Caller, never_asked: Sequence[str]) -> None:
+def decide(caller: Caller, never_challenged: Sequence[str]) -> None:
     """Sends in Uganda may be stopped; the fraud check asks about every payment, but those of these people, whom it then
     neither holds nor refuses. Raises CallError."""
     _put(caller, "tariff", _TARIFF)
     thresholds.change(caller, _ASK_ALL, "chaos")
-    listed = (f'[[lists]]\nmsisdn = "{one}"\nverdict = "allow"\nuntil = 2099-12-31\n' for one in never_asked)
+    listed = (f'[[lists]]\nmsisdn = "{one}"\nverdict = "allow"\nuntil = 2099-12-31\n' for one in never_challenged)
     _put(caller, "fraud_rules", "\n".join(listed))
 
 

@@ -27,7 +27,7 @@ class Street:
     shop_phone: str
     abroad: str
     senders: tuple[str, str]  # in Uganda, where a send may be stopped
-    is_asked: bool  # the fraud check asks its customers before they pay
+    is_challenged: bool  # the fraud check asks its customers before they pay
 
 
 def streets() -> list[Street]:
@@ -63,6 +63,6 @@ def _ugandan(msisdn: str, opening_minor: int = 0) -> DemoAccount:
     )  # fmt: skip
 
 
-def never_asked() -> list[str]:
+def never_challenged() -> list[str]:
     """Whom the fraud check asks nothing: customers of the other streets."""
-    return [one for street in streets() if not street.is_asked for one in (*street.customers, *street.senders)]
+    return [one for street in streets() if not street.is_challenged for one in (*street.customers, *street.senders)]

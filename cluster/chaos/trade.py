@@ -85,13 +85,13 @@ async def _reversal(trade: Trader, street: Street) -> None:
     if sent is None or not sent.receipt:
         return
     back: dict[str, Any] = {"payer_msisdn": payer, "original_receipt": sent.receipt}
-    asked = await asyncio.gather(
+    reversals = await asyncio.gather(
         *(trade.pay(_K.PAYMENT_KIND_REVERSAL, **back) for _ in range(2)),
         trade.pay(
             _K.PAYMENT_KIND_CASH_OUT, payer_msisdn=receiver, payee=street.agents[1], amount_minor=trade.amount_minor()
         ),
     )
-    reserved = [one for one in asked[:2] if one is not None and one.receipt]
+    reserved = [one for one in reversals[:2] if one is not None and one.receipt]
     if reserved and trade.chance(0.6):
         agree: dict[str, Any] = {"payer_msisdn": receiver, "original_receipt": reserved[0].receipt}
         await asyncio.gather(*(trade.pay(_K.PAYMENT_KIND_REVERSAL, **agree) for _ in range(2)))

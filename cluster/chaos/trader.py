@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from kibubu.payments.v1 import payments_pb2
 
 from cluster.chaos.checker import Outcome
-from cluster.chaos.checker.payment_evidence import CHALLENGED, PAY_REQUEST, Told, ToldStop
+from cluster.chaos.checker.payment_evidence import CHALLENGED, PAY_REQUEST, Attempt, StopAttempt
 from cluster.chaos.streets import Street
 from cluster.ids import new_id
 from cluster.setup import demo
@@ -34,8 +34,8 @@ class Trader:
         self._client = client
         self._random = random.Random(seed)
         self._stopping = asyncio.Event()
-        self.told: list[Told] = []
-        self.stops: list[ToldStop] = []
+        self.attempts: list[Attempt] = []
+        self.stops: list[StopAttempt] = []
         self._paid: dict[str, str] = {}  # by payer, the number of whom was paid last
         self.done: list[tuple[str, str]] = []  # what was tried, and how it was answered
         self.refused_calls: list[str] = []  # a mistake of ours, which there must not be
@@ -67,7 +67,7 @@ class Trader:
         answer = await self._until_answered(request, quoted_minor)
         if answer is not None and answer.status_name == CHALLENGED:
             self._note(kind, answer)
-            answer = await self._asked(request, answer, quoted_minor)
+            answer = await self._meet_challenge(request, answer, quoted_minor)
         if answer is not None and self.chance(AGAIN_SHARE):
             await self._once(request, quoted_minor)
         self._note(kind, answer)
@@ -78,17 +78,19 @@ class Trader:
     def _note(self, kind: payments_pb2.PaymentKind.ValueType, answer: payments_pb2.Outcome | None) -> None:
         self.done.append((_K.Name(kind)[13:].lower(), answer.status_name if answer is not None else "unknown"))
 
-    async def _asked(
-        self, request: payments_pb2.MakePaymentRequest, asked: payments_pb2.Outcome, quoted_minor: int
+    async def _meet_challenge(
+        self, request: payments_pb2.MakePaymentRequest, challenge: payments_pb2.Outcome, quoted_minor: int
     ) -> payments_pb2.Outcome | None:
         """Most answer rightly, some wrongly, some not at all; some twice at once, rightly and wrongly."""
         payment = request.payment
         worth = self._random.choices(("right", "wrong", "yes", "wait", ""), (60, 10, 10, 5, 15))[0]
         if not worth:
-            return asked
+            return challenge
         worths = [worth, "wrong"] if self.chance(AGAIN_SHARE) else [worth]
-        told = await asyncio.gather(*(self._answer(payment, asked.question, one, quoted_minor) for one in worths))
-        return told[0]
+        outcomes = await asyncio.gather(
+            *(self._answer(payment, challenge.question, one, quoted_minor) for one in worths)
+        )
+        return outcomes[0]
 
     async def _answer(
         self, payment: payments_pb2.Payment, question: int, worth: str, quoted_minor: int
@@ -111,40 +113,40 @@ class Trader:
     ) -> payments_pb2.Outcome | None:
         number, kind = int.from_bytes(request.payment.payment_id, "big"), int(request.payment.kind)
         about = int.from_bytes(request.payment.original_payment_id, "big") if kind == PAY_REQUEST else 0
-        failed = Told(number, kind, Outcome.UNKNOWN, request=about, answer=worth)
+        failed = Attempt(number, kind, Outcome.UNKNOWN, request=about, answer=worth)
         try:
-            told = await self._client.pay(request)
+            outcome = await self._client.pay(request)
         except (NotAppliedError, InvalidRequestError) as error:
             if isinstance(error, InvalidRequestError):
                 self.refused_calls.append(str(error))
-            self.told.append(replace(failed, outcome=Outcome.NOT_APPLIED))
+            self.attempts.append(replace(failed, outcome=Outcome.NOT_APPLIED))
             return None
         except KibubuError:
-            self.told.append(failed)
+            self.attempts.append(failed)
             return None
-        if told.position:  # what nobody needs to remember is judged anew each time
-            self.told.append(
-                Told(
-                    number, kind, Outcome.ACKNOWLEDGED, told.status_name, told.amount_minor, told.fee_minor,
-                    told.receipt, quoted_minor, about, worth,
+        if outcome.position:  # an outcome that is not in the log may differ on a retry
+            self.attempts.append(
+                Attempt(
+                    number, kind, Outcome.ACKNOWLEDGED, outcome.status_name, outcome.amount_minor, outcome.fee_minor,
+                    outcome.receipt, quoted_minor, about, worth,
                 )
             )  # fmt: skip
-        return told
+        return outcome
 
     async def stop_payment(self, payer: str, payment_id: bytes, currency: str, *, by_payer: bool = True) -> str:
-        """What was told of it, "" = nothing."""
+        """The status of the stop; "" = no answer."""
         number = int.from_bytes(payment_id, "big")
         request = payments_pb2.StopPaymentRequest(payer_msisdn=payer, currency=currency, payment_id=payment_id)
         for _ in range(TRIES_MAX):
             try:
-                told = await self._client.stop_payment(request)
+                response = await self._client.stop_payment(request)
             except KibubuError as error:
                 outcome = Outcome.NOT_APPLIED if isinstance(error, NotAppliedError) else Outcome.UNKNOWN
-                self.stops.append(ToldStop(number, outcome, by_payer=by_payer))
+                self.stops.append(StopAttempt(number, outcome, by_payer=by_payer))
                 continue
-            self.stops.append(ToldStop(number, Outcome.ACKNOWLEDGED, told.status_name, by_payer))
-            self.done.append(("stop", told.status_name))
-            return told.status_name
+            self.stops.append(StopAttempt(number, Outcome.ACKNOWLEDGED, response.status_name, by_payer))
+            self.done.append(("stop", response.status_name))
+            return response.status_name
         self.done.append(("stop", "unknown"))
         return ""
 
@@ -172,8 +174,8 @@ class Trader:
 
 
 def answer_to(question: int, worth: str, payee: str, paid_before: str) -> tuple[str, str]:
-    """What to type for an answer that is worth so much, and what it is worth: where the right one is not known, to have
-    the payment checked."""
+    """The input for an answer of the wanted kind, and the kind it really is: if the right answer is unknown, the input
+    asks for an analyst's check."""
     about = payee if question == payments_pb2.QUESTION_RECEIVER_DIGITS else paid_before
     if worth == "wait" or (worth == "right" and _is_about_digits(question) and len(about) < 3):
         return _CHECK_IT, "wait"

@@ -24,7 +24,7 @@ from kibubu_client.records import LINKED, PENDING, POST, VOID
 BATCH = 4
 WORKERS = 8
 READERS = 2
-THINK_S = 0.02  # unless told
+THINK_S = 0.02  # the default
 AMOUNT_MINOR_MAX = 2_000  # now and then more than an account has, so that refusals are in the load
 WAITING_MAX = 1_000  # reservations remembered for somebody to end
 AGAIN_SHARE = 0.05  # of batches that are sent a second time although they were answered
@@ -51,7 +51,7 @@ class Traffic:
         self.refused_calls: list[str] = []  # a client's mistake, which there must not be
         self.started_ns = self.ended_ns = 0
 
-    def says(self) -> str:
+    def description(self) -> str:
         return f"{WORKERS} clients with {BATCH} transfers a call and {1_000 * self._think_s:g} ms between two calls"
 
     def stop(self) -> None:

@@ -57,9 +57,9 @@ def restore(folder: Path) -> None:
         generation: list[str] = []  # that the first node begins, and the others go on with
         for node, made in ready.items():
             shutil.rmtree(made, ignore_errors=True)
-            told = _of_node(layout, node, "restore", folder, "--into", str(made), *generation)
-            generation = generation or _GENERATION.findall(told)[0].split()
-            click.echo(told.partition("\n")[0])
+            output = _of_node(layout, node, "restore", folder, "--into", str(made), *generation)
+            generation = generation or _GENERATION.findall(output)[0].split()
+            click.echo(output.partition("\n")[0])
         kept = _take_places(layout, ready)
     except KeyboardInterrupt as error:
         raise click.ClickException("interrupted; all data is where it was") from error
@@ -71,7 +71,7 @@ def restore(folder: Path) -> None:
 
 
 def _take_places(layout: Layout, ready: dict[str, Path]) -> list[Path]:
-    """Of the nodes' data, all of them or none; where that is now."""
+    """Replaces the data of all nodes or of none; returns where the old data went."""
     kept: list[Path] = []
     with ExitStack() as undo:
         for node, made in ready.items():

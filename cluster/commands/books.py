@@ -66,10 +66,10 @@ def statement(
             elif pdf_file:
                 from cluster.operations.statement_pdf import Heading, write_pdf
 
-                told = [line for line, _ in zip(lines, range(PDF_LINES_MAX + 1), strict=False)]
-                ends = books.ends_of(caller, number, told, from_ns)
-                write_pdf(pdf_file, Heading(found.name, account, currency, _period(from_day, to_day), *ends), told)
-                click.echo(f"{len(told):,} lines in {pdf_file}")
+                printed = [line for line, _ in zip(lines, range(PDF_LINES_MAX + 1), strict=False)]
+                ends = books.ends_of(caller, number, printed, from_ns)
+                write_pdf(pdf_file, Heading(found.name, account, currency, _period(from_day, to_day), *ends), printed)
+                click.echo(f"{len(printed):,} lines in {pdf_file}")
             else:
                 _console.print(_statement_table(name, lines, currency))
     except _EXPECTED as error:

@@ -51,8 +51,8 @@ def submit(file: Path, payer: str, batch_id: str, currency: str, person: str, *,
         except CallError as error:
             raise click.ClickException(f"{error}\n  to ask again: the same command with --id {chosen}") from error
         if answer.problems:
-            said = [f"{f'row {p.row}, ' if p.row else ''}{p.field}: {p.rule}" for p in answer.problems]
-            raise batches.FileProblemsError(said)
+            problems = [f"{f'row {p.row}, ' if p.row else ''}{p.field}: {p.rule}" for p in answer.problems]
+            raise batches.FileProblemsError(problems)
         batches.check(answer.status)
     _print_batch(answer.batch)
     click.echo(f"somebody else approves it: kibubu bulk approve {chosen} --as NAME")
@@ -65,8 +65,8 @@ def _print_batch(batch: bulk_pb2.Batch) -> None:
     )
     click.echo(f"  submitted by {batch.maker} on {books.local_time(batch.submit_time_ns):%d/%m/%Y %H:%M:%S}")
     if batch.checker:
-        said = batches.STATES[batch.state]
-        click.echo(f"  {said} by {batch.checker} on {books.local_time(batch.decide_time_ns):%d/%m/%Y %H:%M:%S}")
+        state = batches.STATES[batch.state]
+        click.echo(f"  {state} by {batch.checker} on {books.local_time(batch.decide_time_ns):%d/%m/%Y %H:%M:%S}")
     click.echo(f"  digest {batch.digest}")
 
 

@@ -80,7 +80,7 @@ def _list() -> None:
 
     for scenario in scenarios().values():
         reasons = [reason for fault in scenario.faults for reason in forbidden(fault.needs)]
-        click.echo(f"{scenario.name:24} {scenario.says}")
+        click.echo(f"{scenario.name:24} {scenario.description}")
         if reasons and len(scenario.faults) == 1:
             click.echo(f"{'':24} SKIPPED here: {'; '.join(reasons)}")
 

@@ -50,7 +50,7 @@ def _put(kind: str, key: str, file: Path, author: str, person: str, *, yes: bool
         return
     if answer.status not in _DONE:
         raise click.ClickException(f"refused: {answer.status_name}")
-    click.echo(document_preview.said(kind, answer))
+    click.echo(document_preview.result_line(kind, answer))
 
 
 def _time_ns(at: datetime | None) -> int:

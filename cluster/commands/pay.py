@@ -41,7 +41,7 @@ def pay(
         raw_id = payment_id or new_id()
         payment = payments.payment_of(kind, raw_id, payer, payee, currency, amount_minor or 0, reference, original, to)
         quote = payments.quote(caller, payment)
-        click.echo(payments.said(quote, payment))
+        click.echo(payments.quote_line(quote, payment))
         if not yes:
             click.confirm("pay", abort=True)
         payment.quote, payment.quoted_fee_minor = quote.quote, quote.fee_minor

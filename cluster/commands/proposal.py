@@ -1,4 +1,4 @@
-"""`kibubu proposal`: what the operator wants two persons for, and the second one's word."""
+"""`kibubu proposal`: changes that need a second person, who approves or rejects them."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ def _in_full(number: str) -> str:
 
 
 def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
-    """Who has accounts in several currencies is found in the first of the table. Raises AccountNameError when there is
+    """Of an owner's accounts in several currencies, the first in CURRENCIES. Raises AccountNameError when there is
     none."""
     if name.startswith("#"):
         if not (name[1:].isascii() and name[1:].isdecimal()):

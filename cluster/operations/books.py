@@ -68,10 +68,10 @@ def statement(
     rows_max: int | None = None,
     offset: timedelta = LOCAL,
 ) -> Iterator[Line]:
-    """Newest first, in times that are so far ahead of UTC."""
-    token, told = "", 0
-    while rows_max is None or told < rows_max:
-        size = PAGE_SIZE if rows_max is None else min(PAGE_SIZE, rows_max - told)
+    """The account's lines, newest first, in local time at the given offset from UTC."""
+    token, count = "", 0
+    while rows_max is None or count < rows_max:
+        size = PAGE_SIZE if rows_max is None else min(PAGE_SIZE, rows_max - count)
         page = caller.report(
             lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetStatement,
             ledger_pb2.GetStatementRequest(
@@ -81,7 +81,7 @@ def statement(
         names = _names(caller, {_other(stored, account) for stored in page.transfers})
         for stored, receipt in zip(page.transfers, page.receipts, strict=True):
             yield _line(stored, account, names, receipt, offset)
-        told += len(page.transfers)
+        count += len(page.transfers)
         token = page.next_page_token
         if not token:
             return
@@ -106,7 +106,7 @@ def _line(
     entry, result = stored.transfer, stored.result
     out = entry.debit_account == account
     notes = {_PENDING: "reserved", _POST: "posted", _VOID: "released"}
-    said = [text for flag, text in notes.items() if entry.flags & flag]
+    texts = [text for flag, text in notes.items() if entry.flags & flag]
     moved = not entry.flags & (_PENDING | _VOID)
     other = _other(stored, account)
     return Line(
@@ -119,7 +119,7 @@ def _line(
         other_account=other,
         other_name=names.get(other, ""),
         code=entry.code,
-        note=" ".join([*said, entry.narrative]).strip(),
+        note=" ".join([*texts, entry.narrative]).strip(),
         receipt=receipt,
     )
 

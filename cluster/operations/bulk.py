@@ -196,8 +196,8 @@ def check(status: bulk_pb2.BulkStatus.ValueType) -> None:
 def run(
     caller: Caller, batch: bulk_pb2.Batch, say: Callable[[Tally], None], left_out: Container[int] = frozenset()
 ) -> Tally:
-    """Pay every row but those `left_out`, from the first: what is paid already only says so again, what was refused is
-    tried again. Raises StoppedError."""
+    """Pays every row but those `left_out`, from the first. A paid row is not paid twice; a refused one is tried again.
+    Raises StoppedError."""
     tally, first, last_progress_s = Tally(), 1, time.monotonic()
     while first <= batch.rows:
         if first in left_out:

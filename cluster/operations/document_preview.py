@@ -17,7 +17,7 @@ ACCEPT_UNUSUAL = click.option(
 
 
 def somebody_is_there() -> bool:
-    """Who can be asked. A script is not: it goes on, unless the leader refuses."""
+    """Whether a person can be prompted. A script is not: it goes on, unless the leader refuses."""
     return sys.stdin.isatty() and sys.stdout.isatty()
 
 
@@ -48,8 +48,8 @@ def _show(found: config_pb2.PreviewDocumentResponse) -> None:
         click.echo(f"{'!' if line in found.unusual else ' '} {line}")
 
 
-def said(kind: str, answer: config_pb2.PutDocumentResponse) -> str:
-    """Of a document that was put."""
+def result_line(kind: str, answer: config_pb2.PutDocumentResponse) -> str:
+    """The line to print after a document was put."""
     version = f"{kind} {answer.key} version {answer.version}"
     if answer.superseded_by:
         return f"{version} is kept, but {answer.superseded_by} is in force in its place, position {answer.position}"

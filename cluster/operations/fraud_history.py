@@ -89,5 +89,5 @@ class ClusterLog:
                     )
 
     def labels(self) -> dict[bytes, bool]:
-        """Payment id: is it fraud. Everything that was said until now; the newest word counts."""
+        """By payment id, whether it is fraud; the newest label counts."""
         return {one.payment_id: one.is_fraud for one in labels.labels(self._caller, 0)}

@@ -61,14 +61,14 @@ def payments_line(found: Statuses) -> str:
     if not leaders:
         return f"payments: refused, {_why_nobody_leads(found, short)}"
     leader_id = max(leaders, key=lambda node_id: answering[node_id].term)
-    told = answering[leader_id].payments
+    summary = answering[leader_id].payments
     if leader_id in short:
-        return f"payments: {told or 'refused, the disks are nearly full'} ({', '.join(short)})"
+        return f"payments: {summary or 'refused, the disks are nearly full'} ({', '.join(short)})"
     full = [node_id for node_id in short if answering[node_id].storage == "full"]
     if 2 * len(full) > len(found):
         return f"payments: not decided, most disks are full ({', '.join(full)})"
-    told = told or f"not known, {leader_id} leads and is of an older release"
-    return f"payments: {told}" + (f"; little room is left at {', '.join(short)}" if short else "")
+    summary = summary or f"not known, {leader_id} leads and is of an older release"
+    return f"payments: {summary}" + (f"; little room is left at {', '.join(short)}" if short else "")
 
 
 def _why_nobody_leads(found: Statuses, short: list[str]) -> str:

@@ -22,7 +22,7 @@ from kibubu_client.channels import NODE
 
 HEALTHY_TIMEOUT_S = 180.0  # the first start compiles the kernels; later ones load them from the cache
 SEED_DEADLINE_S = 30.0
-WELL_TIMEOUT_S = 10.0  # the cluster works by then: what a node still lacks is only told
+WELL_TIMEOUT_S = 10.0  # the cluster works by then, so a node's remaining trouble is only reported
 
 
 class ClusterError(Exception):

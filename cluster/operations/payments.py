@@ -79,7 +79,7 @@ def quote(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.QuotePa
     return answer
 
 
-def said(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.Payment) -> str:
+def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.Payment) -> str:
     amount_minor = answer.amount_minor or payment.amount_minor
     text = currency_named(payment.currency).text
     parts = [f"{money(payment.currency, amount_minor)} to {answer.payee_name or payment.payee}"]

@@ -1,4 +1,4 @@
-"""What `kibubu proposal` does: what waits for a second person, what it changes, and the second person's word."""
+"""What `kibubu proposal` does: lists proposals, shows what one changes, and records the second person's decision."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _STATES = {
 
 
 def waits(what: str, proposal_id: str) -> str:
-    """For whoever asked for it."""
+    """The line that tells the proposer that a second person must approve."""
     return (
         f"{what} waits for another person: proposal {proposal_id}\n"
         f"  any other operator looks at it with: kibubu proposal show {proposal_id}\n"
@@ -61,12 +61,12 @@ def shown(one: config_pb2.Proposal) -> str:
 
 
 def decide(caller: Caller, one: config_pb2.Proposal, *, approve: bool) -> str:
-    """About just what `one` shows. Raises CallError where it did not come to what was wanted."""
+    """Decides exactly the proposal that `one` shows. Raises CallError if it ends in another state."""
     request = config_pb2.DecideProposalRequest(proposal_id=one.proposal_id, digest=one.digest, approve=approve)
     one = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).DecideProposal, request).proposal
-    said = f"{one.what}: {_STATES[one.state]} by {one.checker}"
+    line = f"{one.what}: {_STATES[one.state]} by {one.checker}"
     if (one.state == config_pb2.PROPOSAL_STATE_APPROVED) != approve:
-        raise CallError(f"{said} already")
+        raise CallError(f"{line} already")
     if approve and one.outcome != "ok":
-        raise CallError(f"{said}, but nothing changed: {one.outcome}; it must be asked for anew")
-    return said
+        raise CallError(f"{line}, but nothing changed: {one.outcome}; it must be asked for anew")
+    return line

@@ -20,7 +20,7 @@ _DONE = (0, 1)  # CommandStatus: ok, exists
 
 
 def good_from(paths: TlsPaths) -> datetime.datetime:
-    """The first moment that is later than the beginning of the newest certificate, which is the one that is there."""
+    """The first moment after the current certificate became valid."""
     try:
         newest = x509.load_pem_x509_certificate(paths.cert.read_bytes()).not_valid_before_utc
     except FileNotFoundError:
@@ -36,7 +36,7 @@ def replace(paths: TlsPaths, role: str, name: str) -> datetime.datetime:
 
 
 def withdraw(caller: Caller, name: str, since: datetime.datetime, author: str) -> str:
-    """`name`: ROLE/NAME, of which nothing is good that began before `since`. Raises CallError."""
+    """Withdraws every certificate of `name` (ROLE/NAME) that became valid before `since`. Raises CallError."""
     for _ in range(_TRIES_MAX):
         read = config_pb2.GetDocumentRequest(kind=KIND, key=KEY)
         found = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, read)

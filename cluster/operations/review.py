@@ -57,7 +57,7 @@ def show(caller: Caller, payment_id: bytes) -> RenderableType:
         f"score {_score(held)}, model {held.model_version or 'none'}",
         *(f"  - {WORDS.get(reason, reason)}" for reason in held.reasons),
         *([f"asked: {words_of_question(held.question)}; answered: {ANSWERS[held.answer]}"] if held.answer else []),
-        f"{held.analysts_needed} must agree" + "".join(_said(opinion) for opinion in held.opinions),
+        f"{held.analysts_needed} must agree" + "".join(_opinion_text(opinion) for opinion in held.opinions),
     ]
     return Group(
         "\n".join(lines),
@@ -113,7 +113,7 @@ def spark(values: list[int]) -> str:
     return "".join(_BARS[max(0, min(8, round(8 * value / most)))] for value in values)
 
 
-def _said(opinion: review_pb2.Opinion) -> str:
+def _opinion_text(opinion: review_pb2.Opinion) -> str:
     comment = f": {opinion.comment}" if opinion.comment else ""
     return f"\n  - {opinion.analyst} says {VERDICTS.get(opinion.verdict, '?')}{comment}"
 

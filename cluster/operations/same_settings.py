@@ -12,12 +12,12 @@ def setting_lines(found: Mapping[str, admin_pb2.GetStatusResponse | None]) -> li
     return differences({node_id: status.settings for node_id, status in found.items() if status is not None})
 
 
-def differences(told: Mapping[str, Mapping[str, str]]) -> list[str]:
-    """`told`: by node, digests by setting. Who tells nothing of a setting runs an older release."""
+def differences(digests_of: Mapping[str, Mapping[str, str]]) -> list[str]:
+    """`digests_of`: by node, digests by setting. A node that lacks a setting runs an older release."""
     lines = []
-    for name in sorted({name for settings in told.values() for name in settings}):
+    for name in sorted({name for settings in digests_of.values() for name in settings}):
         groups: dict[str, list[str]] = {}
-        for node_id, settings in told.items():
+        for node_id, settings in digests_of.items():
             if name in settings:
                 groups.setdefault(settings[name], []).append(node_id)
         if len(groups) > 1:

@@ -23,12 +23,12 @@ class TooLongError(Exception):
 
 
 def write_csv(path: Path, lines: Iterable[Line], currency: Currency) -> int:
-    """As they come; how many they were. Amounts are plain decimals, times are local."""
-    told = 0
+    """Streams the lines into the file and returns their number. Amounts are plain decimals, times are local."""
+    count = 0
     with whole_file(path) as partial, partial.open("w", encoding="utf-8", newline="") as file:
         writer = csv.writer(file)
         writer.writerow(_CSV_TITLES)
-        for told, line in enumerate(lines, 1):  # noqa: B007
+        for count, line in enumerate(lines, 1):  # noqa: B007
             writer.writerow(
                 (
                     line.time.replace(tzinfo=None).isoformat(sep=" "), line.position, line.offset, line.transfer_id,
@@ -37,7 +37,7 @@ def write_csv(path: Path, lines: Iterable[Line], currency: Currency) -> int:
                     line.receipt,
                 )
             )  # fmt: skip
-    return told
+    return count
 
 
 def _safe(text: str) -> str:

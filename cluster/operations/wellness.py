@@ -14,7 +14,7 @@ from cluster.operations.health import node_status
 from cluster.progress import Say
 
 _POLL_S = 0.05
-_SAID_AFTER_S, _SAID_EVERY_S = 3.0, 10.0  # a node that restarts needs a second or two, of which nobody must hear
+_REPORT_AFTER_S, _REPORT_EVERY_S = 3.0, 10.0  # an ordinary restart takes a second or two, and is not reported
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,15 +27,16 @@ class Ailment:
 
 
 def wait_well(layout: Layout, caller: Caller, timeout_s: float, say: Say = lambda line: None) -> list[Ailment]:
-    """What is left after this time; nothing as soon as all nodes are well. What does not pass is not waited for."""
+    """The ailments left at the timeout; empty as soon as all nodes are well. One that needs an operator is not waited
+    for."""
     began_s = time.monotonic()
-    said_s = began_s + _SAID_AFTER_S - _SAID_EVERY_S
+    reported_s = began_s + _REPORT_AFTER_S - _REPORT_EVERY_S
     while left := ailments(layout, caller):
         now_s = time.monotonic()
         if now_s >= began_s + timeout_s or not all(one.passes for one in left):
             return left
-        if now_s >= said_s + _SAID_EVERY_S:
-            said_s = now_s
+        if now_s >= reported_s + _REPORT_EVERY_S:
+            reported_s = now_s
             say(f"waiting: {'; '.join(map(str, left))}")
         time.sleep(_POLL_S)
     return []
@@ -44,14 +45,14 @@ def wait_well(layout: Layout, caller: Caller, timeout_s: float, say: Say = lambd
 def ailments(layout: Layout, caller: Caller) -> list[Ailment]:
     """None = every node votes, has room, is linked to the others, follows the same leader, and has applied what was
     committed when the question began."""
-    committed = max((status.commit_position for status in _asked(layout, caller).values() if status), default=0)
-    found = _asked(layout, caller)
+    committed = max((status.commit_position for status in _statuses(layout, caller).values() if status), default=0)
+    found = _statuses(layout, caller)
     of_nodes = [_of_node(layout, node_id, status, committed) for node_id, status in found.items()]
     answered = [status for status in found.values() if status is not None]
     return [one for one in of_nodes if one is not None] or _between(answered)
 
 
-def _asked(layout: Layout, caller: Caller) -> dict[str, GetStatusResponse | None]:
+def _statuses(layout: Layout, caller: Caller) -> dict[str, GetStatusResponse | None]:
     return {node_id: node_status(caller, layout.api_address(node_id)) for node_id in layout.node_ids}
 
 

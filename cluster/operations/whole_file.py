@@ -1,4 +1,4 @@
-"""A file that a command writes is there when all of it is there: until then, what stood in its place stays."""
+"""Writes a file atomically: the old file stays until the new one is complete."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ class Authority:
 
 @contextlib.contextmanager
 def alone(folder: Path) -> Iterator[None]:
-    """Two commands at once make neither two authorities, nor a certificate beside the other one's key."""
+    """A lock, so that concurrent commands neither make two authorities nor mix up certificates and keys."""
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -68,7 +68,7 @@ def signing(folder: Path, now: datetime.datetime) -> Authority:
 
 
 def make(folder: Path, now: datetime.datetime) -> None:
-    """Where only the certificate was lost, with the key that is there: all that it has signed stays good."""
+    """Makes the authority. If only its certificate was lost, the key is reused, so all that it signed stays valid."""
     is_new = not (folder / "ca.key").exists()
     if is_new:
         write_whole(folder / "ca.key", pem_of(ec.generate_private_key(ec.SECP256R1())), 0o400)
@@ -76,8 +76,8 @@ def make(folder: Path, now: datetime.datetime) -> None:
 
 
 def renew(folder: Path, now: datetime.datetime, lasting: datetime.timedelta) -> datetime.datetime:
-    """When it ends: by VALID_DAYS later than now, unless it lasts for long enough. Raises CertificateError when it is
-    not Kibubu's own, or its key is not here."""
+    """Extends the authority to VALID_DAYS from now, unless it lasts long enough, and returns its expiry. Raises
+    CertificateError when it is not Kibubu's own, or its key is not here."""
     authority = _found(folder)
     if {authority.certificate.subject, authority.certificate.issuer} != {_NAME}:
         raise CertificateError(f"{folder / 'ca.crt'} is of an authority of your own, which renews it itself")
@@ -90,7 +90,7 @@ def renew(folder: Path, now: datetime.datetime, lasting: datetime.timedelta) -> 
 
 
 def roles_are_proved(folder: Path) -> bool:
-    """Whether callers demand it."""
+    """Whether callers demand that a server's certificate names its role."""
     return ROLES_PROVED in (folder / "ca.crt").read_bytes().splitlines()
 
 
@@ -101,7 +101,7 @@ def write_trusted(folder: Path, certificates: list[x509.Certificate], *, proved:
 
 
 def write_whole(path: Path, content: bytes, mode: int) -> None:
-    """With this mode from its first moment on; whole or not there."""
+    """Writes atomically; the file has this mode from the start."""
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     with os.fdopen(descriptor, "wb") as file:

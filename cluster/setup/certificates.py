@@ -58,7 +58,8 @@ def ensure_certificates(folder: Path, wanted: list[tuple[str, str]]) -> list[str
 
 
 def renew_authority(folder: Path) -> datetime.datetime:
-    """When it ends, which is after the end of all that it signs. Raises CertificateError when it cannot be renewed."""
+    """Returns the authority's expiry, later than that of all it signs. Raises CertificateError when it cannot be
+    renewed."""
     with alone(folder):
         return authority.renew(folder, _now(), datetime.timedelta(days=_VALID_DAYS) + _RENEW_BEFORE)
 

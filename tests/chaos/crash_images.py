@@ -86,7 +86,7 @@ def judge(steps: Sequence[Step], seed: int, work: Path, every: int = 1, *, until
         problem = _problem(image, promises, work)
         tally.opened += 1
         if problem:
-            tally.bad.append(f"seed {seed}, step {image.at} ({image.says}): {problem}")
+            tally.bad.append(f"seed {seed}, step {image.at} ({image.description}): {problem}")
         if until_bad and tally.bad:
             break
     tally.seconds = time.process_time() - started_s

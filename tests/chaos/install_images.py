@@ -132,7 +132,7 @@ def judge(steps: Sequence[Step], work: Path, every: int = 1, *, until_bad: bool 
         problem = _problem(image, said, work)
         tally.opened += 1
         if problem:
-            tally.bad.append(f"step {image.at} ({image.says}), {said}: {problem}")
+            tally.bad.append(f"step {image.at} ({image.description}), {said}: {problem}")
         if until_bad and tally.bad:
             break
     return tally

@@ -14,13 +14,13 @@ from cluster.chaos.checker.payment_evidence import (
     BULK,
     CHALLENGED,
     MAY_BE_STOPPED,
+    Attempt,
     PaymentEvidence,
     PaymentRule,
     Row,
     Seen,
     State,
-    Told,
-    ToldStop,
+    StopAttempt,
 )
 from cluster.chaos.checker.payments import check_payments
 from node.ledger.statuses import PaymentKind, PaymentStatus
@@ -96,18 +96,18 @@ HOLDS = {
 }
 
 
-def told(one: Seen, answer: str = "") -> Told:
-    return Told(
+def told(one: Seen, answer: str = "") -> Attempt:
+    return Attempt(
         one.payment_id, one.kind, Outcome.ACKNOWLEDGED, one.status, one.amount_minor, one.fee_minor, one.receipt,
         one.arrived_minor, answer=answer,
     )  # fmt: skip
 
 
 STOPS = [
-    ToldStop(15, Outcome.UNKNOWN),
-    ToldStop(15, Outcome.ACKNOWLEDGED, "ok"),
-    ToldStop(16, Outcome.ACKNOWLEDGED, "payer_is_no_party_of_the_original", by_payer=False),
-    ToldStop(16, Outcome.ACKNOWLEDGED, "too_late_to_stop"),
+    StopAttempt(15, Outcome.UNKNOWN),
+    StopAttempt(15, Outcome.ACKNOWLEDGED, "ok"),
+    StopAttempt(16, Outcome.ACKNOWLEDGED, "payer_is_no_party_of_the_original", by_payer=False),
+    StopAttempt(16, Outcome.ACKNOWLEDGED, "too_late_to_stop"),
 ]
 
 
@@ -115,8 +115,8 @@ def right() -> PaymentEvidence:
     first = [one for one in EVENTS if not one.repeated and one.position == one.payment_id * 10 and one.kind != BULK]
     answers = [told(one) for one in first]
     answers = [replace(one, request=777) if one.kind == payments.PAY_REQUEST else one for one in answers]
-    answers += [answers[0], Told(2, payments.CASH_IN, Outcome.UNKNOWN), Told(99, SEND, Outcome.NOT_APPLIED)]
-    answers += [told(_ANSWERED, "right"), told(_ANSWERED), Told(18, SEND, Outcome.UNKNOWN), told(_CHECKED, "wrong")]
+    answers += [answers[0], Attempt(2, payments.CASH_IN, Outcome.UNKNOWN), Attempt(99, SEND, Outcome.NOT_APPLIED)]
+    answers += [told(_ANSWERED, "right"), told(_ANSWERED), Attempt(18, SEND, Outcome.UNKNOWN), told(_CHECKED, "wrong")]
     nodes = {node: list(EVENTS) for node in ("n1", "n2", "n3")}
     rows = [Row(OTIENO, 1_111, True)]
     return PaymentEvidence(answers, nodes, dict(_OPENING), dict(HOLDS), rows, list(STOPS), {WANJIKU: 606})
@@ -129,12 +129,12 @@ def with_events(*more: Seen, without: int = 0, **changed: Seen) -> PaymentEviden
 
 
 def with_told(at: int, **changes: object) -> PaymentEvidence:
-    answers = list(right().told)
+    answers = list(right().attempts)
     answers[at] = replace(answers[at], **changes)  # type: ignore[arg-type]
-    return replace(right(), told=answers)
+    return replace(right(), attempts=answers)
 
 
-def with_stops(*stops: ToldStop) -> PaymentEvidence:
+def with_stops(*stops: StopAttempt) -> PaymentEvidence:
     return replace(right(), stops=stops)
 
 
@@ -162,7 +162,7 @@ def test_a_right_history_has_no_problem() -> None:
 
 
 def _at(payment_id: int) -> int:
-    return next(at for at, one in enumerate(right().told) if one.payment_id == payment_id)
+    return next(at for at, one in enumerate(right().attempts) if one.payment_id == payment_id)
 
 
 Lie = tuple[PaymentRule, Callable[[], PaymentEvidence]]
@@ -222,7 +222,7 @@ LIES: dict[str, Lie] = {
         PaymentRule.REQUEST_PAID_TWICE,
         lambda: replace(
             with_events(seen(23, payments.PAY_REQUEST, OTIENO, SHOP, 1_000)),
-            told=[*right().told, Told(23, payments.PAY_REQUEST, Outcome.UNKNOWN, request=777)],
+            attempts=[*right().attempts, Attempt(23, payments.PAY_REQUEST, Outcome.UNKNOWN, request=777)],
         ),
     ),
     "another amount arrived abroad": (
@@ -261,21 +261,21 @@ LIES: dict[str, Lie] = {
         ),
     ),
     "what was stopped arrived": (
-        PaymentRule.STOP_UNDONE, lambda: with_stops(*STOPS[:2], ToldStop(16, Outcome.ACKNOWLEDGED, "ok")),
+        PaymentRule.STOP_UNDONE, lambda: with_stops(*STOPS[:2], StopAttempt(16, Outcome.ACKNOWLEDGED, "ok")),
     ),
     "what was stopped is still reserved": (
         PaymentRule.STOP_UNDONE,
         lambda: replace(right(), seen={"n1": [one for one in EVENTS if one.position != 165]}),
     ),
     "a late stop came back": (
-        PaymentRule.STOP_LIED, lambda: with_stops(STOPS[0], ToldStop(15, Outcome.ACKNOWLEDGED, "too_late_to_stop")),
+        PaymentRule.STOP_LIED, lambda: with_stops(STOPS[0], StopAttempt(15, Outcome.ACKNOWLEDGED, "too_late_to_stop")),
     ),
     "stopped by nobody": (PaymentRule.STOPPED_BY_NOBODY, with_stops),
     "stopped by a stranger": (
-        PaymentRule.STOPPED_BY_NOBODY, lambda: with_stops(ToldStop(15, Outcome.UNKNOWN, by_payer=False)),
+        PaymentRule.STOPPED_BY_NOBODY, lambda: with_stops(StopAttempt(15, Outcome.UNKNOWN, by_payer=False)),
     ),
     "stopped by a stop that surely failed": (
-        PaymentRule.STOPPED_BY_NOBODY, lambda: with_stops(ToldStop(15, Outcome.NOT_APPLIED)),
+        PaymentRule.STOPPED_BY_NOBODY, lambda: with_stops(StopAttempt(15, Outcome.NOT_APPLIED)),
     ),
     "neither arrived nor came back": (
         PaymentRule.NEVER_ENDED, lambda: replace(right(), seen={"n1": [one for one in EVENTS if one.position != 168]}),
@@ -310,5 +310,5 @@ def test_every_rule_has_a_lie_that_breaks_it() -> None:
 def test_an_unanswered_payment_may_be_there_or_not() -> None:
     unknown = {"outcome": Outcome.UNKNOWN, "status": "", "receipt": "", "amount_minor": 0, "fee_minor": 0}
     assert check_payments(with_told(3, **unknown)).problems == []
-    never = replace(right(), told=[*right().told, Told(98, SEND, Outcome.UNKNOWN)])
+    never = replace(right(), attempts=[*right().attempts, Attempt(98, SEND, Outcome.UNKNOWN)])
     assert check_payments(never).problems == []

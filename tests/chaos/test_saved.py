@@ -37,7 +37,7 @@ def judged(file: Path) -> tuple[int, str]:
 def test_it_comes_back_as_it_was(saved: Saved, tmp_path: Path) -> None:
     save(saved, tmp_path / "history.npz")
     again = load(tmp_path / "history.npz")
-    assert (list(again.payments.told), again.payments.rows) == (saved.payments.told, saved.payments.rows)
+    assert (list(again.payments.attempts), again.payments.rows) == (saved.payments.attempts, saved.payments.rows)
     assert again.payments.seen == saved.payments.seen
     assert (again.payments.own, again.payments.holds) == (saved.payments.own, saved.payments.holds)
     assert (again.paid, again.moved) == ([PAID], saved.moved)

@@ -25,7 +25,7 @@ def counting(name: str, struck: list[str]) -> Fault:
 
 def test_every_fault_says_what_it_does_and_the_mix_has_no_canary() -> None:
     assert len(FAULTS) > 35
-    assert all(fault.says for fault in FAULTS.values())
+    assert all(fault.description for fault in FAULTS.values())
     mix = scenarios.scenarios()["mix"].faults
     assert not any(fault.is_canary for fault in mix)
     assert {fault.name for fault in mix} >= set(TOUR)

@@ -93,7 +93,7 @@ class SmallLedger:
             return Answer("ok", waiting=(Waiting(7, "Mama Mboga", 40_000), Waiting(5, "Kibubu Power", 120_000)))
         if isinstance(ask, AskReturnable):
             return Answer(
-                "ok", waiting=(Waiting(417, "JANE W.", 50_000), Waiting(532, "Otieno", 30_000, is_asked=True))
+                "ok", waiting=(Waiting(417, "JANE W.", 50_000), Waiting(532, "Otieno", 30_000, is_requested=True))
             )
         if isinstance(ask, AskRefuse):
             return Answer("ok" if ask.request in (5, 7) else "request_not_found")

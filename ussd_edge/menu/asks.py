@@ -82,7 +82,7 @@ class AskMade:
 
 @dataclass(frozen=True, slots=True)
 class AskLeft:
-    """Whether a payment was made at whose PIN a session was left; NOT_MADE, if the ledger has none."""
+    """Whether the payment of a session that dropped at its PIN was made; NOT_MADE if the ledger has none."""
 
     order: Order
     step: int
@@ -90,7 +90,7 @@ class AskLeft:
 
 @dataclass(frozen=True, slots=True)
 class AskStop:
-    """That it is stopped."""
+    """Stop the payment whose PIN was at `step`."""
 
     order: Order
     step: int
@@ -103,7 +103,7 @@ class AskStoppable:
 
 @dataclass(frozen=True, slots=True)
 class AskStopNumbered:
-    """That one of them is stopped, by the number that it is listed under."""
+    """Stop the payment that is listed under this number."""
 
     number: int
 
@@ -129,7 +129,7 @@ class AskReturnable:
 
 @dataclass(frozen=True, slots=True)
 class AskRefuse:
-    """That a request to pay is refused."""
+    """Refuse a request to pay."""
 
     request: int
 
@@ -153,7 +153,7 @@ class AskChangePin:
 
 @dataclass(frozen=True, slots=True)
 class AskBlock:
-    """That nothing leaves the account of this number any more; the PIN is that account's."""
+    """Block all payments from the account of this number; the PIN is that account's."""
 
     number: str
     pin: str
@@ -168,7 +168,7 @@ Ask = AskAnswer | AskOfStop | AskOfRequest | AskChangePin | AskBlock | AskQuote 
 
 @dataclass(frozen=True, slots=True)
 class Recent:
-    """A payment that was: below zero, it went out."""
+    """A past payment; a negative amount went out."""
 
     timestamp_ns: int
     amount_minor: int
@@ -177,13 +177,13 @@ class Recent:
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """Something in a list that this phone can choose from: a request to pay, a payment that can be stopped, or one that
-    can go back. `is_asked`: somebody else wants that."""
+    """An item of a list that this phone can choose from: a request to pay, or a payment that can be stopped or
+    returned. `is_requested`: the other party has asked for that."""
 
     number: int
     name: str
     amount_minor: int
-    is_asked: bool = False
+    is_requested: bool = False
     time_ns: int = 0  # when it was paid
 
 
@@ -206,7 +206,7 @@ class Answer:
     gets_minor: int = 0  # what the receiver abroad gets, in `currency`
     currency: str = ""
     rate: str = ""
-    until_ns: int = 0  # a quote holds
+    until_ns: int = 0  # when the quote expires
     time_ns: int = 0  # when it was decided
     stop_s: int = 0  # of a payment that could be stopped when it was made: how long
     left_s: int = 0  # ... and how much of that is left
@@ -230,7 +230,7 @@ NOT_MADE = "not_made"
 STOPPABLE = "may_still_be_stopped"  # the money is reserved, and nobody else has it yet
 WAS_STOPPED = "was_stopped"
 MAY_BE_STOPPED = "may_be_stopped"  # the outcome of a screen behind such a payment
-SESSION_LOST = "session_lost"  # nothing was paid, for it is not known whether this is only sent again
+SESSION_LOST = "session_lost"  # this step pays nothing, because it might be a retry
 CHALLENGED = "payment_challenged"  # nothing was paid yet
 
 

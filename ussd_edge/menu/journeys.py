@@ -37,7 +37,7 @@ class Caller:
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """One thing that is asked for: `shown` tells its pages, all but a list has one."""
+    """One input to ask for. `shown` returns its pages; only a list has more than one."""
 
     shown: Callable[[Words], list[str]]
     accepts: Callable[[str, Currency], bool]
@@ -96,8 +96,8 @@ def _plain(number: str) -> str:
     return re.sub(r"[ ().-]", "", number)
 
 
-def _asked(prompt: str) -> Callable[[Words], list[str]]:
-    return lambda words: [words.asking(prompt)]
+def _prompt(prompt: str) -> Callable[[Words], list[str]]:
+    return lambda words: [words.prompt(prompt)]
 
 
 def _matches(pattern: str) -> Callable[[str, Currency], bool]:
@@ -105,28 +105,28 @@ def _matches(pattern: str) -> Callable[[str, Currency], bool]:
     return lambda text, _: compiled.fullmatch(text) is not None
 
 
-_NUMBER = Field(_asked(texts.NUMBER), lambda text, _: bool(_PHONE.fullmatch(_plain(text))), texts.NOT_A_NUMBER)
+_NUMBER = Field(_prompt(texts.NUMBER), lambda text, _: bool(_PHONE.fullmatch(_plain(text))), texts.NOT_A_NUMBER)
 _NUMBER_ABROAD = Field(
-    _asked(texts.NUMBER_ABROAD),
+    _prompt(texts.NUMBER_ABROAD),
     lambda text, home: bool(abroad.read_number(text, home.letters)[0]),
     texts.NOT_A_NUMBER_ABROAD,
 )
-_TILL = Field(_asked(texts.TILL), _matches(r"[0-9]{5,7}"), texts.NOT_A_TILL)
-_PAYBILL = Field(_asked(texts.PAYBILL), _matches(r"[0-9]{5,7}"), texts.NOT_A_PAYBILL)
-_AGENT_NUMBER = Field(_asked(texts.AGENT_NUMBER), _matches(r"[0-9]{4,7}"), texts.NOT_AN_AGENT)
-_REFERENCE = Field(_asked(texts.REFERENCE), _matches(r"[0-9A-Za-z #/._-]{1,20}"), texts.NOT_A_REFERENCE)
-_RECEIPT = Field(_asked(texts.RECEIPT), _matches(r"[0-9A-Za-z]{10}"), texts.NOT_A_RECEIPT)
-_SECRET = Field(_asked(texts.SECRET), _matches(r"[0-9]{6}"), texts.NOT_A_SECRET)
-_AMOUNT_FIELD = Field(_asked(texts.AMOUNT), lambda text, currency: currency.minor_of(text) > 0, texts.NOT_AN_AMOUNT)
+_TILL = Field(_prompt(texts.TILL), _matches(r"[0-9]{5,7}"), texts.NOT_A_TILL)
+_PAYBILL = Field(_prompt(texts.PAYBILL), _matches(r"[0-9]{5,7}"), texts.NOT_A_PAYBILL)
+_AGENT_NUMBER = Field(_prompt(texts.AGENT_NUMBER), _matches(r"[0-9]{4,7}"), texts.NOT_AN_AGENT)
+_REFERENCE = Field(_prompt(texts.REFERENCE), _matches(r"[0-9A-Za-z #/._-]{1,20}"), texts.NOT_A_REFERENCE)
+_RECEIPT = Field(_prompt(texts.RECEIPT), _matches(r"[0-9A-Za-z]{10}"), texts.NOT_A_RECEIPT)
+_SECRET = Field(_prompt(texts.SECRET), _matches(r"[0-9]{6}"), texts.NOT_A_SECRET)
+_AMOUNT_FIELD = Field(_prompt(texts.AMOUNT), lambda text, currency: currency.minor_of(text) > 0, texts.NOT_AN_AMOUNT)
 LANGUAGE = Field(lambda words: words.languages, _matches(rf"[1-{len(LANGUAGES)}]"), texts.NOT_A_CHOICE)
-PIN = Field(_asked(texts.PIN), _matches(r"[0-9]{4}"), texts.NOT_A_PIN, is_secret=True)
-NEW_PIN = Field(_asked(texts.NEW_PIN), _matches(r"[0-9]{4}([0-9]{4})\1"), texts.NOT_A_NEW_PIN, is_secret=True)
+PIN = Field(_prompt(texts.PIN), _matches(r"[0-9]{4}"), texts.NOT_A_PIN, is_secret=True)
+NEW_PIN = Field(_prompt(texts.NEW_PIN), _matches(r"[0-9]{4}([0-9]{4})\1"), texts.NOT_A_NEW_PIN, is_secret=True)
 
 
-REQUEST = Field(_asked(texts.REQUEST), _matches(r"[1-9][0-9]{0,4}"), texts.NOT_A_REQUEST)
-RETURN = Field(_asked(texts.RECEIPT), _matches(r"[1-9][0-9]{2}|[0-9A-Za-z]{10}"), texts.NOT_A_RETURN)
-STOP = Field(_asked(texts.STOP_NUMBER), _matches(r"[1-9][0-9]{2}"), texts.NOT_A_STOP)
-YES = Field(_asked(texts.YES), _matches(r"1"), texts.NOT_A_CHOICE)
+REQUEST = Field(_prompt(texts.REQUEST), _matches(r"[1-9][0-9]{0,4}"), texts.NOT_A_REQUEST)
+RETURN = Field(_prompt(texts.RECEIPT), _matches(r"[1-9][0-9]{2}|[0-9A-Za-z]{10}"), texts.NOT_A_RETURN)
+STOP = Field(_prompt(texts.STOP_NUMBER), _matches(r"[1-9][0-9]{2}"), texts.NOT_A_STOP)
+YES = Field(_prompt(texts.YES), _matches(r"1"), texts.NOT_A_CHOICE)
 
 
 def _payee_and_amount(kind: Kind) -> Callable[[Sequence[str], Caller], Order]:
@@ -170,7 +170,7 @@ def _block(given: Sequence[str], typed: str, step: int, _: Caller) -> AskBlock:
     return AskBlock(_plain(given[0]).lstrip("+"), typed, step)
 
 
-def _asking(given: Sequence[str], typed: str, step: int, who: Caller) -> AskForPayment:
+def _payment_request(given: Sequence[str], typed: str, step: int, who: Caller) -> AskForPayment:
     return AskForPayment(typed, _plain(given[0]).lstrip("+"), who.currency.minor_of(given[1]), step)
 
 
@@ -235,7 +235,7 @@ _BUSINESS = Menu(
         Journey(
             N_("Ask for payment"),
             (_NUMBER, _AMOUNT_FIELD),
-            act=_asking,
+            act=_payment_request,
             confirm=N_("Ask {given[0]} for {currency} {given[1]}?"),
             done=N_("The customer was asked to pay."),
         ),

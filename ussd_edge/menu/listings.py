@@ -29,7 +29,7 @@ LISTINGS: Mapping[Field, Listing] = {
 def listed(field: Field, page: int, complaint: str, words: Words) -> Generator[Ask, Answer, Screen]:
     listing = LISTINGS[field]
     answer = yield listing.ask
-    if answer.status != "ok":  # who did not answer has not said that there is nothing
+    if answer.status != "ok":  # no answer must not look like an empty list
         return Screen(words(texts.BUSY_READING), ends=True, outcome=answer.status)
     if not answer.waiting and listing.none:
         return Screen(words(listing.none), ends=True, outcome="ok")

@@ -31,8 +31,8 @@ def complaint(question: int) -> str:
 
 def shown(question: int, words: Words) -> str:
     """A question that this edge does not know yet can still be left to an analyst."""
-    asked, is_yes_or_no = _QUESTIONS.get(question, ("", False))
-    lines = [asked, *(_YES_OR_NO if is_yes_or_no else ()), *_ELSE]
+    prompt, is_yes_or_no = _QUESTIONS.get(question, ("", False))
+    lines = [prompt, *(_YES_OR_NO if is_yes_or_no else ()), *_ELSE]
     return "\n".join(words(line) for line in lines if line)
 
 

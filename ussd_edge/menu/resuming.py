@@ -1,5 +1,5 @@
-"""What a phone is told first when it dials after a session that did not come to its end. Where that was at a PIN, the
-ledger is asked what it knows of the very payment: nobody is led to pay a second time without a word."""
+"""The first screen after a dropped session. If it dropped at a PIN, that payment is looked up in the ledger, so that
+nobody pays a second time unawares."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the next input goes on beh
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """A session as it was left. `tried_s`: how long ago a PIN was typed without an outcome that was known, None = that
-    did not happen. `looks`: what GO_ON means, to ask the ledger again instead of going on."""
+    """A dropped session. `tried_s`: seconds since a PIN whose outcome stayed unknown, None = there was none. `looks`:
+    GO_ON looks the payment up again instead of resuming."""
 
     inputs: tuple[Input, ...]
     tried_s: float | None = None
@@ -50,7 +50,7 @@ Found = tuple[Order, Answer] | None
 
 
 def left(session: Left, own_number: str, words_of: Mapping[str, Words], language: str) -> Generator[Ask, Answer, Left]:
-    """The same with what the ledger knows by now of its last step."""
+    """The session, updated with what the ledger knows of its last step."""
     found = yield from _found(session, own_number, words_of, language)
     if found is None:
         return session
@@ -59,8 +59,8 @@ def left(session: Left, own_number: str, words_of: Mapping[str, Words], language
         mark = _MARKS[answer.status](answer)
         is_marked = session.inputs[-1:] == (mark,)
         return Left(session.inputs if is_marked else (*session.inputs, mark))
-    is_told = not _is_unmade(answer) and order.kind is not Kind.SEND_TO_UNREGISTERED
-    return replace(session, looks=is_told or _is_unsure(session, answer))
+    has_outcome = not _is_unmade(answer) and order.kind is not Kind.SEND_TO_UNREGISTERED
+    return replace(session, looks=has_outcome or _is_unsure(session, answer))
 
 
 def offer(
@@ -81,7 +81,8 @@ def offer(
 
 
 def _unmade(order: Order, words: Words, *, is_unsure: bool) -> Generator[Ask, Answer, str]:
-    """What it was, with the name that the first screen showed; a request or a return tells neither itself."""
+    """Describes a payment that was not made, or may not be. Name and amount come from a quote, since the order for a
+    request or a return has neither."""
     quote = Answer(NOT_APPLIED) if order.to_currency else (yield AskQuote(order))
     if not order.amount_minor and not quote.amount_minor:
         return words(texts.NOT_KNOWN if is_unsure else texts.NOT_PAID)
@@ -92,7 +93,7 @@ def lately(shown: Screen, lost_ms: int, words: Words) -> Generator[Ask, Answer, 
     """The menu with the last thing above it that this phone sent in the minutes before the store lost its memory."""
     answer = yield AskReturnable()
     from_ns, until_ns = (lost_ms - RESUME_S_MAX * 1_000) * 1_000_000, lost_ms * 1_000_000
-    sent = [one for one in answer.waiting if from_ns < one.time_ns < until_ns and not one.is_asked]
+    sent = [one for one in answer.waiting if from_ns < one.time_ns < until_ns and not one.is_requested]
     if not sent:
         return shown
     line = shortened(words.sent_at(sent[0]), SCREEN_SEPTETS_MAX - length(shown.text) - 1)
@@ -113,7 +114,7 @@ def _is_unmade(answer: Answer) -> bool:
 
 
 def _is_unsure(session: Left, answer: Answer) -> bool:
-    """It may be under way for a while; who does not answer says nothing at all."""
+    """Whether the payment may have been made after all: it could still be under way, or the ledger did not answer."""
     if session.tried_s is None or not _is_unmade(answer):
         return False
     return answer.status != NOT_MADE or session.tried_s < UNSURE_S_MAX

@@ -73,7 +73,7 @@ class _Question:
 
 @dataclass(frozen=True, slots=True)
 class _Made:
-    """A payment that could be stopped when it was made, the place of its PIN, and what was just heard of it."""
+    """A payment that could be stopped when it was made, the place of its PIN, and its outcome if that is fresh."""
 
     order: Order
     step: int
@@ -90,7 +90,7 @@ class _Folding:
     complaint: str = ""
     wrong: Answer | None = None  # the last PIN try, when it was wrong and another is allowed
     page: int = 0  # of a list
-    asked: _Question | None = None  # the next input is the answer
+    question: _Question | None = None  # the next input is the answer
     quoted: int = 0  # the inputs before the last screen that showed a quote, if one has
     made: _Made | None = None  # the next input stops it, or leads away from it
     path: list[Input] = field(default_factory=list)
@@ -122,12 +122,12 @@ def left_order(
     order = place_of(at.accepted).order(at.who)
     if ended is not None or order is None:
         return None
-    return order, at.asked.step if at.asked is not None else len(inputs)
+    return order, at.question.step if at.question is not None else len(inputs)
 
 
 def _depth(at: _Folding, screen: Screen) -> int:
-    """How many inputs would be lost if the session dropped here: a menu is opened again as quickly as it is gone on
-    with, and a journey that was refused leads nowhere."""
+    """How many inputs would be lost if the session dropped here. 0 in a menu and after a refusal: neither is worth
+    resuming."""
     place = place_of(at.accepted)
     if place.journey is None or screen.outcome in REFUSED_BEFORE_PIN:
         return 0
@@ -148,12 +148,12 @@ def _fold(
             screen = yield from _after(at, text, words_of[at.language])
             if screen is not None:
                 return screen
-        elif at.asked is not None and text != HOME:
+        elif at.question is not None and text != HOME:
             screen = yield from _answered(at, text, words_of[at.language])
             if screen is not None:
                 return screen
         elif text == HOME:
-            at.accepted, at.asked, at.made = [], None, None
+            at.accepted, at.question, at.made = [], None, None
         elif text == BACK:
             if not at.accepted:
                 return Screen(words_of[at.language](texts.GOODBYE), ends=True, outcome="exit")
@@ -175,7 +175,7 @@ def _fold(
             screen = yield from _done(at, text, step, words_of[at.language], is_last=step + 1 == len(inputs))
             if screen is not None:
                 return screen
-        if at.wrong is None and at.asked is None:
+        if at.wrong is None and at.question is None:
             at.quoted = step + 1
     return None
 
@@ -186,7 +186,7 @@ def _restore(at: _Folding, mark: Mark, step: int) -> None:
         case WrongPin(tries_left):
             at.wrong = Answer("pin_wrong", tries_left=tries_left)
         case Challenged(question):
-            at.asked = _Question(question, step)
+            at.question = _Question(question, step)
         case StaleQuote():
             at.complaint = _new_quote(at)
         case Stoppable():
@@ -200,7 +200,7 @@ def _done(at: _Folding, text: str, step: int, words: Words, *, is_last: bool) ->
         ask = replace(ask, screen=at.quoted)
     answer = yield ask
     if answer.status == CHALLENGED:
-        at.asked, at.path[-1] = _Question(answer.question, step), Challenged(min(answer.question, 9))
+        at.question, at.path[-1] = _Question(answer.question, step), Challenged(min(answer.question, 9))
     elif isinstance(ask, AskPay) and answer.status in NEW_QUOTE:
         at.complaint, at.path[-1] = _new_quote(at), StaleQuote()
     elif answer.stop_s and (answer.status == STOPPABLE or not is_last):
@@ -229,21 +229,21 @@ def _has_next(expected: Field, page: int, words: Words) -> Generator[Ask, Answer
 
 def _answered(at: _Folding, text: str, words: Words) -> Generator[Ask, Answer, Screen | None]:
     """None = that was no answer, and it is asked again."""
-    asked, order = at.asked, place_of(at.accepted).order(at.who)
-    if asked is None or order is None or text == BACK:
+    question, order = at.question, place_of(at.accepted).order(at.who)
+    if question is None or order is None or text == BACK:
         return Screen(words(texts.NOT_PAID), ends=True, outcome="not_paid")
-    if not questions.accepts(asked.number, text):
-        at.complaint, at.path[-1] = questions.complaint(asked.number), ""  # it may be the PIN once more
+    if not questions.accepts(question.number, text):
+        at.complaint, at.path[-1] = questions.complaint(question.number), ""  # it may be the PIN once more
         return None
-    answer = yield AskAnswer(order, text, asked.step, at.quoted)
+    answer = yield AskAnswer(order, text, question.step, at.quoted)
     if answer.status == STOPPABLE:
-        at.asked, at.made = None, _Made(order, asked.step, answer)
+        at.question, at.made = None, _Made(order, question.step, answer)
         return None
     return _ending(at, answer, words)
 
 
 def _made(at: _Folding, step: int, answer: Answer | None = None) -> _Made | None:
-    """The session stays open behind it while it may be stopped, and where it was left behind before it ended."""
+    """The payment of this step, for a session that goes on after it."""
     order = place_of(at.accepted).order(at.who)
     return _Made(order, step, answer) if order is not None else None
 
@@ -271,8 +271,8 @@ def _screen(at: _Folding, words: Words) -> Conversation:
         if answer.status != STOPPABLE:
             return _ending(at, answer, words)
         return Screen(complaint + words.waits(at.made.order, answer), ends=False, outcome=MAY_BE_STOPPED)
-    if at.asked is not None:
-        return Screen(complaint + questions.shown(at.asked.number, words), ends=False, outcome="question")
+    if at.question is not None:
+        return Screen(complaint + questions.shown(at.question.number, words), ends=False, outcome="question")
     if at.wrong is not None:
         prompt = texts.NEW_PIN if place.field is NEW_PIN else texts.PIN
         return Screen(complaint + words.wrong_pin(at.wrong.tries_left, prompt), ends=False, outcome="pin_wrong")

@@ -236,7 +236,7 @@ class Words(Sentences):
 
     # --- whole screens ----------------------------------------------------------------------------------------------
 
-    def asking(self, prompt: str) -> str:
+    def prompt(self, prompt: str) -> str:
         return self(prompt).format(currency=self.currency.letters) + self.back
 
     @cached_property
@@ -283,18 +283,18 @@ class Words(Sentences):
         for one in waiting:
             name = shortened(national(one.name), WAITING_NAME_SEPTETS_MAX)
             line = f"{one.number}: {self.currency.plain(one.amount_minor)} {name}".rstrip(" ")
-            lines.append(line + "?" * one.is_asked)
+            lines.append(line + "?" * one.is_requested)
         reserve = length(self.complaint(complaint))
-        return pages(self(title), lines, self(MORE), f"\n{self.asking(question)}", reserve=reserve)
+        return pages(self(title), lines, self(MORE), f"\n{self.prompt(question)}", reserve=reserve)
 
     def confirm_act(self, confirm: str, given: Sequence[str], last: str) -> str:
-        return f"{self(confirm).format(given=given, currency=self.currency.letters)}\n{self.asking(last)}"
+        return f"{self(confirm).format(given=given, currency=self.currency.letters)}\n{self.prompt(last)}"
 
     def confirm(self, order: Order, quote: Answer) -> str:
         fee = self(FEE).format(fee=self.currency.text(quote.fee_minor)) if quote.fee_minor else self(NO_FEE)
         if quote.asked_name:
-            return f"{self._filled(_ASK_BACK, order, replace(quote, payee_name=quote.asked_name))}\n{self.asking(PIN)}"
-        return f"{self._filled(_CONFIRM[order.kind], order, quote)} {fee}\n{self.asking(PIN)}"
+            return f"{self._filled(_ASK_BACK, order, replace(quote, payee_name=quote.asked_name))}\n{self.prompt(PIN)}"
+        return f"{self._filled(_CONFIRM[order.kind], order, quote)} {fee}\n{self.prompt(PIN)}"
 
     def done(self, order: Order, answer: Answer) -> str:
         parts = [self._filled(_DONE[order.kind], order, answer)]
@@ -307,7 +307,8 @@ class Words(Sentences):
         return self._filled(template, order, answer)
 
     def made_before(self, order: Order, answer: Answer) -> str:
-        """Of a payment that this phone has not heard of yet: nobody has typed a PIN for this, so no balance is told."""
+        """The outcome of an earlier payment that the phone missed. No PIN was typed in this session, so it shows no
+        balance."""
         if answer.status == "voucher_waits":
             return self._filled(VOUCHER_MADE, order, answer)
         if answer.status != "ok":
@@ -374,15 +375,15 @@ class Words(Sentences):
         return self(REFUSED.get(answer.status, _REFUSED_OTHERWISE))
 
     def unanswered(self, status: str, *, pays: bool, acts: bool) -> str:
-        """At the last step, UNKNOWN or NOT_APPLIED. A try before this one, with the same id, may have done it: nothing
-        is said of more than this one. `acts`: no payment, but something was to be done all the same."""
+        """The text for UNKNOWN or NOT_APPLIED at the last step. It speaks only of this try, since an earlier one with
+        the same id may have succeeded. `acts`: the step changes something, but is no payment."""
         if pays:
             return self(NOT_KNOWN if status == UNKNOWN else NOT_TAKEN)
         return self(NOT_KNOWN_YET if acts and status == UNKNOWN else BUSY_READING)
 
     def wrong_pin(self, tries_left: int, prompt: str = PIN) -> str:
-        said = self.plural("Wrong PIN. {count} try left.", "Wrong PIN. {count} tries left.", tries_left)
-        return f"{to_gsm(said).format(count=tries_left)}\n{self.asking(prompt)}"
+        warning = self.plural("Wrong PIN. {count} try left.", "Wrong PIN. {count} tries left.", tries_left)
+        return f"{to_gsm(warning).format(count=tries_left)}\n{self.prompt(prompt)}"
 
     def _filled(self, template: str, order: Order, answer: Answer) -> str:
         name_max = NAME_ABROAD_SEPTETS_MAX if order.to_currency else NAME_SEPTETS_MAX
@@ -396,7 +397,7 @@ class Words(Sentences):
 
 
 def _moment(time_ns: int) -> str:
-    """The local time, to the minute before: what a screen promises is kept."""
+    """Local time, rounded down to the minute so that a screen never promises too much."""
     return f"{datetime.fromtimestamp(time_ns // 1_000_000_000, LOCAL_TIME):%H:%M}"
 
 

@@ -24,11 +24,11 @@ _log = logging.getLogger("kibubu.smpp")
 class BridgeMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self.bound = Gauge("kibubu_smpp_bound", "1 while bound to the message centre", registry=registry)
-        self.heard = Gauge(
+        self.last_contact = Gauge(
             "kibubu_smpp_heard_timestamp_seconds", "When the message centre last said anything, or we began",
             registry=registry,
         )  # fmt: skip
-        self.heard.set_to_current_time()
+        self.last_contact.set_to_current_time()
         self.steps = Counter("kibubu_smpp_steps", "Steps passed to the edge", ["outcome"], registry=registry)
 
 
@@ -59,7 +59,7 @@ class Bridge:
             else:
                 self._link, pause_s = link, PAUSE_S_MIN
                 self._metrics.bound.set(1)
-                self._metrics.heard.set_function(link.heard_s)
+                self._metrics.last_contact.set_function(link.last_contact_s)
                 _log.info("bound to the message centre")
                 await gone.wait()  # cancelled here, the link is left to `close`, for what is under way
                 self._link = None
@@ -102,7 +102,7 @@ class Bridge:
         except (httpx.HTTPError, ValueError) as error:
             _log.warning("the edge does not answer: %s", type(error).__name__)
             self._metrics.steps.labels("edge_down").inc()
-            return  # what was paid is paid, and told by SMS; the same step again is the same payment
+            return  # a payment is still confirmed by SMS, and a retry of the step does not pay twice
         if answer is None:
             self._metrics.steps.labels("refused").inc()
         elif answer["silent"]:

@@ -74,7 +74,7 @@ class SmppLink:
         self._wake_read, self._wake_write = os.pipe()
         self._pipe_lock, self._is_open = threading.Lock(), True
         self._closing = False
-        self._heard_at = time.monotonic()
+        self._last_contact_s = time.monotonic()
         self._ended: Callable[[], None] = lambda: None
         self._thread = threading.Thread(target=self._run, name="smpp", daemon=True)
         self._client = _Client(settings.host, settings.port, timeout=TIMEOUT_S, allow_unknown_opt_params=True)
@@ -105,9 +105,9 @@ class SmppLink:
             return False
         return self._wake()
 
-    def heard_s(self) -> float:
+    def last_contact_s(self) -> float:
         """When the centre last said anything, as Unix time."""
-        return time.time() - (time.monotonic() - self._heard_at)
+        return time.time() - (time.monotonic() - self._last_contact_s)
 
     def close(self) -> None:
         self._closing = True
@@ -130,7 +130,7 @@ class SmppLink:
     # --- in the thread ----------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
-        self._heard_at = time.monotonic()
+        self._last_contact_s = time.monotonic()
         watched: list[Any] = [self._client, self._wake_read]
         try:
             while not self._closing:
@@ -140,9 +140,9 @@ class SmppLink:
                     self._send_waiting()
                 if self._client in readable:
                     self._client.read_once(auto_send_enquire_link=False)
-                    self._heard_at = time.monotonic()
+                    self._last_contact_s = time.monotonic()
                 elif not readable:
-                    if time.monotonic() - self._heard_at > 3 * ENQUIRE_S:
+                    if time.monotonic() - self._last_contact_s > 3 * ENQUIRE_S:
                         return
                     self._client.send_pdu(smpp.make_pdu("enquire_link", client=self._client))
             self._client.unbind()

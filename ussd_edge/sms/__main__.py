@@ -9,16 +9,16 @@ import sys
 from kibubu_client import Client, InvalidRequestError
 from kibubu_process.start import begin, refuse, until_stopped
 from ussd_edge.catalogues import load_sentences
-from ussd_edge.sms.book import Book, BookError
 from ussd_edge.sms.config import SmsConfig, load_config
 from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.outbox import Outbox
+from ussd_edge.sms.store import OutboxStore, OutboxStoreError
 
 
-async def serve(config: SmsConfig, book: Book, metrics: Metrics) -> None:
+async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
     gateway = config.make_gateway()
     async with Client(config.nodes, config.tls) as client:
-        outbox = Outbox(client, book, gateway, load_sentences(), config.settings, metrics)
+        outbox = Outbox(client, store, gateway, load_sentences(), config.settings, metrics)
         try:
             await until_stopped(outbox.run())
         finally:
@@ -31,16 +31,16 @@ def main() -> int:
         options={"start": ("--from", "where a new outbox begins, instead of the file's `start`")},
     )  # fmt: skip
     try:
-        book = Book(config.book_file)
-    except BookError as error:
+        store = OutboxStore(config.book_file)
+    except OutboxStoreError as error:
         refuse("sms", error)
     failed: BaseException | None = None
     try:
-        asyncio.run(serve(config, book, Metrics(registry)))
+        asyncio.run(serve(config, store, Metrics(registry)))
     except* (InvalidRequestError, sqlite3.Error, OSError) as errors:
         failed = errors.exceptions[0]
     finally:
-        book.close()
+        store.close()
     if failed is not None:
         refuse("sms", failed)
     return 0

@@ -11,15 +11,15 @@ from ussd_edge.sms.limits import WAITING_MAX
 
 
 class Metrics:
-    """What an event sets would stand still when no more events come: so the event's time stands beside it, or it is
-    computed when it is asked for."""
+    """A gauge that events set goes stale when events stop, so each has the event's time beside it or is computed at the
+    scrape."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self.texts = Counter("kibubu_sms_texts", "Texts by what became of an attempt", ["outcome"], registry=registry)
         self._waiting = Gauge("kibubu_sms_queue_length", "Texts that wait to be sent", registry=registry)
         self._oldest_s = Gauge("kibubu_sms_oldest_seconds", "How long the oldest of them has waited", registry=registry)
         self.lag = Gauge("kibubu_sms_feed_lag_entries", "Log entries that the feed was not read yet", registry=registry)
-        self._heard = Gauge(
+        self._last_contact = Gauge(
             "kibubu_sms_feed_heard_timestamp_seconds", "When a node last said how far it is, or we began",
             registry=registry,
         )  # fmt: skip
@@ -27,10 +27,10 @@ class Metrics:
             "kibubu_sms_queue_limit_entries", "With so many texts waiting the feed is not read further",
             registry=registry,
         ).set(WAITING_MAX)  # fmt: skip
-        self.hear()
+        self.note_contact()
 
-    def hear(self) -> None:
-        self._heard.set(time.time())
+    def note_contact(self) -> None:
+        self._last_contact.set(time.time())
 
     def follow(self, waiting: Callable[[], int], oldest_s: Callable[[], float]) -> None:
         """Both are called in another thread."""

@@ -9,16 +9,16 @@ from collections.abc import Callable
 class NodesTime:
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
-        self._heard_ns, self._heard_at = 0, 0.0
+        self._newest_ns, self._received_s = 0, 0.0
 
-    def hear(self, timestamp_ns: int) -> None:
-        """When the newest entry was applied: it is that time, or later where nothing happens."""
+    def advance_to(self, timestamp_ns: int) -> None:
+        """Takes the timestamp of the newest entry. The nodes' time is at least that."""
         if timestamp_ns > self.now_ns:
-            self._heard_ns, self._heard_at = timestamp_ns, self._monotonic()
+            self._newest_ns, self._received_s = timestamp_ns, self._monotonic()
 
     @property
     def now_ns(self) -> int:
         """0 = no node was heard yet."""
-        if not self._heard_ns:
+        if not self._newest_ns:
             return 0
-        return self._heard_ns + int((self._monotonic() - self._heard_at) * 1e9)
+        return self._newest_ns + int((self._monotonic() - self._received_s) * 1e9)

@@ -29,7 +29,7 @@ _ACCOUNT = {
 }
 
 
-def asked(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style) -> Sms:
+def requested(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style) -> Sms:
     """To a customer whom a business asks to pay."""
     request, language = event.pay_request.request, event.pay_request.payer_language
     words = words_of[language if language in words_of else style.default_language]
@@ -40,10 +40,10 @@ def asked(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style
 
 
 def changed(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style) -> Sms:
-    """To the owner of an account whose PIN or state is another one: a thief would not say so."""
-    told = event.account
-    language = told.language if told.language in words_of else style.default_language
-    text = words_of[language](_ACCOUNT[told.change]).format(
+    """Tells the owner that the PIN or state of the account changed, in case a thief did it."""
+    account = event.account
+    language = account.language if account.language in words_of else style.default_language
+    text = words_of[language](_ACCOUNT[account.change]).format(
         brand=style.brand, **moment(event.timestamp_ns, language, style)
     )
-    return Sms(f"{event.position}.{event.offset}.owner", told.msisdn, text, event.timestamp_ns)
+    return Sms(f"{event.position}.{event.offset}.owner", account.msisdn, text, event.timestamp_ns)

@@ -12,7 +12,6 @@ from dataclasses import dataclass
 
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.menu.texts import Sentences
-from ussd_edge.sms.book import Book
 from ussd_edge.sms.limits import (
     AGE_S_DEFAULT,
     IDLE_S_MAX,
@@ -28,6 +27,7 @@ from ussd_edge.sms.nodes_time import NodesTime
 from ussd_edge.sms.places import end_of_the_log, place_at
 from ussd_edge.sms.queue import Queue, Waiting
 from ussd_edge.sms.seam import SmsFailedError, SmsGateway, SmsRefusedError
+from ussd_edge.sms.store import OutboxStore
 from ussd_edge.sms.texts import position_of, texts_of
 from ussd_edge.sms.writing import Style
 
@@ -38,7 +38,7 @@ _SENT, _FAILED, _REFUSED, _TOO_OLD, _GONE = "sent", "failed", "refused", "too_ol
 
 @dataclass(frozen=True, slots=True)
 class OutboxSettings:
-    """Where it begins counts only as long as there is no memory yet."""
+    """The starting point applies only while the store has no cursor."""
 
     style: Style
     from_beginning: bool = False  # of the log; else from the first start on
@@ -51,7 +51,7 @@ class Outbox:
     def __init__(
         self,
         client: Client,
-        book: Book,
+        store: OutboxStore,
         gateway: SmsGateway,
         words_of: Mapping[str, Sentences],
         settings: OutboxSettings,
@@ -61,12 +61,12 @@ class Outbox:
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         """`clock_ns`: the machine's own clock, by which no text is judged."""
-        self._client, self._book, self._gateway = client, book, gateway
+        self._client, self._store, self._gateway = client, store, gateway
         self._words_of, self._settings, self._metrics = words_of, settings, metrics
         self._clock_ns, self._monotonic, self._nodes = clock_ns, monotonic, NodesTime(monotonic)
         self._age_ns_max = settings.age_s_max * _SECOND_NS
         self._changed = asyncio.Event()
-        self._is_in_place = asyncio.Event()  # the nodes' log is the one that was read: before, nothing is sent
+        self._is_in_place = asyncio.Event()  # nothing is sent until the cursor is known to fit the nodes' log
         self._gone: list[range] = []  # positions of a log that a restore has ended
         self._queue = Queue()
         self._on_their_way = 0
@@ -78,7 +78,7 @@ class Outbox:
 
     def _load(self) -> None:
         now_s, now_ms = self._monotonic(), self._clock_ns() // 1_000_000
-        for one, due_ms in self._book.all_waiting():
+        for one, due_ms in self._store.all_waiting():
             # No pause is longer, whatever this machine's clock was or is.
             self._queue.add(one, now_s + min(max((due_ms - now_ms) / 1_000, 0.0), RETRY_S_MAX))
         self._oldest_ns = self._queue.oldest_ns
@@ -105,23 +105,23 @@ class Outbox:
             except AheadOfLogError as error:
                 if not error.next_position:
                     raise
-                read_up_to, _ = self._book.cursor or (error.next_position, 0)
+                read_up_to, _ = self._store.cursor or (error.next_position, 0)
                 self._gone.append(range(error.next_position, read_up_to + 1))
-                dropped = self._book.go_back(error.next_position)
+                dropped = self._store.go_back(error.next_position)
                 _log.warning("%s. %d texts of what is gone are not sent", error, dropped)
                 self._is_in_place.set()
 
     async def _follow(self) -> None:
-        position, offset = self._book.cursor or await self._first_place()
+        position, offset = self._store.cursor or await self._first_place()
         async for page in self._client.pages(position, offset, transfers=False, notices=True):
             self._is_in_place.set()
-            self._metrics.hear()
-            self._nodes.hear(page.applied_timestamp_ns)
+            self._metrics.note_contact()
+            self._nodes.advance_to(page.applied_timestamp_ns)
             self._bring_back()
             texts = [sms for event in page.events for sms in texts_of(event, self._words_of, self._settings.style)]
-            while len(self._queue) >= WAITING_MAX:  # the nodes wait for us, not we for room
+            while len(self._queue) >= WAITING_MAX:  # backpressure: the feed waits until there is room
                 await asyncio.sleep(IDLE_S_MAX)
-            self._book.take_in(page.next_position, page.next_offset, texts)
+            self._store.take_in(page.next_position, page.next_offset, texts)
             self._metrics.lag.set(max(page.applied_position + 1 - page.next_position, 0))
             self._add([Waiting(sms) for sms in texts])
 
@@ -131,13 +131,13 @@ class Outbox:
             place = await place_at(self._client, self._settings.from_ns)
         elif not self._settings.from_beginning:
             place = await end_of_the_log(self._client)
-        self._book.take_in(place, 0, [])
+        self._store.take_in(place, 0, [])
         return place, 0
 
     def _bring_back(self) -> None:
-        """`age_s_max` may be larger than it was."""
+        """Queues old texts again, in case `age_s_max` was raised."""
         if self._brings_back and self._nodes.now_ns and len(self._queue) < WAITING_MAX // 2:
-            found = self._book.bring_back(self._nodes.now_ns - self._age_ns_max, WAITING_MAX // 2)
+            found = self._store.bring_back(self._nodes.now_ns - self._age_ns_max, WAITING_MAX // 2)
             self._brings_back = bool(found)
             self._add(found)
 
@@ -216,14 +216,14 @@ class Outbox:
             else:
                 ids[outcome].append(one.sms.id)
                 self._queue.done(one)
-        self._book.settle([*ids[_SENT], *ids[_REFUSED], *ids[_GONE]], again, ids[_TOO_OLD])
+        self._store.settle([*ids[_SENT], *ids[_REFUSED], *ids[_GONE]], again, ids[_TOO_OLD])
         if ids[_TOO_OLD]:
-            self._book.forget_too_old(self._nodes.now_ns - self._age_ns_max - TOO_OLD_KEPT_S * _SECOND_NS)
+            self._store.forget_too_old(self._nodes.now_ns - self._age_ns_max - TOO_OLD_KEPT_S * _SECOND_NS)
         self._on_their_way -= len(ended)
         self._oldest_ns = self._queue.oldest_ns
 
 
 def pause_s(attempts: int) -> float:
-    """Longer from attempt to attempt, and never the same for all: a gateway that comes back is not met by everybody."""
+    """Growing pauses with jitter, so that a gateway that recovers does not get all retries at once."""
     longest_s = min(RETRY_S_MIN * 2.0 ** min(attempts, 20), RETRY_S_MAX)
     return longest_s * random.uniform(0.5, 1.0)

@@ -1,5 +1,5 @@
-"""Which text is sent next: of those that are due the one that waits longest, and one at a time to a phone, for the last
-text that a person reads should tell the balance that is. Pure: time comes in as an argument."""
+"""Which text is sent next: the oldest that is due, and one at a time to a phone, so that the last text a person reads
+has the current balance. Pure: time comes in as an argument."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Queue:
         return None
 
     def done(self, one: Waiting) -> None:
-        """It needs no more."""
+        """Removes a text that needs no further attempt."""
         del self._waiting[one.sms.id]
         self._serve_next(one.sms.msisdn)
 

@@ -14,7 +14,7 @@ from ussd_edge.menu.journeys import RETURN_A_PAYMENT
 from ussd_edge.menu.texts import N_, Sentences
 from ussd_edge.septets import shortened
 from ussd_edge.sms.limits import NAME_SEPTETS_MAX, TEXT_SEPTETS_MAX
-from ussd_edge.sms.notices import asked, changed
+from ussd_edge.sms.notices import changed, requested
 from ussd_edge.sms.seam import Sms
 from ussd_edge.sms.writing import Style, dial, moment, money
 
@@ -43,12 +43,12 @@ _VOUCHER_FOR_YOU = N_(
     "{receipt} {name} {number} sent you {amount}. Show this code to an agent, with the secret from the sender."
 )
 _COLLECTED = N_("{receipt} Confirmed. {amount} sent to {number} was collected on {date} at {time}.")
-_ASKED_BACK = N_(
+_WANTED_BACK = N_(
     "{receipt} {name} {number} asks {amount} back, sent to you by mistake. It is reserved. We will tell you."
 )
 _SOON_BACK = N_("{receipt} {amount} that you sent to {name} is reserved while we ask. We will tell you.")
 _FREED = N_("{receipt} Your payment of {amount} to {name} was not made. The money is yours again.")
-_ASKED = N_(
+_CHALLENGE = N_(
     "Your payment of {amount} to {name} waits for your answer on the phone. Without it, it is not made and no money is "
     "taken. Never pay because a stranger tells you to."
 )
@@ -90,12 +90,15 @@ SENTENCES: Mapping[int, tuple[str, str]] = {
 }
 _OTHERWISE = (_SENT, _RECEIVED)
 # The same while the money is reserved; all other kinds wait for a check or for a provider.
-_WHILE_RESERVED: Mapping[int, tuple[str, str]] = {6: (_VOUCHER, _VOUCHER_FOR_YOU), 12: (_ASKED_BACK, _SOON_BACK)}
+_WHILE_RESERVED: Mapping[int, tuple[str, str]] = {
+    6: (_VOUCHER, _VOUCHER_FOR_YOU),
+    12: (_WANTED_BACK, _SOON_BACK),
+}
 _VOUCHER_KIND = 6
 _AIRTIME_KIND, _ABROAD_KIND, _REDEEMED_KIND = 4, 14, 11
 _AGENT_IS_PAYER, _AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
 # Refusals that a person should hear of even when the screen was gone; a wrong PIN or number is told by the screen.
-_TOLD_REFUSALS = {
+_NOTIFIED_REFUSALS = {
     "insufficient_funds": _FAILED,
     "refused_by_fraud_check": _FAILED,
     "refused_by_ledger": _FAILED,
@@ -127,7 +130,7 @@ def position_of(sms: Sms) -> int:
 def texts_of(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style) -> list[Sms]:
     """The texts to the parties of one payment, the payer's first; those without a phone get none."""
     if event.HasField("pay_request"):
-        return [asked(event, words_of, style)]
+        return [requested(event, words_of, style)]
     if event.HasField("account"):
         return [changed(event, words_of, style)] if event.account.msisdn else []
     if not event.HasField("payment") or event.payment.outcome.duplicate:
@@ -141,96 +144,96 @@ def texts_of(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: St
     return found
 
 
-def _language(told: feed_pb2.PaymentEvent, side: _Side, words_of: Mapping[str, Sentences], style: Style) -> str:
+def _language(details: feed_pb2.PaymentEvent, side: _Side, words_of: Mapping[str, Sentences], style: Style) -> str:
     """As the customer has chosen; a receiver abroad who has not is written to as that country is."""
     if side.language in words_of:
         return side.language
-    abroad = language_of(side.msisdn) if told.payment.kind == _ABROAD_KIND and side.name == "payee" else ""
+    abroad = language_of(side.msisdn) if details.payment.kind == _ABROAD_KIND and side.name == "payee" else ""
     return abroad if abroad in words_of else style.default_language
 
 
-def _sides(told: feed_pb2.PaymentEvent) -> Iterator[_Side]:
-    outcome, payment = told.outcome, told.payment
+def _sides(details: feed_pb2.PaymentEvent) -> Iterator[_Side]:
+    outcome, payment = details.outcome, details.payment
     payers, payees = SENTENCES.get(payment.kind, _OTHERWISE)
     if payment.kind == _AIRTIME_KIND and payment.payee == payment.payer_msisdn:
         payers = _AIRTIME
     if payment.kind == _REDEEMED_KIND and payment.payee:  # at an agent; else the number has an account by now
         payees = _VOUCHER_PAID
-    if told.state in (_DONE, _RELEASED):
+    if details.state in (_DONE, _RELEASED):
         yield _Side(
-            "payer", payment.payer_msisdn, told.payer_language, payers, told.payer_available_minor, outcome.fee_minor,
-            outcome.commission_minor if payment.kind in _AGENT_IS_PAYER else 0,
+            "payer", payment.payer_msisdn, details.payer_language, payers, details.payer_available_minor,
+            outcome.fee_minor, outcome.commission_minor if payment.kind in _AGENT_IS_PAYER else 0,
         )  # fmt: skip
         yield _Side(
-            "payee", told.payee_msisdn, told.payee_language, payees, told.payee_available_minor,
+            "payee", details.payee_msisdn, details.payee_language, payees, details.payee_available_minor,
             outcome.payee_fee_minor, outcome.commission_minor if payment.kind in _AGENT_IS_PAYEE else 0,
         )  # fmt: skip
         return
-    payers, payees, balance = _of_another_end(told)
-    yield _Side("payer", payment.payer_msisdn, told.payer_language, payers, balance)
-    number = payment.payee if payment.kind == _VOUCHER_KIND else told.payee_msisdn
-    yield _Side("payee", number, told.payee_language, payees, None)
+    payers, payees, balance = _of_another_end(details)
+    yield _Side("payer", payment.payer_msisdn, details.payer_language, payers, balance)
+    number = payment.payee if payment.kind == _VOUCHER_KIND else details.payee_msisdn
+    yield _Side("payee", number, details.payee_language, payees, None)
 
 
-def _of_another_end(told: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
-    may_be_stopped = told.outcome.stop_until_ns > 0
-    if told.state == feed_pb2.PAYMENT_STATE_HELD and may_be_stopped:
+def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
+    may_be_stopped = details.outcome.stop_until_ns > 0
+    if details.state == feed_pb2.PAYMENT_STATE_HELD and may_be_stopped:
         return "", "", None  # the screen says it, and an SMS follows within seconds
-    if told.state == feed_pb2.PAYMENT_STATE_HELD:
-        by_us = told.outcome.status_name == "held_for_review"
-        payers, payees = _WHILE_RESERVED.get(told.payment.kind, (_UNDER_WAY, ""))
-        return (_HELD, "", told.payer_available_minor) if by_us else (payers, payees, told.payer_available_minor)
-    if told.state == feed_pb2.PAYMENT_STATE_CHALLENGED:
-        return _ASKED, "", None
-    if told.state == feed_pb2.PAYMENT_STATE_CANCELLED:
-        return _STOPPED if may_be_stopped else _FREED, "", told.payer_available_minor
-    if told.state == feed_pb2.PAYMENT_STATE_EXPIRED:
+    if details.state == feed_pb2.PAYMENT_STATE_HELD:
+        by_us = details.outcome.status_name == "held_for_review"
+        payers, payees = _WHILE_RESERVED.get(details.payment.kind, (_UNDER_WAY, ""))
+        return (_HELD, "", details.payer_available_minor) if by_us else (payers, payees, details.payer_available_minor)
+    if details.state == feed_pb2.PAYMENT_STATE_CHALLENGED:
+        return _CHALLENGE, "", None
+    if details.state == feed_pb2.PAYMENT_STATE_CANCELLED:
+        return _STOPPED if may_be_stopped else _FREED, "", details.payer_available_minor
+    if details.state == feed_pb2.PAYMENT_STATE_EXPIRED:
         return _FREED, "", None
-    if told.state == feed_pb2.PAYMENT_STATE_DECIDED:
+    if details.state == feed_pb2.PAYMENT_STATE_DECIDED:
         return "", "", None
-    if told.payment.kind == _BULK_KIND:
+    if details.payment.kind == _BULK_KIND:
         return "", "", None
-    return _TOLD_REFUSALS.get(told.outcome.status_name, ""), "", None
+    return _NOTIFIED_REFUSALS.get(details.outcome.status_name, ""), "", None
 
 
 def _text(event: feed_pb2.Event, side: _Side, words: Sentences, language: str, style: Style) -> str:
-    told, payment, outcome = event.payment, event.payment.payment, event.payment.outcome
+    details, payment, outcome = event.payment, event.payment.payment, event.payment.outcome
     to_payer = side.name == "payer"
     amount_minor, currency = outcome.amount_minor or payment.amount_minor, payment.currency
     if not to_payer and payment.kind == _ABROAD_KIND:  # at home it is the same, whatever fee or commission comes on top
-        amount_minor, currency = told.payee_amount_minor, told.payee_currency
-    name = outcome.payee_name if to_payer else told.payer_name
-    number = _payee_number(told) if to_payer else payment.payer_msisdn
+        amount_minor, currency = details.payee_amount_minor, details.payee_currency
+    name = outcome.payee_name if to_payer else details.payer_name
+    number = _payee_number(details) if to_payer else payment.payer_msisdn
     fields = {
         "receipt": outcome.receipt,
         "amount": money(amount_minor, currency),
         "name": shortened(name or national(number), NAME_SEPTETS_MAX),
         "number": national(number) if name else "",
         "reference": payment.reference,
-        "left": money(told.payer_left_today_minor, payment.currency),
+        "left": money(details.payer_left_today_minor, payment.currency),
         **moment(event.timestamp_ns, language, style),
     }
     if to_payer and payment.kind in (_AIRTIME_KIND, _VOUCHER_KIND):
         fields["number"] = national(payment.payee)
     if payment.kind == _ABROAD_KIND:
         fields["number"] = f"+{number}"
-        fields["gets"] = money(told.payee_amount_minor, told.payee_currency)
+        fields["gets"] = money(details.payee_amount_minor, details.payee_currency)
     parts = [words(side.sentence).format(**fields)]
-    if side.sentence == _ASKED_BACK:
-        parts.append(dial(_TO_GIVE_BACK, RETURN_A_PAYMENT, told.return_number, words, style))
+    if side.sentence == _WANTED_BACK:
+        parts.append(dial(_TO_GIVE_BACK, RETURN_A_PAYMENT, details.return_number, words, style))
     if side.available_minor is not None:
         balance = money(side.available_minor, currency)
         parts.append(words(_BALANCE).format(brand=style.brand, balance=balance))
-    if (to_payer and told.state in (_DONE, _RELEASED)) or side.fee_minor:
+    if (to_payer and details.state in (_DONE, _RELEASED)) or side.fee_minor:
         parts.append(words(_COST).format(fee=money(side.fee_minor, currency)))
     if side.commission_minor:
         parts.append(words(_COMMISSION).format(commission=money(side.commission_minor, currency)))
-    if to_payer and payment.kind in _AGENT_IS_PAYER and told.payer_available_minor < amount_minor:
+    if to_payer and payment.kind in _AGENT_IS_PAYER and details.payer_available_minor < amount_minor:
         parts.append(words(_LOW_FLOAT))
     return shortened(" ".join(" ".join(parts).split()), TEXT_SEPTETS_MAX)
 
 
-def _payee_number(told: feed_pb2.PaymentEvent) -> str:
-    kind = told.payment.kind
+def _payee_number(details: feed_pb2.PaymentEvent) -> str:
+    kind = details.payment.kind
     by_handle = kind in (payments_pb2.PAYMENT_KIND_PAY_TILL, payments_pb2.PAYMENT_KIND_PAY_BILL) or kind in (8, 9)
-    return told.payment.payee if by_handle or not told.payee_msisdn else told.payee_msisdn
+    return details.payment.payee if by_handle or not details.payee_msisdn else details.payee_msisdn

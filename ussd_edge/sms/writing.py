@@ -32,7 +32,7 @@ def moment(timestamp_ns: int, language: str, style: Style) -> dict[str, str]:
 
 
 def dial(sentence: str, journey: Journey, number: int, words: Sentences, style: Style) -> str:
-    """What leads to the PIN at once."""
+    """The sentence with a code to dial that leads straight to the PIN prompt."""
     code = "*".join((style.service_code.rstrip("#"), *path_to(journey), str(number)))
     return f" {words(sentence).format(code=f'{code}#')}" if style.service_code else ""
 

@@ -130,8 +130,8 @@ def _check_operations(operations: Records, log: Records, ids: Ids, verdict: Verd
     _check_failed(operations, ids, there, verdict)
     found = np.flatnonzero(there)
     _compare(operations, log, found, rows[found], CONTENT, Rule.CONTENT_DIFFERS, verdict)
-    told = np.flatnonzero(acknowledged & there)
-    _compare(operations, log, told, rows[told], RESULT, Rule.ANSWER_DIFFERS, verdict)
+    answered_rows = np.flatnonzero(acknowledged & there)
+    _compare(operations, log, answered_rows, rows[answered_rows], RESULT, Rule.ANSWER_DIFFERS, verdict)
     _check_retries(operations, ids, np.flatnonzero(acknowledged), verdict)
     unanswered = np.zeros(ids.count, dtype=bool)
     unanswered[ids.of_operation[operations["outcome"] == Outcome.UNKNOWN]] = True
@@ -161,15 +161,15 @@ def _compare(
             verdict.add(rule, f"{transfer}: {name} is {sent[at]} for the client, {stored[at]} in the log")
 
 
-def _check_retries(operations: Records, ids: Ids, told: Ints, verdict: Verdict) -> None:
+def _check_retries(operations: Records, ids: Ids, answered_rows: Ints, verdict: Verdict) -> None:
     """All answers about one id are the same, also when no node has it any more."""
     first = np.full(ids.count, -1, dtype=np.int64)
-    numbers = ids.of_operation[told]
-    first[numbers[::-1]] = told[::-1]
-    again = np.flatnonzero(first[numbers] != told)
-    mine, before = operations[list(RESULT)][told[again]], operations[list(RESULT)][first[numbers[again]]]
+    numbers = ids.of_operation[answered_rows]
+    first[numbers[::-1]] = answered_rows[::-1]
+    again = np.flatnonzero(first[numbers] != answered_rows)
+    mine, before = operations[list(RESULT)][answered_rows[again]], operations[list(RESULT)][first[numbers[again]]]
     for at in np.flatnonzero(mine != before).tolist():
-        verdict.add(Rule.RETRY_DIFFERS, f"transfer {id_at(operations, int(told[again[at]])):032x}")
+        verdict.add(Rule.RETRY_DIFFERS, f"transfer {id_at(operations, int(answered_rows[again[at]])):032x}")
 
 
 def _check_phantoms(evidence: Evidence, log: Records, ids: Ids, verdict: Verdict) -> None:
@@ -203,8 +203,8 @@ def _spans(operations: Records, ids: Ids) -> tuple[Ints, Ints]:
     invoked_ns = np.full(ids.count, NEVER_NS, dtype=np.int64)
     completed_ns = np.full(ids.count, NEVER_NS, dtype=np.int64)
     np.minimum.at(invoked_ns, ids.of_operation, operations["invoked_ns"])
-    told = operations["outcome"] == Outcome.ACKNOWLEDGED
-    np.minimum.at(completed_ns, ids.of_operation[told], operations["completed_ns"][told])
+    acknowledged = operations["outcome"] == Outcome.ACKNOWLEDGED
+    np.minimum.at(completed_ns, ids.of_operation[acknowledged], operations["completed_ns"][acknowledged])
     invoked_ns[invoked_ns == NEVER_NS] = 0
     return invoked_ns, completed_ns
 

@@ -79,13 +79,13 @@ class Books:
         if self._first.setdefault(row[0], row) is row:
             self._seen[row[0]] = OK if status in GOOD else status
 
-    def used_ids(self, rows: list[Row], told: list[int]) -> list[Expected] | None:
-        """The answers to a chain of which an id was used before, None = all are new. The log has not all of a transfer:
-        where what it has is the same, either status may be right, and `told` says which the node has chosen."""
+    def used_ids(self, rows: list[Row], statuses: list[int]) -> list[Expected] | None:
+        """The expected results of a chain that reuses an id; None = all its ids are new. The log lacks some fields of a
+        transfer, so where the logged fields match, either status may be right: `statuses` has the node's choice."""
         if not any(row[0] in self._first for row in rows):
             return None
         answers: list[Expected] = []
-        for row, status in zip(rows, told, strict=True):
+        for row, status in zip(rows, statuses, strict=True):
             first = self._first.get(row[0])
             right = CHAIN_FAILED if first is None else ID_USED
             if first is not None and _sent(first) == _sent(row) and status in OF_USED_IDS:
@@ -142,8 +142,8 @@ class Replayed:
 class _TimeOuts:
     """The nodes' time-outs against those that are due, in the order of time and place."""
 
-    def __init__(self, books: Books, expired: Records, told: Replayed) -> None:
-        self._books, self._told = books, told
+    def __init__(self, books: Books, expired: Records, replayed: Replayed) -> None:
+        self._books, self._replayed = books, replayed
         self._listed: list[tuple[int, int, int, int]] = expired.tolist()
         self._next = 0
         self._due: list[tuple[int, int, int]] = []  # when, place of the pending transfer, its id
@@ -190,18 +190,18 @@ class _TimeOuts:
         for account in (held.debit, held.credit):
             balance = books.balance_minor[account]
             state = (account, order_at(position), balance, balance - books.reserved_minor[account])
-            self._told.timed_out.append(state)
+            self._replayed.timed_out.append(state)
 
     def _wrong(self, text: str) -> None:
-        self._told.wrong_time_outs.append(text)
+        self._replayed.wrong_time_outs.append(text)
 
 
 def replay(books: Books, log: Records, expired: Records) -> Replayed:
     """Decides the ordered log again."""
-    told = Replayed()
-    time_outs = _TimeOuts(books, expired, told)
+    replayed = Replayed()
+    time_outs = _TimeOuts(books, expired, replayed)
     flags, timeouts_s = _as_decided(log)
-    rows, expected = _rows(log, flags), told.expected
+    rows, expected = _rows(log, flags), replayed.expected
     flags_of, positions, times = flags.tolist(), log["position"].tolist(), log["timestamp_ns"].tolist()
     for account in {*log["debit_account"].tolist(), *log["credit_account"].tolist()}:
         books.open(account)
@@ -229,7 +229,7 @@ def replay(books: Books, log: Records, expired: Records) -> Replayed:
                 time_outs.wait(rows[row][0], order, times[row] + int(timeouts_s[row]) * _SECOND_NS)
         at = end + 1
     time_outs.upto(_NEVER, 0)
-    return told
+    return replayed
 
 
 def _as_decided(log: Records) -> tuple[Records, Records]:
@@ -257,9 +257,9 @@ def _sent(row: Row) -> Row:
     return (*row[:4], row[4] & 0xFFFF, row[5])
 
 
-def _chain(books: Books, rows: list[Row], told: list[int]) -> list[Expected]:
+def _chain(books: Books, rows: list[Row], statuses: list[int]) -> list[Expected]:
     """All or none."""
-    used = books.used_ids(rows, told)
+    used = books.used_ids(rows, statuses)
     if used is not None:
         for row, answer in zip(rows, used, strict=True):
             books.remember(row, answer[0])

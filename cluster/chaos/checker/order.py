@@ -45,9 +45,9 @@ def _latest_before(invoked_ns: Ints) -> Ints:
 def check_terms(evidence: Evidence, verdict: Verdict) -> None:
     """Nobody answers under a term when a later one has answered before; and the log's terms never go back."""
     operations = evidence.operations
-    told = operations["outcome"] == Outcome.ACKNOWLEDGED
+    acknowledged = operations["outcome"] == Outcome.ACKNOWLEDGED
     term, invoked_ns, completed_ns = (
-        np.concatenate([operations[name][told], evidence.reads[name]])
+        np.concatenate([operations[name][acknowledged], evidence.reads[name]])
         for name in ("term", "invoked_ns", "completed_ns")
     )
     by_completion = np.argsort(completed_ns, kind="stable")
@@ -57,7 +57,7 @@ def check_terms(evidence: Evidence, verdict: Verdict) -> None:
     for at in np.flatnonzero(needed > term).tolist():
         text = f"term {term[at]}, though one of term {needed[at]} had come before it was asked"
         verdict.add(Rule.TERM_WENT_BACK, text)
-    first = told & (operations["repeated"] == 0)
+    first = acknowledged & (operations["repeated"] == 0)
     position, term = (operations[name][first].astype(np.int64) for name in ("position", "term"))
     by_position = np.argsort(position, kind="stable")
     position, term = position[by_position], term[by_position]

@@ -1,4 +1,4 @@
-"""What the judgement of payments takes, and what it says: who was told what, each node's events, balances, problems."""
+"""Input and output of the payments checker: clients' attempts, each node's events, balances, problems."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class PaymentRule(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class Attempt:
     """One attempt of a person and its answer; amounts in minor units, 0 where there was no answer."""
 
     payment_id: int
@@ -86,8 +86,8 @@ class Told:
 
 
 @dataclass(frozen=True, slots=True)
-class ToldStop:
-    """One attempt to stop a payment and what was told of it."""
+class StopAttempt:
+    """One attempt to stop a payment, and its answer."""
 
     payment_id: int
     outcome: Outcome
@@ -131,12 +131,12 @@ class PaymentEvidence:
     """`own`: accounts that nobody else pays from or to, with what they held before; `holds`: what they hold after;
     `reserved`: what those have reserved in the end that are looked at for it."""
 
-    told: Sequence[Told]
+    attempts: Sequence[Attempt]
     seen: Mapping[str, Sequence[Seen]]  # by node
     own: Mapping[int, int] = field(default_factory=dict)
     holds: Mapping[int, int] = field(default_factory=dict)
     rows: Sequence[Row] = ()
-    stops: Sequence[ToldStop] = ()
+    stops: Sequence[StopAttempt] = ()
     reserved: Mapping[int, int] = field(default_factory=dict)
 
 

@@ -18,12 +18,12 @@ from cluster.chaos.checker.payment_evidence import (
     REMITTANCE,
     REVERSAL,
     VOUCHER,
+    Attempt,
     PaymentEvidence,
     PaymentRule,
     PaymentVerdict,
     Seen,
     State,
-    Told,
     named,
 )
 from cluster.chaos.checker.records import Outcome
@@ -39,14 +39,14 @@ def check_payments(evidence: PaymentEvidence) -> PaymentVerdict:
     for node, events in evidence.seen.items():
         if list(events) != list(seen):
             verdict.add(PaymentRule.NODES_DIFFER, f"{first_node} has {len(seen)} events, {node} has {len(events)}")
-    asked, decided = _decided(seen, verdict)
-    _check_told(evidence, asked, decided, verdict)
+    challenged, decided = _decided(seen, verdict)
+    _check_attempts(evidence, challenged, decided, verdict)
     ends = _check_ends(seen, decided, verdict)
     moved = {one.payment_id for one in seen if one.state in MOVES and not one.repeated}
     ended = {number for number, end in ends.items() if end in (State.CANCELLED, State.EXPIRED)}
     check_stops(evidence, decided, ends, verdict)
     check_reserved(evidence, decided, ends, verdict)
-    check_questions(evidence, asked, decided, verdict)
+    check_questions(evidence, challenged, decided, verdict)
     _check_reversals(decided, ended, verdict)
     _check_vouchers(decided, moved, verdict)
     _check_requests(evidence, decided, ended, verdict)
@@ -57,63 +57,63 @@ def check_payments(evidence: PaymentEvidence) -> PaymentVerdict:
 
 def _decided(seen: Sequence[Seen], verdict: PaymentVerdict) -> tuple[dict[int, Seen], dict[int, Seen]]:
     """The questions that were asked, and the first decision about each payment: without one, or after its answer."""
-    asked: dict[int, Seen] = {}
+    challenged: dict[int, Seen] = {}
     decided: dict[int, Seen] = {}
     receipts: dict[str, int] = {}
     for one in seen:
         if one.repeated or one.state in ENDS:
             continue
-        before = asked if one.state is State.CHALLENGED else decided
-        if one.payment_id in before or (before is asked and one.payment_id in decided):
-            is_answer = before is decided and one.payment_id in asked
+        before = challenged if one.state is State.CHALLENGED else decided
+        if one.payment_id in before or (before is challenged and one.payment_id in decided):
+            is_answer = before is decided and one.payment_id in challenged
             verdict.add(PaymentRule.ANSWERED_TWICE if is_answer else PaymentRule.DECIDED_TWICE, named(one))
             continue
         before[one.payment_id] = one
         if one.receipt and receipts.setdefault(one.receipt, one.payment_id) != one.payment_id:
             verdict.add(PaymentRule.RECEIPT_TWICE, f"{one.receipt} of {named(one)}")
-    return asked, decided
+    return challenged, decided
 
 
-def _check_told(
-    evidence: PaymentEvidence, asked: Mapping[int, Seen], decided: Mapping[int, Seen], verdict: PaymentVerdict
+def _check_attempts(
+    evidence: PaymentEvidence, challenged: Mapping[int, Seen], decided: Mapping[int, Seen], verdict: PaymentVerdict
 ) -> None:
-    by_id: dict[int, list[Told]] = defaultdict(list)
-    for told in evidence.told:
-        by_id[told.payment_id].append(told)
+    by_id: dict[int, list[Attempt]] = defaultdict(list)
+    for attempt in evidence.attempts:
+        by_id[attempt.payment_id].append(attempt)
     for number, attempts in by_id.items():
         questions = [one for one in attempts if one.status == CHALLENGED]
         answers = [one for one in attempts if one.outcome is Outcome.ACKNOWLEDGED and one.status != CHALLENGED]
-        _check_same(number, questions, asked.get(number), verdict)
+        _check_same(number, questions, challenged.get(number), verdict)
         _check_same(number, answers, decided.get(number), verdict)
-        stored = decided.get(number) or asked.get(number)
+        stored = decided.get(number) or challenged.get(number)
         if stored is not None and all(one.outcome is Outcome.NOT_APPLIED for one in attempts):
             verdict.add(PaymentRule.FAILED_BUT_DONE, named(stored))
-    for stored in (*asked.values(), *decided.values()):
+    for stored in (*challenged.values(), *decided.values()):
         if stored.payment_id not in by_id and stored.kind != BULK and stored.payer in evidence.own:
             verdict.add(PaymentRule.PHANTOM, named(stored))
 
 
-def _check_same(number: int, told: Sequence[Told], stored: Seen | None, verdict: PaymentVerdict) -> None:
-    """All that was told of one question, or of one payment, and what the log has of it."""
-    if any(_answer(one) != _answer(told[0]) for one in told):
-        verdict.add(PaymentRule.RETRY_DIFFERS, f"payment {number:032x}: {sorted({one.status for one in told})}")
-    if stored is None and any(one.receipt or one.status == CHALLENGED for one in told):
-        verdict.add(PaymentRule.LOST, f"payment {number:032x}, told {told[0].status} {told[0].receipt}")
+def _check_same(number: int, attempts: Sequence[Attempt], stored: Seen | None, verdict: PaymentVerdict) -> None:
+    """All answers about one challenge or payment must agree with each other and with the log."""
+    if any(_answer(one) != _answer(attempts[0]) for one in attempts):
+        verdict.add(PaymentRule.RETRY_DIFFERS, f"payment {number:032x}: {sorted({one.status for one in attempts})}")
+    if stored is None and any(one.receipt or one.status == CHALLENGED for one in attempts):
+        verdict.add(PaymentRule.LOST, f"payment {number:032x}, told {attempts[0].status} {attempts[0].receipt}")
     if stored is not None:
-        for one in told[:1]:
+        for one in attempts[:1]:
             _check_answer(one, stored, verdict)
 
 
-def _answer(one: Told) -> tuple[str, int, int, str]:
+def _answer(one: Attempt) -> tuple[str, int, int, str]:
     return one.status, one.amount_minor, one.fee_minor, one.receipt
 
 
-def _check_answer(told: Told, stored: Seen, verdict: PaymentVerdict) -> None:
+def _check_answer(attempt: Attempt, stored: Seen, verdict: PaymentVerdict) -> None:
     has = (stored.status, stored.amount_minor, stored.fee_minor, stored.receipt)
-    if _answer(told) != has or told.kind != stored.kind:
-        verdict.add(PaymentRule.ANSWER_DIFFERS, f"{named(stored)}: told {_answer(told)}, has {has}")
-    if told.kind == REMITTANCE and stored.state is State.DONE and told.quoted_minor != stored.arrived_minor:
-        text = f"{named(stored)}: quoted {told.quoted_minor}, arrived {stored.arrived_minor}"
+    if _answer(attempt) != has or attempt.kind != stored.kind:
+        verdict.add(PaymentRule.ANSWER_DIFFERS, f"{named(stored)}: told {_answer(attempt)}, has {has}")
+    if attempt.kind == REMITTANCE and stored.state is State.DONE and attempt.quoted_minor != stored.arrived_minor:
+        text = f"{named(stored)}: quoted {attempt.quoted_minor}, arrived {stored.arrived_minor}"
         verdict.add(PaymentRule.CROSSED_DIFFERS, text)
 
 
@@ -167,7 +167,7 @@ def _check_vouchers(decided: Mapping[int, Seen], moved: set[int], verdict: Payme
 def _check_requests(
     evidence: PaymentEvidence, decided: Mapping[int, Seen], ended: set[int], verdict: PaymentVerdict
 ) -> None:
-    request_of = {one.payment_id: one.request for one in evidence.told if one.request}
+    request_of = {one.payment_id: one.request for one in evidence.attempts if one.request}
     paid = Counter(one.original or request_of.get(one.payment_id, 0) for one in _taking(decided, ended, PAY_REQUEST))
     for number, times in paid.items():
         if number and times > 1:
@@ -175,13 +175,13 @@ def _check_requests(
 
 
 def _check_batches(evidence: PaymentEvidence, decided: Mapping[int, Seen], verdict: PaymentVerdict) -> None:
-    told = Counter((row.payee, row.amount_minor) for row in evidence.rows if row.paid)
+    reported = Counter((row.payee, row.amount_minor) for row in evidence.rows if row.paid)
     done = Counter(
         (one.payee, one.amount_minor) for one in decided.values() if one.kind == BULK and one.state is State.DONE
     )
-    for key in {*told, *done}:
-        if told[key] != done[key]:
-            text = f"{key[1]} to account {key[0]}: told {told[key]} times, done {done[key]}"
+    for key in {*reported, *done}:
+        if reported[key] != done[key]:
+            text = f"{key[1]} to account {key[0]}: told {reported[key]} times, done {done[key]}"
             verdict.add(PaymentRule.BATCH_DIFFERS, text)
 
 

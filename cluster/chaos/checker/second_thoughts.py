@@ -19,7 +19,7 @@ from cluster.chaos.checker.payment_evidence import (
     PaymentVerdict,
     Seen,
     State,
-    ToldStop,
+    StopAttempt,
     named,
 )
 from cluster.chaos.checker.records import Outcome
@@ -28,15 +28,15 @@ from cluster.chaos.checker.records import Outcome
 def check_stops(
     evidence: PaymentEvidence, decided: Mapping[int, Seen], ends: Mapping[int, State], verdict: PaymentVerdict
 ) -> None:
-    stops: dict[int, list[ToldStop]] = defaultdict(list)
+    stops: dict[int, list[StopAttempt]] = defaultdict(list)
     for stop in evidence.stops:
         stops[stop.payment_id].append(stop)
     for number, attempts in stops.items():
-        told = {stop.status for stop in attempts if stop.outcome is Outcome.ACKNOWLEDGED}
+        statuses = {stop.status for stop in attempts if stop.outcome is Outcome.ACKNOWLEDGED}
         end = ends.get(number)
-        if STOPPED in told and end is not State.CANCELLED:
+        if STOPPED in statuses and end is not State.CANCELLED:
             verdict.add(PaymentRule.STOP_UNDONE, f"payment {number:032x}: {_ended(end)}")
-        if TOO_LATE in told and end is not State.RELEASED:
+        if TOO_LATE in statuses and end is not State.RELEASED:
             verdict.add(PaymentRule.STOP_LIED, f"payment {number:032x}: {_ended(end)}")
     for number, one in decided.items():
         if one.status != MAY_BE_STOPPED or one.payer not in evidence.own:
@@ -67,13 +67,13 @@ def check_reserved(
 
 
 def check_questions(
-    evidence: PaymentEvidence, asked: Mapping[int, Seen], decided: Mapping[int, Seen], verdict: PaymentVerdict
+    evidence: PaymentEvidence, challenged: Mapping[int, Seen], decided: Mapping[int, Seen], verdict: PaymentVerdict
 ) -> None:
     given: dict[int, set[str]] = defaultdict(set)
-    for told in evidence.told:
-        if told.answer and told.outcome is not Outcome.NOT_APPLIED:
-            given[told.payment_id].add(told.answer)
-    for number, question in asked.items():
+    for attempt in evidence.attempts:
+        if attempt.answer and attempt.outcome is not Outcome.NOT_APPLIED:
+            given[attempt.payment_id].add(attempt.answer)
+    for number, question in challenged.items():
         followed = decided.get(number)
         if followed is None or question.payer not in evidence.own:
             continue  # what moved without being decided is in no balance

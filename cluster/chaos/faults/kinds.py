@@ -14,7 +14,7 @@ Strike = Callable[[Ground], None]
 @dataclass(frozen=True, slots=True)
 class Fault:
     name: str
-    says: str
+    description: str
     needs: tuple[Need, ...]
     strike: Strike
     in_mix: bool

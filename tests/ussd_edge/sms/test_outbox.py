@@ -17,11 +17,11 @@ from kibubu_client import InvalidRequestError
 from tests.service.books import Books, open_books
 from tests.service.one_node import START_NS
 from ussd_edge.catalogues import load_sentences
-from ussd_edge.sms.book import Book, BookError
 from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.outbox import Outbox, OutboxSettings, pause_s
 from ussd_edge.sms.places import place_at
 from ussd_edge.sms.seam import Sms, SmsFailedError, SmsRefusedError
+from ussd_edge.sms.store import OutboxStore, OutboxStoreError
 from ussd_edge.sms.texts import Style
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
@@ -78,7 +78,7 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @contextlib.asynccontextmanager
 async def running(
-    books: Books, book: Book, gateway: Gateway, ahead_ns: int = 0, **settings: object
+    books: Books, book: OutboxStore, gateway: Gateway, ahead_ns: int = 0, **settings: object
 ) -> AsyncIterator[CollectorRegistry]:
     registry = CollectorRegistry()
     chosen = OutboxSettings(Style(), **({"from_beginning": True} | settings))  # type: ignore[arg-type]
@@ -99,7 +99,7 @@ def value(registry: CollectorRegistry, name: str, **labels: str) -> float:
 
 
 async def test_both_parties_get_a_text_with_names_and_balances(books: Books, tmp_path: Path) -> None:
-    gateway, book = Gateway(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     async with running(books, book, gateway) as registry:
         outcome = await books.pay(1)
         first, second = sorted(await gateway.until(2), key=lambda sms: sms.id, reverse=True)
@@ -114,7 +114,7 @@ async def test_both_parties_get_a_text_with_names_and_balances(books: Books, tmp
 
 
 async def test_what_fails_is_tried_again_and_what_is_refused_is_not(books: Books, tmp_path: Path) -> None:
-    gateway, book = Gateway(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     busy, never, broken = SmsFailedError("busy"), SmsRefusedError("no such number"), RuntimeError("JOHN DOE")
     gateway.failures = [busy, never, broken, busy]
     books.now_ns = START_NS
@@ -136,7 +136,7 @@ async def test_killed_at_any_moment_it_forgets_nothing(books: Books, tmp_path: P
         await books.pay(number)
     path = tmp_path / "outbox.sqlite"
     gateway = Gateway()
-    book = Book(path)
+    book = OutboxStore(path)
     gateway.is_down = True
     async with running(books, book, gateway):
         while len(gateway.tried) < 10:  # attempts may be the same text's: its pause is over within the millisecond
@@ -144,7 +144,7 @@ async def test_killed_at_any_moment_it_forgets_nothing(books: Books, tmp_path: P
     assert book.waiting == 10
     cursor = book.cursor
     book.close()
-    again = Book(path)
+    again = OutboxStore(path)
     assert again.cursor == cursor
     assert again.waiting == 10
     books.now_ns += 3_600 * 10**9
@@ -162,7 +162,7 @@ async def test_a_new_outbox_begins_with_today_unless_told_otherwise(
 ) -> None:
     monkeypatch.setattr("node.service.feed.servicer.FEED_HEARTBEAT_S", 0.02)
     await books.pay(1)
-    gateway, book = Gateway(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     async with running(books, book, gateway, from_beginning=False):
         while book.cursor is None:
             await asyncio.sleep(0.005)
@@ -177,7 +177,7 @@ async def test_old_news_is_not_told(books: Books, tmp_path: Path) -> None:
     await books.pay(1)
     books.now_ns += 2 * 86_400 * 10**9
     await books.pay(2)
-    gateway, book = Gateway(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     async with running(books, book, gateway) as registry:
         assert {sms.made_ns for sms in await gateway.until(2)} == {books.node.store.last_timestamp_ns}
         while book.waiting:
@@ -195,7 +195,7 @@ async def test_a_wrong_clock_throws_nothing_away(books: Books, tmp_path: Path, m
     """Of this machine: 25 hours ahead. Before a node was heard nobody knows, and the text waits."""
     monkeypatch.setattr("node.service.feed.servicer.FEED_HEARTBEAT_S", 0.02)
     await books.pay(1)
-    gateway, book = Gateway(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     waits = Sms("1.0.payer", "254712000003", "hello", books.now_ns)
     book.take_in(1, 0, [waits])
     async with running(books, book, gateway, ahead_ns=25 * 3_600 * 10**9) as registry:
@@ -211,7 +211,7 @@ async def test_a_slow_answer_holds_one_sender_only(books: Books, tmp_path: Path)
                 await asyncio.Event().wait()
             await super().send(sms)
 
-    gateway, book = Slow(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Slow(), OutboxStore(tmp_path / "outbox.sqlite")
     texts = [Sms(str(number), f"25471200000{number % 9}", "x", books.now_ns) for number in range(90)]
     book.take_in(books.node.store.applied_position + 1, 0, texts)
     async with running(books, book, gateway, senders=2):
@@ -226,7 +226,7 @@ async def test_a_new_outbox_may_begin_at_a_time(books: Books, tmp_path: Path, mo
         books.now_ns += 60 * 10**9
         await books.pay(number)
     from_ns = books.now_ns - 61 * 10**9  # the last two
-    gateway, book = Gateway(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     async with running(books, book, gateway, from_beginning=False, from_ns=from_ns):
         assert min(sms.made_ns for sms in await gateway.until(4)) >= from_ns
     book.close()
@@ -236,7 +236,7 @@ async def test_a_new_outbox_may_begin_at_a_time(books: Books, tmp_path: Path, mo
 
 
 async def test_an_outbox_that_hears_no_node_says_since_when(books: Books, tmp_path: Path) -> None:
-    gateway, book = Gateway(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     async with running(books, book, gateway) as registry:
         began_s = value(registry, "kibubu_sms_feed_heard_timestamp_seconds")
         assert began_s > 0  # also where no node ever answers
@@ -255,7 +255,7 @@ async def test_no_more_is_read_than_can_wait(books: Books, tmp_path: Path, monke
     monkeypatch.setattr("node.service.feed.events.FEED_EVENTS_IN_PAGE_MAX", 1)
     for number in range(1, 9):
         await books.pay(number)
-    gateway, book = Gateway(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     gateway.failures = [SmsFailedError("down")] * 40
     most = 0
     async with running(books, book, gateway):
@@ -269,19 +269,19 @@ async def test_no_more_is_read_than_can_wait(books: Books, tmp_path: Path, monke
 
 def test_a_text_is_taken_in_once_and_a_file_has_one_owner(tmp_path: Path) -> None:
     path = tmp_path / "outbox.sqlite"
-    book = Book(path)
+    book = OutboxStore(path)
     assert book.cursor is None
     for _ in range(2):
         book.take_in(8, 1, [Sms("7.0.payer", "254712000001", "hello", 5)])
     assert (book.cursor, book.waiting) == ((8, 1), 1)
-    with pytest.raises(BookError, match="locked"):
-        Book(path)
+    with pytest.raises(OutboxStoreError, match="locked"):
+        OutboxStore(path)
     book.settle(["7.0.payer"], [])
     assert book.waiting == 0
     book.close()
     (tmp_path / "other").write_text("no database, but long enough to be looked at as one", encoding="utf-8")
-    with pytest.raises(BookError, match="not a database"):
-        Book(tmp_path / "other")
+    with pytest.raises(OutboxStoreError, match="not a database"):
+        OutboxStore(tmp_path / "other")
 
 
 def test_no_other_user_reads_what_people_are_told(tmp_path: Path) -> None:
@@ -290,7 +290,7 @@ def test_no_other_user_reads_what_people_are_told(tmp_path: Path) -> None:
     before = os.umask(0)
     try:
         for _ in range(2):
-            book = Book(path)
+            book = OutboxStore(path)
             book.take_in(8, 1, [Sms("7.0.payer", "254712000001", "Balance 9,493.00", 5)])
             files = list(tmp_path.iterdir())
             assert any(b"9,493.00" in file.read_bytes() for file in files if file.name.endswith("-wal"))
@@ -312,7 +312,7 @@ def test_pauses_grow_to_a_maximum(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_an_edge_s_certificate_reads_no_feed(books: Books, tmp_path: Path) -> None:
-    book = Book(tmp_path / "outbox.sqlite")
+    book = OutboxStore(tmp_path / "outbox.sqlite")
     async with books.client("edge") as client:
         settings = OutboxSettings(Style(), from_beginning=True)
         outbox = Outbox(client, book, Gateway(), WORDS_OF, settings, Metrics(CollectorRegistry()))
@@ -324,7 +324,7 @@ async def test_an_edge_s_certificate_reads_no_feed(books: Books, tmp_path: Path)
 
 async def test_after_a_restore_it_goes_on_by_itself(books: Books, tmp_path: Path) -> None:
     """Neither silent nor telling anybody of payments that are gone."""
-    gateway, book = Gateway(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     first = await books.pay(1)
     gone = Sms(f"{first.position + 7}.0.payee", "254712000002", "You have received", books.now_ns)
     kept = Sms(f"{first.position}.9.payee", "254712000002", "of the backup, and not sent yet", books.now_ns)
@@ -340,7 +340,7 @@ async def test_after_a_restore_it_goes_on_by_itself(books: Books, tmp_path: Path
 
 async def test_where_only_people_know_how_to_go_on_it_says_so(books: Books, tmp_path: Path) -> None:
     """An older release has restored the ledger: its positions are given again."""
-    book = Book(tmp_path / "outbox.sqlite")
+    book = OutboxStore(tmp_path / "outbox.sqlite")
     book.take_in(books.node.store.applied_position + 40, 0, [])
     async with books.client("outbox") as client:
         settings = OutboxSettings(Style())
@@ -353,7 +353,7 @@ async def test_where_only_people_know_how_to_go_on_it_says_so(books: Books, tmp_
 async def test_a_full_book_is_sent_after_a_start(books: Books, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Reading waits for sending, and sending for the first word of the nodes alone."""
     monkeypatch.setattr("ussd_edge.sms.outbox.WAITING_MAX", 1)
-    gateway, book = Gateway(), Book(tmp_path / "outbox.sqlite")
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
     place = books.node.store.applied_position + 1
     book.take_in(place, 0, [Sms(f"{place - 1}.0.payee", "254712000002", "You have received", books.now_ns)])
     async with running(books, book, gateway):

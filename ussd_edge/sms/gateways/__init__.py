@@ -1,1 +1,1 @@
-"""One small file each."""
+"""The SMS gateways, one file each."""

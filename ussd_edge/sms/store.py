@@ -25,19 +25,19 @@ CREATE INDEX IF NOT EXISTS too_old_by_time ON too_old (made_ns);
 _TEXT = "id, msisdn, text, made_ns"
 
 
-class BookError(Exception):
+class OutboxStoreError(Exception):
     """The file cannot be opened, or another outbox has it."""
 
 
 def _close_to_others(path: Path) -> None:
-    """They hold what people are told. SQLite gives those that it makes the mode of the first."""
+    """Makes the files private: they hold customers' texts. SQLite gives new side files the mode of the main one."""
     path.touch(mode=0o600)
     for file in (path, *(path.with_name(path.name + end) for end in ("-wal", "-shm", "-journal"))):
         if file.exists():
             file.chmod(0o600)
 
 
-class Book:
+class OutboxStore:
     def __init__(self, path: Path) -> None:
         try:
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -48,7 +48,7 @@ class Book:
             self._db.execute("PRAGMA synchronous = FULL")
             self._db.executescript(f"BEGIN IMMEDIATE; {_SCHEMA} COMMIT;")
         except (sqlite3.Error, OSError) as error:
-            raise BookError(f"{path}: {error}") from error
+            raise OutboxStoreError(f"{path}: {error}") from error
 
     def close(self) -> None:
         self._db.close()
@@ -60,7 +60,7 @@ class Book:
         return (row[0], row[1]) if row else None
 
     def take_in(self, position: int, offset: int, texts: Sequence[Sms]) -> None:
-        """What was read up to there, and how far that is."""
+        """Stores new texts together with the cursor up to which the feed was read."""
         rows = [(sms.id, sms.msisdn, sms.text, sms.made_ns) for sms in texts]
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
@@ -73,7 +73,7 @@ class Book:
         return [(Waiting(Sms(*row[:4]), row[4]), row[5]) for row in rows]
 
     def go_back(self, position: int) -> int:
-        """What was read from there on is not in the books any more, so nobody is told of it: how many texts that is."""
+        """After a restore: drops the texts from this position on, and returns how many of them were waiting."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             gone = self._db.execute("DELETE FROM waiting WHERE CAST(id AS INTEGER) >= ?", (position,))
@@ -82,7 +82,7 @@ class Book:
         return gone.rowcount
 
     def settle(self, done: Sequence[str], again: Sequence[tuple[str, int]], too_old: Sequence[str] = ()) -> None:
-        """Ids that need no more, ids with the time at which they are tried again, and ids that are kept unsent."""
+        """`done` are deleted, `again` are retried at the given time, `too_old` are kept unsent."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             self._db.executemany(
@@ -95,7 +95,7 @@ class Book:
             )
 
     def bring_back(self, since_ns: int, limit: int) -> list[Waiting]:
-        """Texts that were too old and are not any more, since an older age is allowed by now: they wait again."""
+        """Queues again the texts that were too old, but are within an age limit that has been raised."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             rows = self._db.execute(
@@ -108,7 +108,7 @@ class Book:
         return [Waiting(Sms(*row[1:])) for row in rows]
 
     def forget_too_old(self, before_ns: int) -> None:
-        """Those of payments made before, and all but the newest TOO_OLD_KEPT_MAX."""
+        """Deletes the unsent texts from before this time, and all but the newest TOO_OLD_KEPT_MAX."""
         self._db.execute(
             "DELETE FROM too_old WHERE made_ns < ? OR number <= (SELECT max(number) FROM too_old) - ?",
             (before_ns, TOO_OLD_KEPT_MAX),
