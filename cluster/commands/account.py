@@ -17,8 +17,7 @@ from cluster.operations import proposals
 from cluster.operations.accounts import AccountNameError, find_account, handle_of
 from cluster.setup.config_files import OPERATOR
 from cluster.vocabulary import (
-    COMMAND_EXISTS,
-    COMMAND_OK,
+    COMMAND_DONE,
     COMMAND_WAITS,
     DEBITS_MUST_NOT_EXCEED_CREDITS,
     AccountKind,
@@ -28,7 +27,6 @@ from node.ledger.currencies import CURRENCIES
 
 _AT = click.DateTime(["%Y-%m-%dT%H:%M:%S", "%Y-%m-%dT%H:%M", "%Y-%m-%d"])
 _ACCOUNT = click.argument("account")
-_DONE = (COMMAND_OK, COMMAND_EXISTS)
 
 
 @click.group()
@@ -60,7 +58,7 @@ def register(msisdn: str, name: str, tier: int, currency: str) -> None:
             ledger_pb2.CreateAccountsRequest(accounts=[new]),
         )
     (result,) = answer.results
-    if result.status not in _DONE:
+    if result.status not in COMMAND_DONE:
         raise click.ClickException(f"refused: {result.status_name}")
     click.echo(f"{name} (#{result.account_number}) at position {result.position}")
 
@@ -192,6 +190,6 @@ def _send(caller: Caller, found: ledger_pb2.Account, name: str, **change: Any) -
     if result.status == COMMAND_WAITS:
         click.echo(proposals.waits(f"{found.name or name} (#{found.account_number})", result.proposal_id))
         return
-    if result.status not in _DONE:
+    if result.status not in COMMAND_DONE:
         raise click.ClickException(f"refused: {result.status_name}")
     click.echo(f"{found.name or name} (#{found.account_number}) changed at position {result.position}")

@@ -19,14 +19,13 @@ from cluster.ids import new_id
 from cluster.operations import document_preview, proposals
 from cluster.operations.document_preview import ACCEPT_UNUSUAL, YES
 from cluster.setup.config_files import OPERATOR
-from cluster.vocabulary import COMMAND_WAITS
+from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from node.ledger.currencies import CURRENCIES, Currency
 
 _console = Console(width=None if sys.stdout.isatty() else 120)
 _DAY = click.DateTime(["%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _AT = click.option("--at", "at", type=_DAY, help="Another moment than now (UTC), as 2027-01-01.")
-_DONE = (0, 1)  # CommandStatus: ok, exists
 
 
 def _ask(caller: Caller, method: str, request: Any) -> Any:
@@ -48,7 +47,7 @@ def _put(kind: str, key: str, file: Path, author: str, person: str, *, yes: bool
     if answer.status == COMMAND_WAITS:
         click.echo(proposals.waits(f"{kind} {answer.key}", answer.proposal_id))
         return
-    if answer.status not in _DONE:
+    if answer.status not in COMMAND_DONE:
         raise click.ClickException(f"refused: {answer.status_name}")
     click.echo(document_preview.result_line(kind, answer))
 

@@ -15,7 +15,7 @@ from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
 from cluster.calls import Caller, CallError
 from cluster.operations import proposals
-from cluster.vocabulary import COMMAND_WAITS
+from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
 
 KIND = "fraud_label"
 PAGE = 500
@@ -24,7 +24,6 @@ COLUMNS = (
     "payment_id", "label", "source", "author", "labelled", "paid", "amount_minor", "decision", "score_ppm",
     "model_version",
 )  # fmt: skip
-_DONE = (0, 1)  # CommandStatus: ok, exists
 
 
 def label(caller: Caller, payment_id: bytes, label: str, source: str, comment: str, author: str) -> str:
@@ -43,7 +42,7 @@ def label(caller: Caller, payment_id: bytes, label: str, source: str, comment: s
     answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
     if answer.status == COMMAND_WAITS:
         return proposals.waits("the label", answer.proposal_id)
-    if answer.status not in _DONE:
+    if answer.status not in COMMAND_DONE:
         raise CallError(f"{answer.status_name}: nothing was changed")
     return f"{payment_id.hex()} counts as {label} ({source}), position {answer.position}"
 

@@ -12,11 +12,11 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.calls import Caller, CallError
 from cluster.setup.certificates import TRUST_DOMAIN, TlsPaths, renew
+from cluster.vocabulary import COMMAND_DONE
 
 KIND, KEY = "refused_certificates", "all"
 NAME_FORM = re.compile(r"[a-z]+/[^/\s\"\\]{1,64}", re.ASCII)
 _TRIES_MAX = 5  # somebody else may write the document meanwhile
-_DONE = (0, 1)  # CommandStatus: ok, exists
 
 
 def good_from(paths: TlsPaths) -> datetime.datetime:
@@ -49,6 +49,6 @@ def withdraw(caller: Caller, name: str, since: datetime.datetime, author: str) -
             replaces_version=found.document.version,
         )  # fmt: skip
         answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
-        if answer.status in _DONE:
+        if answer.status in COMMAND_DONE:
             return f"{name}: certificates that began before {refused[uri]:%Y-%m-%d %H:%M:%S} UTC are refused"
     raise CallError(f"{answer.status_name}: others change the document all the time; try again")

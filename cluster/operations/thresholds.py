@@ -14,14 +14,13 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.calls import Caller, CallError
 from cluster.operations import proposals
-from cluster.vocabulary import COMMAND_WAITS
+from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from node.ledger.fraud_costs import Costs
 
 KIND, KEY = "fraud_thresholds", "all"
 TWO_PERSON = "two_person_above_minor"
 TWO_PERSON_ABOVE_MINOR = 5_000_000
 WORDS = {"challenge_yes": "refuse", "challenge_wrong": "hold"}  # what follows from an answer: hold or refuse
-_DONE = (0, 1)  # CommandStatus: ok, exists
 
 
 def show(caller: Caller) -> str:
@@ -48,7 +47,7 @@ def change(caller: Caller, changes: Sequence[str], author: str) -> str:
     answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
     if answer.status == COMMAND_WAITS:
         return proposals.waits("the change", answer.proposal_id)
-    if answer.status not in _DONE:
+    if answer.status not in COMMAND_DONE:
         raise CallError(f"{answer.status_name}: somebody else changed it meanwhile; look again")
     return f"version {answer.version} is in force, position {answer.position}"
 
