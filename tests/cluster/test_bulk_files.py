@@ -6,7 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from cluster.operations.bulk import ROWS_MAX, FileProblemsError, read_rows
+from cluster.operations.bulk import (
+    FILE_BYTES_MAX,
+    PROBLEMS_MAX,
+    REFERENCE_BYTES_MAX,
+    ROWS_MAX,
+    FileProblemsError,
+    read_rows,
+)
 from node.ledger.currencies import CURRENCIES
 
 HEAD = "phone,amount,reference\n"
@@ -86,3 +93,25 @@ def test_what_is_no_text(tmp_path: Path) -> None:
     path.write_bytes(b"phone,amount\n\xff\xfe,5\n")
     with pytest.raises(FileProblemsError, match="UTF-8"):
         read_rows(path, KES, allow_duplicates=False)
+
+
+def test_the_largest_file_and_one_byte_more(tmp_path: Path) -> None:
+    text = (HEAD + "254712000001,5,").ljust(FILE_BYTES_MAX, "\n")
+    assert len(read_rows(written(tmp_path, text), KES, allow_duplicates=False)) == 1
+    with pytest.raises(FileProblemsError, match=f"at most {FILE_BYTES_MAX:,} bytes"):
+        read_rows(written(tmp_path, text + "\n"), KES, allow_duplicates=False)
+
+
+def test_the_longest_reference_and_one_byte_more(tmp_path: Path) -> None:
+    reference = "é" + "x" * (REFERENCE_BYTES_MAX - 2)
+    text = f"{HEAD}254712000001,5,{reference}"
+    assert read_rows(written(tmp_path, text), KES, allow_duplicates=False)[0].reference == reference
+    with pytest.raises(FileProblemsError, match="line 2, reference: at most"):
+        read_rows(written(tmp_path, text + "x"), KES, allow_duplicates=False)
+
+
+@pytest.mark.parametrize("count", [PROBLEMS_MAX, PROBLEMS_MAX + 1])
+def test_the_most_problems_and_one_more(tmp_path: Path, count: int) -> None:
+    with pytest.raises(FileProblemsError) as caught:
+        read_rows(written(tmp_path, HEAD + "x,5,\n" * count), KES, allow_duplicates=True)
+    assert len(str(caught.value).splitlines()) == PROBLEMS_MAX

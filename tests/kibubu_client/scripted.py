@@ -12,6 +12,7 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
 from cluster.setup.certificates import TlsPaths
+from kibubu_client import id_bytes, new_id, pack_transfer
 from kibubu_client.records import REPLY, TRANSFER
 
 OK, NOT_LEADER, BREAKS, LATE, INVALID, FULL, FORBIDDEN = (
@@ -110,3 +111,13 @@ class ScriptedNode(ledger_pb2_grpc.LedgerServiceServicer, payments_pb2_grpc.Paym
             return payments_pb2.MakePaymentsResponse.Item(error_code=code, error_message=f"scripted: {code}")
         outcome = payments_pb2.Outcome(status_name="ok", amount_minor=payment.amount_minor)
         return payments_pb2.MakePaymentsResponse.Item(outcome=outcome)
+
+
+def packed(number: int, flags: int = 0) -> bytes:
+    return pack_transfer(number, 1, 2, 5, ledger=404, code=9, flags=flags)
+
+
+def payment(payment_id: bytes = b"", amount_minor: int = 500) -> payments_pb2.MakePaymentRequest:
+    return payments_pb2.MakePaymentRequest(
+        payment=payments_pb2.Payment(payment_id=payment_id or id_bytes(new_id()), amount_minor=amount_minor)
+    )

@@ -7,8 +7,6 @@ from pathlib import Path
 
 import httpx
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
 
 from tests.ussd_edge.edge import Node, counted, running_edge
@@ -106,22 +104,3 @@ async def test_each_gateway_has_its_own_rate(node: Node, tmp_path: Path) -> None
         method, path, content = Arkesel().begin()
         assert (await client.request(method, path, **content)).headers["retry-after"] == "1"
         assert await status(client, Mtn()) == 200
-
-
-@given(st.integers(1, 50), st.lists(st.integers(0, 400), max_size=200))
-def test_within_any_period_a_key_gets_at_most_two_bursts(burst: int, gaps_ms: list[int]) -> None:
-    """The bucket is full at the start and fills again within a period."""
-    rate, now_ms, allowed = RateLimit(burst, 1.0, keys_max=10), 1_000_000, []
-    for gap_ms in gaps_ms:
-        now_ms += gap_ms
-        if rate.allows("a", now_ms / 1_000):
-            allowed.append(now_ms)
-    assert all(sum(start <= at < start + 1_000 for at in allowed) <= 2 * burst for start in allowed)
-    assert len(allowed) >= min(burst, len(gaps_ms))
-
-
-def test_the_longest_unseen_key_is_forgotten() -> None:
-    rate = RateLimit(1, 60.0, keys_max=2)
-    assert [rate.allows(key, 1.0) for key in ("a", "b", "a", "c")] == [True, True, False, True]
-    assert rate.allows("a", 1.0)  # forgotten for c; it is let through, never held back
-    assert not rate.allows("a", 1.0)

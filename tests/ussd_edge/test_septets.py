@@ -6,7 +6,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ussd_edge.septets import BASIC, EXTENSION, SCREEN_SEPTETS_MAX, length, shortened, to_gsm
+from ussd_edge.septets import (
+    BASIC,
+    EXTENSION,
+    SCREEN_SEPTETS_MAX,
+    SCREEN_UCS2_CHARACTERS_MAX,
+    fits,
+    length,
+    shortened,
+    to_gsm,
+)
 
 
 def test_a_screen_is_160_octets() -> None:
@@ -58,3 +67,8 @@ def test_a_shortened_text_fits_and_is_cut_as_little_as_possible(text: str, septe
         assert gsm.startswith(short[:-2])
         assert length(short) >= septets_max - 1  # one septet may be left where a character of two did not fit
     assert shortened(short, septets_max) == short
+
+
+@pytest.mark.parametrize(("letter", "most"), [("a", SCREEN_SEPTETS_MAX), ("ọ", SCREEN_UCS2_CHARACTERS_MAX)])
+def test_a_full_screen_fits_and_one_letter_more_does_not(letter: str, most: int) -> None:
+    assert (fits(letter * most), fits(letter * (most + 1))) == (True, False)

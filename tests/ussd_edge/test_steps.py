@@ -27,7 +27,14 @@ from tests.ussd_edge.wires import (
     Wire,
     replay,
 )
-from ussd_edge.limits import RESUME_S_MAX, SESSION_S_MAX, SESSIONS_MAX
+from ussd_edge.limits import (
+    REPLAY_CHARACTERS_MIN,
+    REPLAY_MS_MAX,
+    RESUME_S_MAX,
+    RETRY_MS_MAX,
+    SESSION_S_MAX,
+    SESSIONS_MAX,
+)
 from ussd_edge.menu import texts
 from ussd_edge.sessions import Kept, Origin, Sealer
 from ussd_edge.store import EmbeddedStore, StoreDownError
@@ -377,3 +384,54 @@ async def test_a_handset_that_asks_too_often_waits_and_others_do_not(node: Node,
         assert shown[-1] == Shown(texts.TOO_OFTEN, ends=True)
         assert (await Nalo().dial(client)).text == texts.TOO_OFTEN  # by whichever gateway
         assert (await Nalo(msisdn="254712000009").dial(client)).text == HOME
+
+
+@pytest.mark.parametrize("wire", [Arkesel, Hubtel])
+@pytest.mark.parametrize(("more_ms", "paid"), [(0, 1), (1, 0)])
+async def test_a_session_lasts_to_its_last_millisecond(
+    wire: NewWire, edge: httpx.AsyncClient, node: Node, clock: Clock, more_ms: int, paid: int
+) -> None:
+    phone, clock.step_ms = wire(), 0
+    await phone.journey(edge, *SEND)
+    clock.now_ms += SESSION_S_MAX * 1_000 + more_ms
+    await phone.type(edge, PIN)
+    assert len(node.paid) == paid
+
+
+@pytest.mark.parametrize(("more_ms", "text"), [(0, RESUME), (1, HOME)], ids=["at", "above"])
+async def test_a_dropped_session_is_offered_to_its_last_millisecond(
+    edge: httpx.AsyncClient, clock: Clock, more_ms: int, text: str
+) -> None:
+    clock.step_ms = 0
+    await Arkesel(session="s1").journey(edge, *SEND)
+    clock.now_ms += RESUME_S_MAX * 1_000 + more_ms
+    assert (await Arkesel(session="s2").dial(edge)).text == text
+
+
+@pytest.mark.parametrize(
+    ("characters", "later_ms", "is_replay"),
+    [
+        (REPLAY_CHARACTERS_MIN, REPLAY_MS_MAX - 1, True),
+        (REPLAY_CHARACTERS_MIN, REPLAY_MS_MAX, False),
+        (REPLAY_CHARACTERS_MIN - 1, 0, False),
+    ],
+)
+async def test_only_a_long_input_that_comes_again_soon_is_a_replay(
+    edge: httpx.AsyncClient, clock: Clock, characters: int, later_ms: int, is_replay: bool
+) -> None:
+    phone, amount, clock.step_ms = Arkesel(), "1" * characters, 0
+    await phone.journey(edge, *SEND[:2])
+    first = await phone.type(edge, amount)
+    clock.now_ms += later_ms
+    assert (await phone.type(edge, amount) == first) is is_replay
+
+
+@pytest.mark.parametrize(("later_ms", "paid"), [(RETRY_MS_MAX - 1, 1), (RETRY_MS_MAX, 2)])
+async def test_a_whole_session_again_is_a_retry_only_for_a_while(
+    edge: httpx.AsyncClient, node: Node, clock: Clock, later_ms: int, paid: int
+) -> None:
+    clock.step_ms = 0
+    await Arkesel(session="s1").journey(edge, *SEND, PIN)
+    clock.now_ms += later_ms
+    await Arkesel(session="s1").journey(edge, *SEND, PIN)
+    assert len(node.paid) == paid

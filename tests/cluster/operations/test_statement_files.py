@@ -94,3 +94,10 @@ def test_an_empty_pdf_and_one_that_would_be_too_long(tmp_path: Path) -> None:
     with pytest.raises(TooLongError, match="--csv"):
         write_pdf(tmp_path / "long.pdf", HEADING, lines(PDF_LINES_MAX + 1))
     assert not (tmp_path / "long.pdf").exists()
+
+
+def test_a_pdf_may_have_exactly_the_most_lines(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.operations.statement_pdf.PDF_LINES_MAX", 3)  # thousands are slow to lay out
+    write_pdf(tmp_path / "full.pdf", HEADING, lines(3))
+    with pytest.raises(TooLongError):
+        write_pdf(tmp_path / "long.pdf", HEADING, lines(4))

@@ -160,6 +160,8 @@ def test_a_query_and_a_token_have_a_limit() -> None:
     with pytest.raises(BadRequestError, match="query: at most"):
         GATEWAYS["airtel"].parse(HttpCall("GET", "", b"a=" + b"1" * QUERY_BYTES_MAX, {}, b""), CODE)
     going_on = next(one for one in RECORDED["hubtel"] if one["understood"]["phase"] == "input")
+    longest = "x" * TOKEN_CHARACTERS_MAX
+    assert GATEWAYS["hubtel"].parse(call_of(going_on, ClientState=longest), CODE).token == longest
     long = call_of(going_on, ClientState="x" * (TOKEN_CHARACTERS_MAX + 1))
     with pytest.raises(BadRequestError, match="clientstate: at most"):
         GATEWAYS["hubtel"].parse(long, CODE)

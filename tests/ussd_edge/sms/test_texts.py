@@ -14,7 +14,7 @@ from ussd_edge.menu.abroad import national
 from ussd_edge.menu.session import dialled_inputs
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.septets import length
-from ussd_edge.sms.limits import TEXT_SEPTETS_MAX
+from ussd_edge.sms.limits import NAME_SEPTETS_MAX, TEXT_SEPTETS_MAX
 from ussd_edge.sms.texts import SENTENCES, texts_of
 from ussd_edge.sms.writing import Style, money
 
@@ -302,3 +302,19 @@ def test_numbers_and_money_as_at_home() -> None:
     assert [money(m, c) for m, c in ((5, "KES"), (123_456_789, "NGN"), (-150, "ZAR"))] == [
         "Ksh0.05", "NGN 1,234,567.89", "-R1.50",
     ]  # fmt: skip
+
+
+def test_the_longest_name_and_one_letter_more() -> None:
+    name = "Z" * NAME_SEPTETS_MAX
+    assert f" {name} " in both(event(payer_name=name))[1]
+    assert f" {name[:-2]}.. " in both(event(payer_name=name + "Z"))[1]
+
+
+def test_the_longest_text_and_one_letter_more() -> None:
+    def text(brand_letters: int) -> str:
+        return texts_of(event(), WORDS_OF, Style(brand="Z" * brand_letters))[0].text
+
+    room = TEXT_SEPTETS_MAX - length(text(1)) + 1
+    assert length(text(room)) == length(text(room + 1)) == TEXT_SEPTETS_MAX
+    assert text(room).endswith("Ksh7.00.")
+    assert text(room + 1).endswith("..")
