@@ -115,7 +115,7 @@ def test_the_next_node_waits_for_the_vote_of_the_one_before(layout: Layout, monk
         nodes.on_asked = lambda: nodes.say(node_id) if next(left, None) is None else None
 
     monkeypatch.setattr(rolling, "start_service", start)
-    monkeypatch.setattr(wellness, "_SAID_AFTER_S", 0.0)
+    monkeypatch.setattr(wellness, "_REPORT_AFTER_S", 0.0)
     rolling.restart(layout, nodes, NODE_IDS, said.append)
     assert started == ["n2", "n3", "n1"]
     assert [line.partition(":")[0] for line in said] == [
