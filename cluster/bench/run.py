@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import Counter
-from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 import uvloop
@@ -28,6 +27,7 @@ from cluster.clients import operator_client
 from cluster.layout import Layout
 from cluster.operations import inspection
 from cluster.operations.health import find_leader
+from cluster.progress import Say
 from kibubu_client import Client
 
 WARM_UP_S = 1.0
@@ -36,7 +36,6 @@ UNARY_WARM_UP_TIMES = 3  # Node.js compiles what has run some thousand times
 CLIENT_DEADLINE_S = 30.0
 ANSWER_S_MAX = 45.0  # behind the end of a repeat: a load that hangs ends the run
 SIZE = Size()
-Say = Callable[[str], None]
 
 
 class WrongBooksError(RuntimeError):
@@ -67,7 +66,7 @@ def measure(
     with operator_caller(layout, deadline_s=60) as caller:
         people = make_people(layout, caller, present, size, say)
         is_large = size.accounts > len(people.accounts)
-        if is_large:  # what the large ledger's speed is held against
+        if is_large:  # the baseline for the large ledger's speed
             _measure_all(layout, caller, present, people, pace, say, results)
             grow(layout, people, size.accounts, say)
             present = [replace(setting, accounts=size.accounts) for setting in present]
@@ -181,7 +180,8 @@ async def _repeats(layout: Layout, leader_id: str, setting: Setting, people: Peo
 
 
 async def warm_up(load: Load, seconds: float) -> None:
-    """Again while nothing is done: after a start the sidecar's first calls may be late, and then it is left alone."""
+    """Repeats until something succeeds: after a start the sidecar may answer late, and nodes then skip it for a
+    while."""
     for _ in range(WARM_UPS_MAX):
         async with asyncio.timeout(seconds + ANSWER_S_MAX):
             if (await load.run(seconds)).done:

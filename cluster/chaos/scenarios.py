@@ -7,8 +7,9 @@ import traceback
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from cluster.chaos.arena import Need
 from cluster.chaos.faults import disk, machine, network, processes  # noqa: F401 - they fill the register
-from cluster.chaos.faults.kinds import FAULTS, Fault, Need
+from cluster.chaos.faults.kinds import FAULTS, Fault
 from cluster.chaos.ground import Ground, NotRecoveredError
 from cluster.chaos.needs import forbidden
 
@@ -26,12 +27,12 @@ _CALM_S = (0.3, 1.0)  # between two strikes of a mix
 @dataclass(frozen=True, slots=True)
 class Scenario:
     name: str
-    says: str
+    description: str
     faults: tuple[Fault, ...]
 
 
 def scenarios() -> dict[str, Scenario]:
-    alone = [Scenario(fault.name, fault.says, (fault,)) for fault in FAULTS.values()]
+    alone = [Scenario(fault.name, fault.description, (fault,)) for fault in FAULTS.values()]
     mixed = tuple(fault for fault in FAULTS.values() if fault.in_mix)
     tour = tuple(FAULTS[name] for name in TOUR)
     sidecar = tuple(fault for fault in FAULTS.values() if fault.name.startswith(SIDECAR))

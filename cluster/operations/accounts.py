@@ -3,7 +3,6 @@ for number 12."""
 
 from __future__ import annotations
 
-import phonenumbers
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
@@ -33,6 +32,8 @@ def _in_full(number: str) -> str:
     digits = number.replace(" ", "").replace("-", "").removeprefix("+")
     if not (digits.startswith("0") and digits.isascii() and digits.isdecimal()):
         return digits
+    import phonenumbers  # slow to import, and most commands never get here
+
     try:
         parsed = phonenumbers.parse(digits, HOME)
     except phonenumbers.NumberParseException:
@@ -41,7 +42,7 @@ def _in_full(number: str) -> str:
 
 
 def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
-    """Who has accounts in several currencies is found in the first of the table. Raises AccountNameError when there is
+    """Of an owner's accounts in several currencies, the first in CURRENCIES. Raises AccountNameError when there is
     none."""
     if name.startswith("#"):
         if not (name[1:].isascii() and name[1:].isdecimal()):
