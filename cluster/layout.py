@@ -14,6 +14,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from kibubu_process.settings import host_and_port
+
 PROJECT_ROOT = Path(__file__).resolve().parent.parent
 HOME_VARIABLE = "KIBUBU_HOME"
 PORT_BASE_VARIABLE = "KIBUBU_PORT_BASE"
@@ -119,7 +121,7 @@ class Layout:
             self.review_address,
             self.prometheus_address,
         ]
-        return tuple(int(address.rpartition(":")[2]) for address in addresses)
+        return tuple(host_and_port(address)[1] for address in addresses)
 
     @property
     def certificates(self) -> Path:

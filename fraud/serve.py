@@ -30,6 +30,7 @@ from fraud.slots import Slots, disagreements
 from kibubu_client.channels import server_credentials
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
+from kibubu_process.settings import host_and_port
 from kibubu_process.small_calls import read_calls_where_they_are_taken, rest_collector
 from kibubu_process.start import serve_metrics
 from node.ledger import features
@@ -263,8 +264,7 @@ async def serve(config: FraudConfig, model: Model) -> None:
         registry.register(collector)
     note_certificate(config, registry)
     server, server_health, _ = build_server(config, model, registry)
-    host, _, port = config.metrics_address.rpartition(":")
-    serve_metrics((host, int(port)), registry)
+    serve_metrics(host_and_port(config.metrics_address), registry)
     rows = warm_up(model)
     _log.info("up to %d rows are scored by the compiled trees, more by CatBoost", rows)
     rest_collector()

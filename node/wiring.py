@@ -21,11 +21,13 @@ from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
-from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, start_http_server
+from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry
 
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
+from kibubu_process.settings import host_and_port
 from kibubu_process.small_calls import rest_collector
+from kibubu_process.start import serve_metrics
 from node.consensus.peer_settings import PeerSettings
 from node.consensus.seams import FatalRaftError
 from node.ledger.history import BrokenHistoryError
@@ -61,7 +63,6 @@ from node.service.fraud.thresholds import Thresholds, thresholds_in_force
 from node.service.limits import (
     FEED_FOLLOWERS_MAX,
     HELD_ENDING_S,
-    METRICS_CALL_S_MAX,
     QUEUED_PAYMENTS_MAX,
     QUEUED_TRANSFERS_MAX,
 )
@@ -334,12 +335,9 @@ class Node:
             await asyncio.sleep(_RATE_SAMPLE_S)
 
     def serve_metrics(self) -> None:
-        host, _, port = self._config.metrics_address.rpartition(":")
         for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
             self._registry.register(collector)
-        server: Any = start_http_server(int(port), host, registry=self._registry)[0]
-        server.RequestHandlerClass.timeout = METRICS_CALL_S_MAX
-        server.handle_error = lambda request, address: None  # of who connects and is silent
+        serve_metrics(host_and_port(self._config.metrics_address), self._registry)
 
 
 def _service_names() -> tuple[str, ...]:

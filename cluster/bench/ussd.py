@@ -13,6 +13,7 @@ from urllib.parse import urlencode
 from cluster.bench.load import Payers, Tally
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.demo import DEMO_PIN
+from kibubu_process.settings import host_and_port
 
 PATH = "/ussd/africastalking"
 AMOUNT_KES = "150"
@@ -158,8 +159,7 @@ class Phone(asyncio.Protocol):
 
 class UssdLoad:
     def __init__(self, address: str, payers: Payers, phones: int, think_s: float = 0.0) -> None:
-        self._host, _, port = address.rpartition(":")
-        self._port = int(port)
+        self._host, self._port = host_and_port(address)
         self._payers = payers
         self._phones = phones
         self._think_s = think_s

@@ -18,6 +18,7 @@ from cluster.calls import Caller, CallError
 from cluster.layout import EDGE, FRAUD, PROMETHEUS, REVIEW, SMS, Layout
 from cluster.setup.certificates import TlsPaths
 from kibubu_client.channels import COMMAND_TO_NODE, COMMAND_TO_SIDECAR, Callee, name_of
+from kibubu_process.settings import host_and_port
 
 _PROBE_TIMEOUT_S = 1.0
 _POLL_S = 0.1
@@ -67,9 +68,8 @@ def answers_http(url: str) -> bool:
 
 
 def listens(address: str) -> bool:
-    host, _, port = address.rpartition(":")
     try:
-        with socket.create_connection((host, int(port)), timeout=_PROBE_TIMEOUT_S):
+        with socket.create_connection(host_and_port(address), timeout=_PROBE_TIMEOUT_S):
             return True
     except OSError:
         return False
@@ -80,10 +80,9 @@ def proves_role(address: str, role: str, tls: TlsPaths) -> bool:
     context = ssl.create_default_context(cafile=str(tls.ca))
     context.load_cert_chain(tls.cert, tls.key)
     context.set_alpn_protocols(["h2"])
-    host, _, port = address.rpartition(":")
     try:
         with (
-            socket.create_connection((host, int(port)), timeout=_PROBE_TIMEOUT_S) as connection,
+            socket.create_connection(host_and_port(address), timeout=_PROBE_TIMEOUT_S) as connection,
             context.wrap_socket(connection, server_hostname=name_of(role)),
         ):
             return True

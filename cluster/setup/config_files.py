@@ -8,6 +8,7 @@ from pathlib import Path
 from cluster.layout import CLUSTER_ID, EDGE, FRAUD, LOOPBACK, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout
 from cluster.setup.certificates import ensure_certificates, ensure_session_key, tls_paths
 from cluster.setup.pin_key import bring_pin_key
+from kibubu_process.settings import host_and_port
 
 OPERATOR = "operator"
 FRAUD_DEADLINE_MS = 250  # ample: all processes of a local cluster, and what else runs there, share one machine
@@ -115,7 +116,7 @@ metrics = {_quoted(layout.metrics_address(FRAUD))}
 
 def edge_config(layout: Layout) -> str:
     nodes = ", ".join(_quoted(address) for address in layout.api_addresses)
-    host = layout.edge_address.rpartition(":")[0]
+    host = host_and_port(layout.edge_address)[0]
     openness = "open = true" if host == LOOPBACK else f"allow = [{_quoted(host)}]"
     rest = f"{openness}\nsteps_per_second_max = {_GATEWAY_STEPS_PER_SECOND_MAX}\n"
     gateways = "\n".join(f"[gateways.{name}]\n{rest}" for name in _GATEWAYS)

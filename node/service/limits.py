@@ -5,7 +5,6 @@ from __future__ import annotations
 from node.ledger.records import BATCH_TRANSFERS_MAX
 
 TRANSFERS_IN_CALL_MAX = BATCH_TRANSFERS_MAX
-METRICS_CALL_S_MAX = 5.0  # for a scraper's request to arrive
 QUEUED_TRANSFERS_MAX = 64 * 1_024  # beyond it a call is answered RESOURCE_EXHAUSTED at once
 QUEUED_COMMANDS_MAX = 16 * 1_024
 QUEUED_PAYMENTS_MAX = 8 * 1_024

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from selenium.webdriver import Chrome, ChromeOptions
+from selenium.webdriver import ActionChains, Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import Select, WebDriverWait
@@ -30,6 +30,9 @@ class Phone:
         self._browser = browser
         browser.get(url)
         self.wait(lambda: len(self._all("#keypad button")) == 12)
+        self._keypad = browser.execute_script(
+            "return Object.fromEntries([...document.querySelectorAll('[data-key]')].map(k => [k.dataset.key, k]))"
+        )
 
     def _one(self, selector: str) -> object:
         return self._browser.find_element(By.CSS_SELECTOR, selector)
@@ -52,8 +55,11 @@ class Phone:
         self._one(selector).click()  # type: ignore[attr-defined]
 
     def keys(self, text: str) -> None:
+        """Real clicks, in one request to the browser."""
+        clicks = ActionChains(self._browser, duration=0)
         for key in text:
-            self.click(f'[data-key="{key}"]')
+            clicks.click(self._keypad[key])
+        clicks.perform()
 
     def use(self, msisdn: str, gateway: str) -> None:
         field = self._one("#msisdn")
