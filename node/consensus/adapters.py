@@ -7,21 +7,28 @@ from dataclasses import replace
 from typing import Any
 
 from node.consensus.contract import StateMachine
+from node.consensus.messages import RequestVote, Vote
 from node.consensus.pinned import Journal, SyncObjConf, Transport
 from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog
 
 
 class CoreTransport(Transport):  # type: ignore[misc]  # the library has no types
-    """Where pysyncobj's own messages go; frames come in through SafeRaft.step."""
+    """Translates the two messages that pysyncobj still sends. Incoming ones arrive through SafeRaft.step."""
 
     ready = True
 
-    def __init__(self, promise: Callable[[str, dict[str, Any]], None]) -> None:
+    def __init__(self, send: Callable[[str, RequestVote | Vote], None]) -> None:
         super().__init__(None, None, [])
-        self._promise = promise
+        self._send = send
 
     def send(self, node: Any, message: dict[str, Any]) -> bool:
-        self._promise(node.id, message)
+        match message["type"]:
+            case "request_vote":
+                self._send(node.id, RequestVote(message["term"], message["last_log_index"], message["last_log_term"]))
+            case "response_vote":
+                self._send(node.id, Vote(message["term"]))
+            case other:
+                raise FatalRaftError(f"pysyncobj sent {other!r}, which is never used")
         return True
 
 
@@ -68,14 +75,14 @@ def conf_of(config: ConsensusConfig, log: RaftLog) -> SyncObjConf:
 
 def check_members(config: ConsensusConfig, log: RaftLog) -> None:
     """Two nodes that count majorities of different clusters could both be right, and pay the same money twice."""
-    told, known = tuple(sorted({config.node_id, *config.peers})), log.member.cluster
-    if known and known != told:
+    configured, stored = tuple(sorted({config.node_id, *config.peers})), log.member.cluster
+    if stored and stored != configured:
         raise FatalRaftError(
-            f"the members of this cluster are {', '.join(known)}, and never change; the configuration names "
-            f"{', '.join(told)}. A new machine takes the id of the one that it replaces"
+            f"the members of this cluster are {', '.join(stored)}, and never change; the configuration names "
+            f"{', '.join(configured)}. A new machine takes the id of the one that it replaces"
         )
-    if not known:
-        log.set_member(replace(log.member, cluster=told))
+    if not stored:
+        log.set_member(replace(log.member, cluster=configured))
 
 
 def check_disks(log: RaftLog, state_machine: StateMachine) -> None:

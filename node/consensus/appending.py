@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from node.consensus.messages import Append, AppendReply
+from node.consensus.messages import Append
 from node.consensus.seams import FatalRaftError, RaftLog
 
 
@@ -23,16 +23,15 @@ def verified_commit(commit_index: int, match_index: int, last_index: int) -> int
     return min(commit_index, match_index)
 
 
-def append_entries(log: RaftLog, message: Append, commit_index: int) -> AppendReply:
-    """Compare, truncate on conflict only, append. The reply may leave only after the next sync."""
+def append_entries(log: RaftLog, message: Append, commit_index: int) -> tuple[bool, int]:
+    """Compare, truncate on conflict only, append. Returns `success` and `match_index` of the AppendReply."""
     prev_index, prev_term, entries = message.prev_index, message.prev_term, message.entries
     match_index = prev_index + len(entries)
     if prev_index < log.base_index:  # everything up to the base is committed, hence the same
         entries = entries[log.base_index - prev_index :]
         prev_index, prev_term = log.base_index, log.term_at(log.base_index) or 0
     if log.term_at(prev_index) != prev_term:
-        hint = _hint(log, prev_index, commit_index)
-        return AppendReply(message.term, message.read_round, message.prev_index, False, hint)
+        return False, _hint(log, prev_index, commit_index)
     known = first_new(log, prev_index + 1, entries)
     entries = entries[known:]
     first = prev_index + 1 + known
@@ -42,7 +41,7 @@ def append_entries(log: RaftLog, message: Append, commit_index: int) -> AppendRe
         log.truncate(first)
     for term, data in entries:
         log.append(term, data)
-    return AppendReply(message.term, message.read_round, message.prev_index, True, match_index)
+    return True, match_index
 
 
 def _hint(log: RaftLog, prev_index: int, commit_index: int) -> int:

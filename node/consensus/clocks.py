@@ -8,38 +8,37 @@ the past, where time only stands still for a moment.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from node.consensus.contract import Clock
-from node.consensus.messages import Message, WallClock
+from node.consensus.messages import Send, WallClock
 
 APART_NS_MAX = 10_000_000_000
-TELL_EVERY_S = 1.0
+BROADCAST_EVERY_S = 1.0
 
 
 class Clocks:
     """Of the engine's thread, but for `time_ns` and `ahead_ns`."""
 
-    def __init__(self, clock: Clock, peers: Iterable[str], send: Callable[[str, Message], bool]) -> None:
+    def __init__(self, clock: Clock, peers: Iterable[str], send: Send) -> None:
         self._clock, self._peers, self._send = clock, tuple(peers), send
-        self._heard_ns: dict[
-            str, int
-        ] = {}  # wall clocks minus our monotonic one; replaced, not changed: others read it
-        self._tell_at = 0.0
+        # Each peer's wall clock minus our monotonic one. Replaced, never changed: other threads read it.
+        self._offsets_ns: dict[str, int] = {}
+        self._broadcast_at = 0.0
 
-    def tell(self, peer: str, term: int) -> None:
+    def send_to(self, peer: str, term: int) -> None:
         self._send(peer, WallClock(term, self._clock.time_ns()))
 
-    def tell_now_and_then(self, term: int) -> None:
+    def broadcast_if_due(self, term: int) -> None:
         now = self._clock.monotonic()
-        if now >= self._tell_at:
-            self._tell_at = now + TELL_EVERY_S
+        if now >= self._broadcast_at:
+            self._broadcast_at = now + BROADCAST_EVERY_S
             for peer in self._peers:
-                self.tell(peer, term)
+                self.send_to(peer, term)
 
-    def heard(self, peer: str, time_ns: int) -> None:
+    def on_wall_clock(self, peer: str, time_ns: int) -> None:
         """A clock that was heard ticks on, whatever becomes of its node."""
-        self._heard_ns = {**self._heard_ns, peer: time_ns - self._monotonic_ns()}
+        self._offsets_ns = {**self._offsets_ns, peer: time_ns - self._monotonic_ns()}
 
     def time_ns(self) -> int:
         own_ns = self._clock.time_ns()
@@ -54,7 +53,7 @@ class Clocks:
     def _agreed_ns(self, own_ns: int) -> int:
         """The middle one; of two the earlier, since time that was too late cannot be taken back."""
         now_ns = self._monotonic_ns()
-        times = sorted([own_ns, *[now_ns + heard for heard in self._heard_ns.values()]])
+        times = sorted([own_ns, *[now_ns + offset_ns for offset_ns in self._offsets_ns.values()]])
         return times[(len(times) - 1) // 2]
 
     def _monotonic_ns(self) -> int:

@@ -12,12 +12,12 @@ from collections import Counter, deque
 from collections.abc import Callable
 
 from node.consensus.contract import Clock
-from node.consensus.messages import Message, StateHash
+from node.consensus.messages import Send, StateHash
 from node.consensus.seams import ConsensusConfig, StateDiffersError
 
-TELL_EVERY_S = 1.0
-KEPT_MAX = 4  # of what each peer told
-EXPLAINED_MAX = 16
+BROADCAST_EVERY_S = 1.0
+KEPT_MAX = 4  # hashes of each peer
+DISPUTED_MAX = 16
 
 KeptHash = Callable[[int], tuple[int, bytes]]
 
@@ -26,43 +26,43 @@ class StateComparison:
     """Of the engine's thread. `kept`: the newest position up to the given one whose hash this node has, and that hash;
     (0, b"") = none. Its first byte says how it was made: a later release may do it otherwise."""
 
-    def __init__(self, config: ConsensusConfig, clock: Clock, send: Callable[[str, Message], bool]) -> None:
+    def __init__(self, config: ConsensusConfig, clock: Clock, send: Send, kept: KeptHash) -> None:
         self._peers, self._clock, self._send = tuple(config.other_peers()), clock, send
         self._majority = (len(self._peers) + 1) // 2 + 1
-        self._heard: dict[str, dict[int, bytes]] = {peer: {} for peer in self._peers}
-        self._tell_at = 0.0
-        self._told = 0
-        self._explained: deque[int] = deque(maxlen=EXPLAINED_MAX)  # positions told because another hash was heard
-        self.kept: KeptHash = lambda position: (0, b"")
-        self.differing: dict[str, int] = {}  # peer: position at which its ledger is another one, as far as was told
+        self._peer_hashes: dict[str, dict[int, bytes]] = {peer: {} for peer in self._peers}
+        self._broadcast_at = 0.0
+        self._sent_position = 0
+        self._disputed: deque[int] = deque(maxlen=DISPUTED_MAX)  # positions broadcast after a mismatch
+        self.kept = kept
+        self.differing: dict[str, int] = {}  # peer: the position at which its hash differed
 
     def connected(self, peer: str) -> None:
-        """It may have another disk than the node that told something before."""
-        self._heard[peer].clear()
+        """The peer may have a new disk, so its earlier hashes no longer count."""
+        self._peer_hashes[peer].clear()
         self.differing = {other: at for other, at in self.differing.items() if other != peer}
-        self._told = 0
-        self._explained.clear()
+        self._sent_position = 0
+        self._disputed.clear()
 
-    def tell_now_and_then(self, term: int, applied: int) -> None:
+    def broadcast_if_due(self, term: int, applied: int) -> None:
         now = self._clock.monotonic()
-        if now < self._tell_at:
+        if now < self._broadcast_at:
             return
-        self._tell_at = now + TELL_EVERY_S
+        self._broadcast_at = now + BROADCAST_EVERY_S
         position, state = self.kept(applied)
-        if position > self._told:
-            self._told = position
-            self._tell(StateHash(term, position, state))
-            for told in sorted({at for heard in self._heard.values() for at in heard}):
-                self._compare(term, told)
+        if position > self._sent_position:
+            self._sent_position = position
+            self._broadcast(StateHash(term, position, state))
+            for reported in sorted({at for hashes in self._peer_hashes.values() for at in hashes}):
+                self._compare(term, reported)
 
-    def heard(self, peer: str, message: StateHash, term: int) -> None:
-        heard = self._heard[peer]
-        heard[message.position] = message.state
-        while len(heard) > KEPT_MAX:
-            del heard[next(iter(heard))]
+    def on_state_hash(self, peer: str, message: StateHash, term: int) -> None:
+        hashes = self._peer_hashes[peer]
+        hashes[message.position] = message.state
+        while len(hashes) > KEPT_MAX:
+            del hashes[next(iter(hashes))]
         self._compare(term, message.position)
 
-    def _tell(self, message: StateHash) -> None:
+    def _broadcast(self, message: StateHash) -> None:
         for peer in self._peers:
             self._send(peer, message)
 
@@ -70,16 +70,16 @@ class StateComparison:
         at, mine = self.kept(position)
         if at != position:
             return  # not there yet, or not since this process began
-        told = {peer: heard.get(position, b"") for peer, heard in self._heard.items()}
-        others = {peer: state for peer, state in told.items() if state[:1] == mine[:1]}
+        reported = {peer: hashes.get(position, b"") for peer, hashes in self._peer_hashes.items()}
+        others = {peer: state for peer, state in reported.items() if state[:1] == mine[:1]}
         differing = [peer for peer, state in others.items() if state != mine]
         for peer in others:
             self._note(peer, position, differs=peer in differing)
         if not differing:
             return
-        if position not in self._explained:  # a node that is alone knows by this that it is
-            self._explained.append(position)
-            self._tell(StateHash(term, position, mine))
+        if position not in self._disputed:  # a node that is alone knows by this that it is
+            self._disputed.append(position)
+            self._broadcast(StateHash(term, position, mine))
         state, count = Counter(others.values()).most_common(1)[0]
         if state != mine and count >= self._majority:
             raise StateDiffersError(

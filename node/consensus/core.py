@@ -1,17 +1,29 @@
 """SafeRaft: pysyncobj's roles, elections, vote rule and commit rule, with everything replaced that loses money.
 
-One round (`step`) does, in this order: receive, append what was proposed, send it to the peers, sync the log, and only
-then send what promises durability (votes, acknowledgements) and let pysyncobj's tick count this node itself. What the
-round calls is in the layers below: raft_state, roles, following, leading, applying.
+This file wires the parts together and drives them; docs/consensus.md has a table of them. One round (`step`) does, in
+this order: receive, append what was proposed, send it to the peers, sync the log, and only then send what promises
+durability (votes, acknowledgements) and let pysyncobj's tick count this node itself.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+import random
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
-from node.consensus.applying import Applying
-from node.consensus.contract import ReadCallback
+from node.consensus.adapters import check_disks, check_members
+from node.consensus.applying import Applier
+from node.consensus.clocks import Clocks
+from node.consensus.compaction import Compactor
+from node.consensus.comparing import KeptHash, StateComparison
+from node.consensus.contract import Clock, ReadCallback, StateMachine
+from node.consensus.disk_health import DiskHealth
+from node.consensus.election import Elections
+from node.consensus.follower import Follower
+from node.consensus.handover import Handovers
+from node.consensus.joining import Joining
+from node.consensus.leader import Leader
 from node.consensus.messages import (
     Append,
     AppendReply,
@@ -20,6 +32,7 @@ from node.consensus.messages import (
     PreVoteGrant,
     Promote,
     RequestVote,
+    Send,
     SnapshotChunk,
     SnapshotOffer,
     SnapshotRequest,
@@ -30,85 +43,170 @@ from node.consensus.messages import (
     Vote,
     WallClock,
 )
-from node.consensus.pinned import bind
-from node.consensus.proposals import Proposal
+from node.consensus.promises import Promises
+from node.consensus.proposals import Proposal, Proposals
+from node.consensus.raft_state import Hooks, RaftState
+from node.consensus.reads import ReadRounds
+from node.consensus.replication import Replicator
+from node.consensus.seams import ConsensusConfig, RaftLog, Snapshots
+from node.consensus.snapshots import SnapshotReceiver, SnapshotSender
+from node.consensus.sync_counts import SyncCounts
 
 
-class SafeRaft(Applying):
+class Parts(NamedTuple):
+    """The classes that a test may replace, to watch a part or to take a guard out of it."""
+
+    raft: type[RaftState] = RaftState
+    disk: type[DiskHealth] = DiskHealth
+    promises: type[Promises] = Promises
+    elections: type[Elections] = Elections
+    joining: type[Joining] = Joining
+    handovers: type[Handovers] = Handovers
+    leader: type[Leader] = Leader
+    compactor: type[Compactor] = Compactor
+
+
+class SafeRaft:
+    parts = Parts()
+
+    def __init__(
+        self,
+        config: ConsensusConfig,
+        log: RaftLog,
+        send: Send,
+        clock: Clock,
+        randomness: random.Random,
+        state_machine: StateMachine,
+        snapshots: Snapshots | None,
+        state_hash: KeptHash,
+        on_promoted: Callable[[], None],
+    ) -> None:
+        check_disks(log, state_machine)
+        check_members(config, log)
+        parts = self.parts
+        self.raft = raft = parts.raft(config, log, clock, randomness, state_machine.applied_position)
+        self.disk = parts.disk()
+        self.promises = parts.promises(log, clock, send, self.disk)
+        self.elections = parts.elections(config, raft, log, clock, send, self.promises)
+        self.proposals = Proposals(config.unknown_after_s)
+        self.reads = ReadRounds()
+        self.replicator = Replicator(config, log, send)
+        self.joining = parts.joining(raft, log, send, self.replicator, self.reads)
+        self.handovers = parts.handovers(raft, log, clock, send, self.replicator, self.disk)
+        sender = SnapshotSender(config, log, state_machine, snapshots, send) if snapshots is not None else None
+        self.snapshot_receiver = SnapshotReceiver(config, snapshots, send) if snapshots is not None else None
+        self.leader = parts.leader(
+            config, raft, log, clock,
+            disk=self.disk, proposals=self.proposals, reads=self.reads, replicator=self.replicator,
+            joining=self.joining, handovers=self.handovers, snapshots=sender,
+        )  # fmt: skip
+        self.follower = Follower(
+            raft, log, clock,
+            disk=self.disk, promises=self.promises, elections=self.elections, snapshots=self.snapshot_receiver,
+            on_safe_index=self.replicator.advance_safe_index, on_promoted=on_promoted,
+        )  # fmt: skip
+        self.applier = Applier(config, raft, log, clock, state_machine, self.proposals, self.leader.on_commit)
+        self.compactor = parts.compactor(config, raft, log, clock, state_machine, self.replicator, sender)
+        self.sync_counts = SyncCounts(config, log, clock, send)
+        self.clocks = Clocks(clock, raft.peers, send)
+        self.states = StateComparison(config, clock, send, state_hash)
+        raft.hooks = Hooks(
+            send=self.elections.send_after_sync,
+            lead_won=self.leader.take_office,
+            lead_lost=self.leader.leave_office,
+            heartbeat=self.leader.heartbeat,
+            apply=self.applier.apply_committed,
+            compact=self.compactor.compact_if_due,
+        )
+
     def step(
         self, messages: Sequence[tuple[str, Message]], proposals: list[Proposal], reads: list[ReadCallback]
     ) -> None:
-        bind(self.clock, self.randomness)
+        raft, leader = self.raft, self.leader
+        raft.bind_thread()
         for peer, message in messages:
             self._receive(peer, message)
-        self._admit(proposals)
+        leader.admit(proposals)
         self.reads.request(reads)
-        if self.is_leader():
-            self._replicate()
-        self.flush()
-        self._tick()
-        self.flush()
-        self._settle()
-        self._tell_syncs()
-        self.clocks.tell_now_and_then(self.term())
-        self.states.tell_now_and_then(self.term(), self.applied_index())
-        if self.is_leader():
-            self.replicator.catch_up(self._view())
+        if raft.is_leader():
+            leader.replicate()
+        self.promises.flush(raft.term())
+        raft.tick(may_stand=self.elections.campaign())  # elects, commits, and calls the hooks
+        term = raft.term()
+        self.promises.flush(term)
+        leader.settle()
+        self.sync_counts.broadcast_if_due(term)
+        self.clocks.broadcast_if_due(term)
+        self.states.broadcast_if_due(term, raft.applied_index())
+        if raft.is_leader():
+            leader.catch_up()
 
     def next_deadline(self) -> float:
-        if min(self.commit_index(), self.log.durable_index) > self.applied_index():
+        """When the next round is due if nothing arrives."""
+        raft = self.raft
+        if self.applier.backlog() > 0:
             return 0.0
-        if self.is_leader() and self.replicator.has_more():
-            return 0.0
-        due = [time for time in (self._notice_at, self.proposals.deadline) if time]
-        if self.handover is not None:
-            due.append(self.handover.deadline)
-        if self.is_leader():
-            due.append(self._SyncObj__newAppendEntriesTime)
-        elif self._SyncObj__connectedToAnyone():
-            due.append(self._SyncObj__raftElectionDeadline)
-        return min(due, default=math.inf)
+        if raft.is_leader():
+            due = 0.0 if self.replicator.has_more() else raft.heartbeat_deadline()
+        else:
+            due = math.inf if raft.is_isolated() else raft.election_deadline()
+        if self.handovers.current is not None:
+            due = min(due, self.handovers.current.deadline)
+        return min(due, self.leader.commit_notice_at or math.inf, self.proposals.deadline or math.inf)
+
+    def connected(self, peer: str) -> None:
+        self.raft.bind_thread()
+        self.elections.connected(peer)
+        self.clocks.send_to(peer, self.raft.term())  # the peer needs it before this node helps it to lead
+        self.replicator.connected(peer)
+        self.states.connected(peer)
+        self.sync_counts.connected()
+
+    def disconnected(self, peer: str) -> None:
+        self.raft.bind_thread()
+        self.elections.disconnected(peer)
+        self.replicator.disconnected(peer)
 
     def _receive(self, peer: str, message: Message) -> None:
-        if isinstance(message, Syncs):
-            self._on_syncs(message)
-            return
-        if isinstance(message, WallClock):
-            self.clocks.heard(peer, message.time_ns)
-            return
-        if isinstance(message, StateHash):
-            self.states.heard(peer, message, self.term())
-            return
-        if self._is_stale(message):
-            if isinstance(message, Append | RequestVote | PreVote):
-                self.promises.append((peer, TermHint(self.term())))
-            return
-        match message:
-            case PreVote():
-                self._on_pre_vote(peer, message)
-            case PreVoteGrant(term):
-                self.elections.grant(peer, term)
-            case TimeoutNow(term):
-                if term == self.term() and peer == self.leader_id():
-                    self.elections.told_to_stand(term)
-            case Append():
-                self._on_append(peer, message)
-            case AppendReply():
-                self._on_append_reply(peer, message)
-            case Promote(_, position):
-                self._on_promote(peer, position)
-            case SnapshotOffer() | SnapshotRequest() | SnapshotChunk():
-                self._on_snapshot_message(peer, message)
-            case RequestVote():
-                self._on_request_vote(peer, message)
-            case Vote(term):
-                self._on_vote(peer, term)
-            case TermHint(term):
-                self._follow_term(term)
+        if isinstance(message, Syncs):  # these three are true in any term
+            self.sync_counts.on_syncs(message)
+        elif isinstance(message, WallClock):
+            self.clocks.on_wall_clock(peer, message.time_ns)
+        elif isinstance(message, StateHash):
+            self.states.on_state_hash(peer, message, self.raft.term())
+        elif not self._is_stale(message):
+            self._dispatch(peer, message)
+        elif isinstance(message, Append | RequestVote | PreVote):
+            self.promises.add(peer, TermHint(self.raft.term()))
 
     def _is_stale(self, message: Message) -> bool:
-        """Of an older term: neither a vote nor an acknowledgement nor an order counts any more."""
-        return message.term <= self.term() if isinstance(message, PreVote) else message.term < self.term()
+        """Votes, acknowledgements and orders of an older term do not count. A pre-vote names its sender's next term."""
+        term = self.raft.term()
+        return message.term <= term if isinstance(message, PreVote) else message.term < term
 
-    def _checkCommandsToApply(self) -> None:  # noqa: N802
-        """Proposals are appended in step(), before the sync; pysyncobj's own queue stays empty."""
+    def _dispatch(self, peer: str, message: Message) -> None:
+        match message:
+            case Append():
+                self.follower.on_append(peer, message)
+            case AppendReply():
+                self.leader.on_append_reply(peer, message)
+            case PreVote():
+                self.elections.on_pre_vote(peer, message)
+            case PreVoteGrant(term):
+                self.elections.on_pre_vote_grant(peer, term)
+            case TimeoutNow(term):
+                self.elections.on_timeout_now(peer, term)
+            case RequestVote():
+                self.elections.on_request_vote(peer, message)
+            case Vote(term):
+                self.raft.count_vote(peer, term)
+            case TermHint(term):
+                self.raft.follow_term(term)
+            case Promote(_, position):
+                self.follower.on_promote(peer, position)
+            case SnapshotOffer():
+                self.follower.on_snapshot_offer(peer, message)
+            case SnapshotRequest():
+                self.leader.on_snapshot_request(peer, message)
+            case SnapshotChunk():
+                self.follower.on_snapshot_chunk(message)

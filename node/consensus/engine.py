@@ -107,9 +107,9 @@ class RaftEngine:
         self._thread: threading.Thread | None = None
         self.malformed_frames = 0
         randomness = randomness or random.Random()
-        self.core = core_class(config, log, self._send, clock, randomness, state_machine, snapshots)
-        self.core.on_promoted = transport.renew
-        self.core.states.kept = state_hash
+        self.core = core_class(
+            config, log, self._send, clock, randomness, state_machine, snapshots, state_hash, transport.renew
+        )
         self._status = self._make_status()
 
     # For the service, from any thread
@@ -140,13 +140,13 @@ class RaftEngine:
         callback(None)
 
     def transfer_leadership(self, target: str, callback: Callable[[bool], None]) -> None:
-        """See core.SafeRaft.hand_over; the callback runs on the engine's thread."""
-        self._deliver(lambda: self.core.hand_over(target, callback))
+        """See Handovers.start; the callback runs on the engine's thread."""
+        self._deliver(lambda: self.core.handovers.start(target, callback))
 
     def status(self) -> EngineStatus:
         """As of the last round. While a round does not end, because the disk hangs, others may lead long since; of a
         node that is alone there are none, so its callers wait for it."""
-        if not self.core.nodes or self._clock.monotonic() - self._round_at <= self._config.quorum_timeout_s:
+        if not self.core.raft.peers or self._clock.monotonic() - self._round_at <= self._config.quorum_timeout_s:
             return self._status
         return self._status._replace(role=STUCK, leader_id="", ready=False)
 
@@ -177,21 +177,21 @@ class RaftEngine:
         self._deliver(lambda: self.core.disconnected(peer_id))
 
     def introduction(self) -> Member:
-        return replace(self._log.member, voter=self.core.is_voter())
+        return replace(self._log.member, voter=self.core.raft.is_voter())
 
     def restored_since(self) -> None:
         self._deliver(lambda: self._log.set_member(replace(self._log.member, peers={})))
 
     def introduced(self, peer_id: str, seen: Seen, *, voter: bool) -> str:
         if not voter:
-            self._deliver(lambda: self.core.comes_without_vote(peer_id))
+            self._deliver(lambda: self.core.joining.non_voter_connected(peer_id))
             return ""  # it says itself that it has forgotten everything
         if self._log.member.is_outdated(peer_id, seen):
             return (
                 f"{peer_id} comes with a data folder older than one that it had before, so it may have forgotten votes "
                 "and acknowledgements; move the folder away, and it joins anew"
             )
-        self._deliver(lambda: self.core.met(peer_id, seen))
+        self._deliver(lambda: self.core.sync_counts.record_life(peer_id, seen))
         return ""
 
     def knows_rules(self, peer_id: str, newest: int) -> str:
@@ -212,7 +212,11 @@ class RaftEngine:
 
     def received(self, peer_id: str, frame: bytes) -> bool:
         with self._lock:
-            if self._stopping or self._inbox_bytes + len(frame) > INBOX_BYTES_MAX or peer_id not in self.core.nodes:
+            if (
+                self._stopping
+                or self._inbox_bytes + len(frame) > INBOX_BYTES_MAX
+                or peer_id not in self.core.raft.peers
+            ):
                 return False
             self._inbox_bytes += len(frame)
             self._inbox.append(lambda: self._decode(peer_id, frame))
@@ -253,7 +257,7 @@ class RaftEngine:
         if now >= self._tick_at:
             self._tick_at = now + self._config.tick_s
             self._state_machine.tick(self._clock.time_ns())
-            self.core.room = self._room()
+            self.core.disk.room = self._room()
         self._status, self._round_at = self._make_status(), self._clock.monotonic()
 
     def wait_s(self) -> float:
@@ -321,7 +325,8 @@ class RaftEngine:
     def _finish(self) -> None:
         with self._lock:
             self._stopped = True
-            queued = [*self._queue, *(self.core.handover.held if self.core.handover else ())]
+            handover = self.core.handovers.current
+            queued = [*self._queue, *(handover.held if handover else ())]
             reads = self._reads
             self._queue.clear()
             self._reads = []
@@ -333,21 +338,21 @@ class RaftEngine:
         self._log.close()
 
     def _make_status(self) -> EngineStatus:
-        core = self.core
+        core, raft = self.core, self.core.raft
         return EngineStatus(
             node_id=self._config.node_id,
-            role=core.role(),
-            term=core.term(),
-            leader_id=core.leader_id(),
+            role=raft.role(),
+            term=raft.term(),
+            leader_id=raft.leader_id(),
             last_index=self._log.last_index,
-            commit_position=core.commit_index(),
-            applied_position=core.applied_index(),
+            commit_position=raft.commit_index(),
+            applied_position=raft.applied_index(),
             durable_position=self._state_machine.durable_position,
             peers_connected=core.replicator.peers_connected(),
-            match_position=core.replicator.match_position() if core.is_leader() else {},
-            ready=core.is_ready(),
-            voter=core.is_voter(),
-            room=core.room.name.lower(),
+            match_position=core.replicator.match_position() if raft.is_leader() else {},
+            ready=core.leader.is_ready(),
+            voter=raft.is_voter(),
+            room=core.disk.room.name.lower(),
             log_first_index=self._log.base_index + 1,
             log_bytes=self._log.bytes_total,
             differing=len(core.states.differing),

@@ -1,54 +1,60 @@
 """On the leader: nodes whose disk was lost, and when each of them may vote again.
 
-Such a node has forgotten what it voted and acknowledged. Nothing that it says counts until it has everything that may
-have been committed before it joined: so the leader first proves, by an answer of every other node in this term, that
-nobody can be elected or commit by the forgotten promises; what is committed then is what the node must have.
+Such a node has forgotten its votes and acknowledgements, so it does not count until it has everything that may have
+been committed before it joined. The leader first waits for a reply of every other node in this term, which proves that
+the forgotten promises can no longer elect or commit anything. Then it appends an entry that the node must have.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 
-from node.consensus.replication import Progress
+from node.consensus.messages import Promote, Send
+from node.consensus.raft_state import RaftState
+from node.consensus.reads import ReadRounds
+from node.consensus.replication import Replicator
+from node.consensus.seams import RaftLog
 
 
 @dataclass(slots=True)
 class Join:
-    read_round: int  # that every other node must have answered
+    read_round: int  # that every other node must have replied to
     target: int = 0  # position that the node must have; 0 = not proven yet
 
 
 class Joining:
-    def __init__(self) -> None:
+    def __init__(self, raft: RaftState, log: RaftLog, send: Send, replicator: Replicator, reads: ReadRounds) -> None:
+        self._raft, self._log, self._send, self._replicator, self._reads = raft, log, send, replicator, reads
         self._joins: dict[str, Join] = {}
 
     def lead(self) -> None:
         self._joins.clear()
 
-    def forget(self, peer: str) -> None:
-        """It comes anew, perhaps with another empty disk: what was proven before says nothing about that one."""
+    def non_voter_connected(self, peer: str) -> None:
+        """Since the last proof it may have voted, acknowledged and lost its disk again, so the proof starts over."""
         self._joins.pop(peer, None)
+        self._replicator.forget(peer)
+        self._raft.forget_acknowledgements(peer)
 
-    def heard(self, peer: str, *, voter: bool, next_round: int) -> bool:
-        """True when a new round must begin."""
+    def on_reply(self, peer: str, noop_index: int, *, voter: bool) -> None:
         if voter:
             self._joins.pop(peer, None)
-        elif peer not in self._joins:
-            self._joins[peer] = Join(next_round)
-            return True
-        return False
+            return
+        if peer not in self._joins:
+            self._joins[peer] = Join(self._reads.round + 1)
+            self._reads.request([lambda position: None])  # starts that round
+        self._promote(peer, noop_index)
 
-    def is_proven(self, peer: str, peers: Mapping[str, Progress]) -> bool:
-        """Whether every other node, and each one a voter, has answered since `peer` joined."""
-        join = self._joins.get(peer)
-        others = (progress for other, progress in peers.items() if other != peer)
-        return join is not None and all(p.voter and p.read_round >= join.read_round for p in others)
+    def _promote(self, peer: str, noop_index: int) -> None:
+        """A non-voter gets its vote back once it has a committed entry that was appended after the proof."""
+        join, raft = self._joins[peer], self._raft
+        if join.target:
+            if min(self._replicator.peers[peer].match_index, raft.commit_index()) >= join.target:
+                self._send(peer, Promote(raft.term(), join.target))
+        elif raft.commit_index() >= noop_index and self._is_proven(peer, join):
+            join.target = self._log.append(raft.term(), b"")
 
-    def target(self, peer: str) -> int:
-        """The position that `peer` must have; 0 = not known yet."""
-        join = self._joins.get(peer)
-        return join.target if join is not None else 0
-
-    def set_target(self, peer: str, position: int) -> None:
-        self._joins[peer].target = position
+    def _is_proven(self, peer: str, join: Join) -> bool:
+        """Whether every other node is a voter and has replied since `peer` joined."""
+        others = (progress for other, progress in self._replicator.peers.items() if other != peer)
+        return all(progress.voter and progress.read_round >= join.read_round for progress in others)

@@ -3,6 +3,7 @@ that late, duplicated or foreign ones can be told apart and dropped. node/consen
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 
@@ -161,3 +162,4 @@ Message = (
     | SnapshotRequest
     | SnapshotChunk
 )
+Send = Callable[[str, Message], bool]  # to a peer; False = dropped

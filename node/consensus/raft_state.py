@@ -1,132 +1,217 @@
-"""What a node knows and has promised, below all roles: its log, its term, its peers, and the one place where promises
-leave the node. The roles build on it, a layer each: RaftState < Roles < Remembering < Following < Leading < Applying <
-SafeRaft.
-Names that begin with _SyncObj__ are pysyncobj's private methods, overridden; pinned.py makes sure that they are the
-known ones.
+"""The one subclass of pysyncobj's SyncObj, and the only place that knows its private names (`_SyncObj__...`).
+
+The library keeps term, role and commit index, and decides votes and commits. This class names those for the other parts
+and turns the steps that we replace into hooks. pinned.py checks that the library's source is the one that was studied.
 """
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
 
-from node.consensus.adapters import CoreTransport, check_disks, check_members, conf_of
-from node.consensus.clocks import Clocks
-from node.consensus.comparing import StateComparison
-from node.consensus.contract import Clock, StateMachine
-from node.consensus.election import Elections
-from node.consensus.handover import Handover
-from node.consensus.joining import Joining
-from node.consensus.messages import AppendReply, Message
+from node.consensus.adapters import CoreTransport, conf_of
+from node.consensus.contract import Clock
+from node.consensus.messages import RequestVote, Vote
 from node.consensus.pinned import RAFT_STATE, Node, SyncObj, bind
-from node.consensus.proposals import Proposals
-from node.consensus.reads import ReadRounds
-from node.consensus.replication import Replicator
-from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog, Room, Snapshots
-from node.consensus.snapshots import SnapshotReceiver, SnapshotSender
+from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog
 
-SYNC_WEIGHT = 0.2  # of the newest sync in the usual time
-SYNC_US_MAX = 0xFFFF_FFFF
 ROLES = {RAFT_STATE.FOLLOWER: "follower", RAFT_STATE.CANDIDATE: "candidate", RAFT_STATE.LEADER: "leader"}
+_LEADER: int = RAFT_STATE.LEADER
+
+
+@dataclass(frozen=True, slots=True)
+class Hooks:
+    """What runs in place of the library's own steps."""
+
+    send: Callable[[str, RequestVote | Vote], None]
+    lead_won: Callable[[], None]
+    lead_lost: Callable[[], None]
+    heartbeat: Callable[[], None]
+    apply: Callable[[], None]
+    compact: Callable[[], None]
 
 
 class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
+    hooks: Hooks  # set before the first round: the parts that provide them need this object first
+
+    _SyncObj__raftCurrentTerm: int
+    _SyncObj__raftState: int
+    _SyncObj__raftLeader: Any
+    _SyncObj__raftElectionDeadline: float
+    _SyncObj__newAppendEntriesTime: float
+
     def __init__(
-        self,
-        config: ConsensusConfig,
-        log: RaftLog,
-        send: Callable[[str, Message], bool],
-        clock: Clock,
-        randomness: random.Random,
-        state_machine: StateMachine,
-        snapshots: Snapshots | None = None,
+        self, config: ConsensusConfig, log: RaftLog, clock: Clock, randomness: random.Random, applied_index: int
     ) -> None:
-        check_disks(log, state_machine)
-        check_members(config, log)
-        bind(clock, randomness)
-        self.config, self.log, self.clock, self.state_machine = config, log, clock, state_machine
-        self.randomness = randomness
-        self.send = send
-        self.replicator = Replicator(config, log, send)
-        self.proposals = Proposals(config.unknown_after_s)
-        self.reads = ReadRounds()
-        self.clocks = Clocks(clock, config.other_peers(), send)
-        self.states = StateComparison(config, clock, send)
-        self.elections = Elections(config.election_timeout_min_s)
-        self._SyncObj__raftElectionDeadline = 0.0
-        self.handover: Handover | None = None
-        self.joining = Joining()
-        self.room = Room.OK
-        self.on_promoted: Callable[[], None] = lambda: None
-        self.snapshot_sender = SnapshotSender(config, log, snapshots, send) if snapshots is not None else None
-        self.snapshot_receiver = SnapshotReceiver(config, snapshots, send) if snapshots is not None else None
-        self.promises: list[tuple[str, Message]] = []  # true only once the log is synced
-        self.voters: set[str] = set()
-        self.noop_index = 0
-        self.sync_us = 0  # usual time of a sync
-        self._leave_at = 0.0
-        self._notice_at = self._compact_at = self._tell_syncs_at = 0.0
-        self._syncs_told: tuple[tuple[str, int, int, int], ...] = ()
-        peers = [Node(peer) for peer in config.other_peers()]
-        self.nodes = {node.id: node for node in peers}
-        super().__init__(Node(config.node_id), peers, conf=conf_of(config, log), transport=CoreTransport(self._promise))
-        self._SyncObj__raftLastApplied = state_machine.applied_position
-        self._SyncObj__raftCommitIndex = max(log.commit_index, state_machine.applied_position)
+        self._log, self._clock, self._randomness = log, clock, randomness
+        self._nodes = {peer: Node(peer) for peer in config.other_peers()}
+        self._votes: set[str] = set()  # peers whose vote was counted in this term
+        self.peers = tuple(self._nodes)
+        self.majority = (len(self.peers) + 1) // 2 + 1
+        self.bind_thread()
+        transport = CoreTransport(lambda peer, message: self.hooks.send(peer, message))
+        super().__init__(Node(config.node_id), self._nodes.values(), conf=conf_of(config, log), transport=transport)
+        self._SyncObj__raftLastApplied = applied_index
+        self._SyncObj__raftCommitIndex = max(log.commit_index, applied_index)
+
+    def bind_thread(self) -> None:
+        """From now on, the library uses this node's clock and randomness on the calling thread."""
+        bind(self._clock, self._randomness)
+
+    def tick(self, *, may_stand: bool) -> None:
+        """The library stands for election once its deadline has passed, so it is shown one that says `may_stand`."""
+        deadline = self._SyncObj__raftElectionDeadline
+        self._SyncObj__raftElectionDeadline = 0.0 if may_stand else math.inf
+        self._onTick(0.0)
+        if self._SyncObj__raftElectionDeadline == math.inf:
+            self._SyncObj__raftElectionDeadline = deadline
+
+    # Term and role
 
     def term(self) -> int:
-        return int(self._SyncObj__raftCurrentTerm)
+        return self._SyncObj__raftCurrentTerm
 
     def role(self) -> str:
         return ROLES[self._SyncObj__raftState]
 
     def is_leader(self) -> bool:
-        return bool(self._SyncObj__raftState == RAFT_STATE.LEADER)
+        return self._SyncObj__raftState == _LEADER
 
     def is_voter(self) -> bool:
-        return self.log.member.voter or not self.nodes
+        return self._log.member.voter or not self.peers
 
     def leader_id(self) -> str:
         leader = self._SyncObj__raftLeader
         return str(leader.id) if leader is not None else ""
 
+    def forget_leader(self) -> None:
+        self._SyncObj__raftLeader = None
+
+    def follow_term(self, term: int) -> None:
+        if term > self.term():
+            self._SyncObj__setCurrentTerm(term, None)
+            self._SyncObj__setState(RAFT_STATE.FOLLOWER)
+            self.forget_leader()
+
+    def follow(self, leader: str, term: int) -> None:
+        self.follow_term(term)
+        self._SyncObj__setState(RAFT_STATE.FOLLOWER)
+        self._SyncObj__raftLeader = self._nodes[leader]
+
+    # The vote rule
+
+    def decide_vote(self, peer: str, request: RequestVote) -> None:
+        message = {"type": "request_vote", "term": request.term}
+        message |= {"last_log_index": request.last_index, "last_log_term": request.last_term}
+        self._SyncObj__onMessageReceived(self._nodes[peer], message)
+
+    def count_vote(self, peer: str, term: int) -> None:
+        """Once for each peer: the library would count a repeated message again."""
+        self.follow_term(term)
+        if peer not in self._votes:
+            self._votes.add(peer)
+            self._SyncObj__onMessageReceived(self._nodes[peer], {"type": "response_vote", "term": term})
+
+    # The commit rule
+
     def commit_index(self) -> int:
-        return int(self._SyncObj__raftCommitIndex)
+        return self._SyncObj__raftCommitIndex
+
+    def advance_commit(self, index: int) -> None:
+        self._SyncObj__raftCommitIndex = max(self._SyncObj__raftCommitIndex, index)
+        self._log.set_commit(self._SyncObj__raftCommitIndex)
 
     def applied_index(self) -> int:
-        return int(self._SyncObj__raftLastApplied)
+        return self._SyncObj__raftLastApplied
 
-    def _majority(self) -> int:
-        return (len(self.nodes) + 1) // 2 + 1
+    def set_applied(self, index: int) -> None:
+        self._SyncObj__raftLastApplied = index
 
-    def flush(self) -> None:
-        """The one place where promises leave the node: one sync for all of them, first."""
-        if self.log.dirty:
-            self._timed_sync()
-        promises, self.promises = self.promises, []
-        for peer, message in sorted(promises, key=lambda promise: promise[0]):
-            if not isinstance(message, AppendReply) or message.term == self.term():
-                self.send(peer, message)
+    def count_acknowledgement(self, peer: str, match_index: int) -> None:
+        node = self._nodes[peer]
+        self._SyncObj__raftMatchIndex[node] = match_index
+        self._SyncObj__lastResponseTime[node] = self._clock.monotonic()
 
-    def _timed_sync(self) -> None:
-        started_at = self.clock.monotonic()
-        self.log.sync()
-        took_us = (self.clock.monotonic() - started_at) * 1e6
-        self.sync_us = int(min(self.sync_us + (took_us - self.sync_us) * SYNC_WEIGHT, SYNC_US_MAX))
+    def forget_acknowledgements(self, peer: str) -> None:
+        self._SyncObj__raftMatchIndex[self._nodes[peer]] = 0
 
-    # What pysyncobj asks
+    def majority_replied_since(self, since: float) -> bool:
+        return sum(1 for at in self._SyncObj__lastResponseTime.values() if at > since) + 1 >= self.majority
+
+    # Connections and timers
+
+    def connected(self, peer: str) -> None:
+        self._SyncObj__onNodeConnected(self._nodes[peer])
+
+    def disconnected(self, peer: str) -> None:
+        self._SyncObj__onNodeDisconnected(self._nodes[peer])
+
+    def is_isolated(self) -> bool:
+        """It has peers, and is connected to none."""
+        return not self._SyncObj__connectedNodes and bool(self.peers)
+
+    def election_deadline(self) -> float:
+        return self._SyncObj__raftElectionDeadline
+
+    def postpone_election(self, share: float = 1.0) -> None:
+        """By `share` of a random election time-out, so that two nodes seldom stand together."""
+        self._SyncObj__raftElectionDeadline = self._clock.monotonic() + share * self._SyncObj__generateRaftTimeout()
+
+    def heartbeat_deadline(self) -> float:
+        return self._SyncObj__newAppendEntriesTime
+
+    def postpone_heartbeat(self, seconds: float) -> None:
+        self._SyncObj__newAppendEntriesTime = self._clock.monotonic() + seconds
+
+    # The library's methods, overridden
+
+    def _SyncObj__setCurrentTerm(self, term: int, voted_for: str | None) -> None:  # noqa: N802
+        if term > self.term():
+            self._votes.clear()
+        super()._SyncObj__setCurrentTerm(term, voted_for)
+
+    def _SyncObj__setState(self, state: int) -> None:  # noqa: N802
+        lead_lost = self.is_leader() and state != _LEADER
+        super()._SyncObj__setState(state)
+        if lead_lost:
+            self.postpone_election()
+            self.hooks.lead_lost()
+
+    def _SyncObj__onBecomeLeader(self) -> None:  # noqa: N802
+        self._SyncObj__raftLeader = self._SyncObj__selfNode
+        self._SyncObj__setState(_LEADER)
+        for peer in self.peers:
+            self.count_acknowledgement(peer, 0)  # the quorum time-out starts now
+        self.hooks.lead_won()
+
+    def _SyncObj__sendAppendEntries(self) -> None:  # noqa: N802
+        self.hooks.heartbeat()
+
+    def _SyncObj__applyLogEntries(self) -> bool:  # noqa: N802
+        self.hooks.apply()
+        return False  # True would ask for a heartbeat
+
+    def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802
+        self.hooks.compact()
 
     def _SyncObj__getEntries(  # noqa: N802
         self, first: int, count: int | None = None, bytes_max: int | None = None
     ) -> list[tuple[None, int, int]]:
-        """Only the commit rule still asks, one entry at a time and only for its term."""
-        term = self.log.term_at(first)
+        """Only the commit rule calls this, for the term of one entry at a time."""
+        term = self._log.term_at(first)
         return [] if term is None else [(None, first, term)]
 
     def _SyncObj__getCurrentLogIndex(self) -> int:  # noqa: N802
-        return self.log.last_index
+        return self._log.last_index
 
     def _SyncObj__getCurrentLogTerm(self) -> int:  # noqa: N802
-        return self.log.last_term
+        return self._log.last_term
 
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:  # noqa: N802, N803
         raise FatalRaftError("dump files are never used")
+
+    def _checkCommandsToApply(self) -> None:  # noqa: N802
+        """Leader.admit appends proposals before the sync; the library's own queue stays empty."""

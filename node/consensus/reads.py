@@ -22,27 +22,29 @@ class _Waiting:
 class ReadRounds:
     def __init__(self) -> None:
         self.round = 0  # never goes back within the process; answers of older terms are dropped by their term
-        self._confirmed = 0
         self._arrived: list[ReadCallback] = []
-        self._asked: deque[_Waiting] = deque()
+        self._in_flight: deque[_Waiting] = deque()
         self._proven: deque[_Waiting] = deque()
 
     def request(self, callbacks: list[ReadCallback]) -> None:
         self._arrived.extend(callbacks)
 
+    def are_waiting(self) -> bool:
+        return bool(self._arrived or self._in_flight or self._proven)
+
     def begin(self, index: int) -> bool:
         """Start a round for everything that arrived, unless one is on its way; True when the peers must be asked."""
-        if not self._arrived or self._asked:
+        if not self._arrived or self._in_flight:
             return False
         self.round += 1
-        self._asked.append(_Waiting(self.round, index, self._arrived))
+        self._in_flight.append(_Waiting(self.round, index, self._arrived))
         self._arrived = []
         return True
 
     def confirm(self, read_round: int) -> None:
         """A majority, this node included, has answered this round in the current term."""
-        while self._asked and self._asked[0].read_round <= read_round:
-            self._proven.append(self._asked.popleft())
+        while self._in_flight and self._in_flight[0].read_round <= read_round:
+            self._proven.append(self._in_flight.popleft())
 
     def release(self, applied_index: int) -> None:
         while self._proven and self._proven[0].index <= applied_index:
@@ -52,9 +54,11 @@ class ReadRounds:
 
     def fail(self) -> None:
         """The lead is lost or was never held: nothing can be proven."""
+        if not self.are_waiting():
+            return
         arrived, self._arrived = self._arrived, []
-        waiting = [*self._proven, *self._asked]
+        waiting = [*self._proven, *self._in_flight]
         self._proven.clear()
-        self._asked.clear()
+        self._in_flight.clear()
         for callback in arrived + [callback for item in waiting for callback in item.callbacks]:
             callback(None)

@@ -106,7 +106,7 @@ class Replicator:
             and len(progress.in_flight) < IN_FLIGHT_MAX
         )
 
-    def tell_commit(self, view: LeaderView) -> None:
+    def send_commit(self, view: LeaderView) -> None:
         """Followers of a quiet leader learn at once what is committed, not at the next heartbeat."""
         for peer, progress in self.peers.items():
             self._stay_behind_base(progress)
@@ -155,7 +155,10 @@ class Replicator:
 
     def settle_safe_index(self, commit_index: int) -> None:
         lowest = min((progress.match_index for progress in self.peers.values()), default=commit_index)
-        self.safe_index = max(self.safe_index, min(lowest, commit_index))
+        self.advance_safe_index(min(lowest, commit_index))
+
+    def advance_safe_index(self, index: int) -> None:
+        self.safe_index = max(self.safe_index, index)
 
     def match_position(self) -> dict[str, int]:
         return {peer: progress.match_index for peer, progress in self.peers.items()}

@@ -6,12 +6,10 @@ reads what it is asked for. Both work from messages and a clock alone.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
-from node.consensus.messages import Message, SnapshotChunk, SnapshotOffer, SnapshotRequest
+from node.consensus.contract import StateMachine
+from node.consensus.messages import Send, SnapshotChunk, SnapshotOffer, SnapshotRequest
 from node.consensus.seams import ConsensusConfig, RaftLog, SnapshotInfo, Snapshots
 
-Send = Callable[[str, Message], bool]
 RENEW_ENTRIES = 100_000  # a snapshot that is so far behind is made anew for the next one that needs it
 WAIT_S = 600.0  # for a peer that was sent a snapshot and is not heard of
 
@@ -19,15 +17,19 @@ WAIT_S = 600.0  # for a peer that was sent a snapshot and is not heard of
 class SnapshotSender:
     """On the leader."""
 
-    def __init__(self, config: ConsensusConfig, log: RaftLog, snapshots: Snapshots, send: Send) -> None:
+    def __init__(
+        self, config: ConsensusConfig, log: RaftLog, state_machine: StateMachine, snapshots: Snapshots, send: Send
+    ) -> None:
         self._config, self._log, self._snapshots, self._send = config, log, snapshots, send
+        self._state_machine = state_machine
         self._served: SnapshotInfo | None = None
         self._floor: int | None = None
         self._waiting: dict[str, float] = {}  # peer -> when it was last offered or sent something
 
-    def offer(self, peer: str, term: int, durable_position: int, now: float) -> None:
+    def offer(self, peer: str, term: int, now: float) -> None:
         """At every heartbeat to a peer whose next entry is gone."""
         self._waiting[peer] = now
+        durable_position = self._state_machine.durable_position
         info = self._snapshots.newest()
         position_term = self._log.term_at(info.position) if info is not None else None
         if info is None or position_term is None:
@@ -45,7 +47,7 @@ class SnapshotSender:
             self._floor = durable_position
         self._snapshots.prepare()
 
-    def answer(self, peer: str, request: SnapshotRequest, now: float) -> None:
+    def on_request(self, peer: str, request: SnapshotRequest, now: float) -> None:
         info = self._snapshots.newest()
         if info is None or info.digest != request.digest or request.offset >= info.size:
             return  # the next offer names the right one
@@ -74,14 +76,14 @@ class SnapshotReceiver:
         self._info: SnapshotInfo | None = None
         self._leader, self._term, self._position_term = "", 0, 0
         self._early: dict[int, bytes] = {}  # pieces that overtook one before them
-        self._have = self._asked = 0  # bytes
-        self._heard_at = self._paced_at = 0.0
+        self._received = self._requested = 0  # bytes
+        self._progress_at = self._paced_at = 0.0
         self._credit = 0.0  # bytes that the rate allows to ask for
 
     @property
     def progress(self) -> tuple[int, int]:
         """(bytes here, bytes in all); (0, 0) = none is being received."""
-        return (self._have, self._info.size) if self._info is not None else (0, 0)
+        return (self._received, self._info.size) if self._info is not None else (0, 0)
 
     def on_offer(self, leader: str, offer: SnapshotOffer, now: float) -> bool:
         """True = it is complete, durable, and to be installed: this node had died with all of it here, unmarked."""
@@ -89,30 +91,30 @@ class SnapshotReceiver:
         if info != self._info:
             if not self._snapshots.fits(info):
                 return False
-            self._info, self._have = info, self._snapshots.received(info)
-            self._asked, self._heard_at, self._paced_at, self._credit = self._have, now, now, 0.0
+            self._info, self._received = info, self._snapshots.received(info)
+            self._requested, self._progress_at, self._paced_at, self._credit = self._received, now, now, 0.0
             self._early.clear()
-        elif (leader, offer.term) != (self._leader, self._term) or now - self._heard_at > self._stalled_s:
-            self._asked, self._heard_at = self._have, now
+        elif (leader, offer.term) != (self._leader, self._term) or now - self._progress_at > self._stalled_s:
+            self._requested, self._progress_at = self._received, now
             self._early.clear()
         self._leader, self._term, self._position_term = leader, offer.term, offer.position_term
-        if self._have >= info.size:
+        if self._received >= info.size:
             return self._finish(info)
-        self._ask(now)
+        self._request_more(now)
         return False
 
     def on_chunk(self, chunk: SnapshotChunk, now: float) -> bool:
         """True = it is complete, durable, and to be installed."""
         info = self._info
-        if info is None or chunk.digest != info.digest or not self._have <= chunk.offset < self._asked:
+        if info is None or chunk.digest != info.digest or not self._received <= chunk.offset < self._requested:
             return False  # of another one, or not asked for
         self._early[chunk.offset] = chunk.data  # never more than the window
-        while data := self._early.pop(self._have, b""):
-            self._snapshots.write(info, self._have, data)
-            self._have += len(data)
-            self._heard_at = now
-        if self._have < info.size:
-            self._ask(now)
+        while data := self._early.pop(self._received, b""):
+            self._snapshots.write(info, self._received, data)
+            self._received += len(data)
+            self._progress_at = now
+        if self._received < info.size:
+            self._request_more(now)
             return False
         return self._finish(info)
 
@@ -127,17 +129,17 @@ class SnapshotReceiver:
     def _stalled_s(self) -> float:
         return self._config.snapshot_stalled_s
 
-    def _ask(self, now: float) -> None:
+    def _request_more(self, now: float) -> None:
         config, size = self._config, self._info.size if self._info is not None else 0
         window = config.snapshot_window_bytes
         self._credit = min(window, self._credit + (now - self._paced_at) * config.snapshot_bytes_per_s)
         self._paced_at = now
-        if self._asked == self._have:
+        if self._requested == self._received:
             self._credit = max(self._credit, config.snapshot_chunk_bytes)  # one piece is always on its way
-        while self._info is not None and self._asked < size and self._asked - self._have < window:
+        while self._info is not None and self._requested < size and self._requested - self._received < window:
             if self._credit < config.snapshot_chunk_bytes:
                 return
-            if not self._send(self._leader, SnapshotRequest(self._term, self._info.digest, self._asked)):
+            if not self._send(self._leader, SnapshotRequest(self._term, self._info.digest, self._requested)):
                 return
             self._credit -= config.snapshot_chunk_bytes
-            self._asked += config.snapshot_chunk_bytes
+            self._requested += config.snapshot_chunk_bytes

@@ -2,34 +2,63 @@
 
 from __future__ import annotations
 
-import math
 from dataclasses import replace
+from typing import Any
 
+from node.consensus.compaction import Compactor
 from node.consensus.contract import ProposalStatus
-from node.consensus.core import SafeRaft
-from node.consensus.messages import AppendReply, Message, Promote, TimeoutNow
+from node.consensus.core import Parts, SafeRaft
+from node.consensus.disk_health import DiskHealth
+from node.consensus.election import Elections
+from node.consensus.handover import Handovers
+from node.consensus.joining import Joining
+from node.consensus.leader import Leader
+from node.consensus.messages import AppendReply, Message, PreVote, Promote
+from node.consensus.promises import Promises
 from node.consensus.proposals import Proposal
+from node.consensus.raft_state import RaftState
 from node.consensus.replication import Replicator
 from node.consensus.seams import Room
-from tests.consensus.harness import SimLog
 
 
-class PromisesBeforeSync(SafeRaft):
-    def flush(self) -> None:
-        promises, self.promises = self.promises, []
-        for peer, message in promises:
-            self.send(peer, message)
-        super().flush()
+def as_core(part: type) -> type[SafeRaft]:
+    """Turns a subclass of one part into a core of the same name, which has it in place of that part."""
+    (name,) = (name for name, honest in Parts()._asdict().items() if issubclass(part, honest))
+    return type(part.__name__, (SafeRaft,), {"parts": Parts(**{name: part})})
+
+
+class EarlyPromises(Promises):
+    """Sends messages of one kind before the sync."""
+
+    kind: type = object
+
+    def flush(self, term: int) -> None:
+        early = [promise for promise in self._waiting if isinstance(promise[1], self.kind)]
+        self._waiting = [promise for promise in self._waiting if not isinstance(promise[1], self.kind)]
+        for peer, message in early:
+            self._send(peer, message)
+        super().flush(term)
+
+
+@as_core
+class PromisesBeforeSync(EarlyPromises):
+    """One sync at the end of a round, after everything was sent."""
 
 
 class LeaderCountsUnsynced(SafeRaft):
     """Takes its own unsynced entries for durable while it leads."""
 
-    def flush(self) -> None:
-        if self.is_leader() and isinstance(self.log, SimLog):
-            self.log.durable_index = self.log.last_index
-        else:
-            super().flush()
+    def __init__(self, config: Any, log: Any, *rest: Any) -> None:
+        super().__init__(config, log, *rest)
+        flush = self.promises.flush
+
+        def flush_unless_leader(term: int) -> None:
+            if self.raft.is_leader():
+                log.durable_index = log.last_index
+            else:
+                flush(term)
+
+        self.promises.flush = flush_unless_leader
 
 
 class CountsOldAcknowledgements(SafeRaft):
@@ -37,41 +66,47 @@ class CountsOldAcknowledgements(SafeRaft):
         return super()._is_stale(message) and not isinstance(message, AppendReply)
 
 
-class CountsEveryVote(SafeRaft):
-    def _is_new_vote(self, peer: str) -> bool:
-        return True
+@as_core
+class CountsEveryVote(RaftState):
+    def count_vote(self, peer: str, term: int) -> None:
+        self._votes.clear()
+        super().count_vote(peer, term)
 
 
-class AppliesFromTheStart(SafeRaft):
-    def __init__(self, *args: object) -> None:
+@as_core
+class AppliesFromTheStart(RaftState):
+    def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self._SyncObj__raftLastApplied = 0
+        self.set_applied(0)
 
 
-class ReadsWithoutQuorum(SafeRaft):
-    def _settle(self) -> None:
-        self.reads.confirm(self.reads.round)
-        super()._settle()
+@as_core
+class ReadsWithoutQuorum(Leader):
+    def settle(self) -> None:
+        self._reads.confirm(self._reads.round)
+        super().settle()
 
 
-class ReadsWithoutNoop(SafeRaft):
+@as_core
+class ReadsWithoutNoop(Leader):
     def _read_floor(self) -> int:
-        return self.commit_index()
+        return self._raft.commit_index()
 
 
-class DiscardsAtStepDown(SafeRaft):
-    def _SyncObj__setState(self, state: int) -> None:  # noqa: N802
-        if self.is_leader() and state != 2:
-            for waiting in self.proposals._pending.values():
-                self.proposals.refuse(waiting, ProposalStatus.DISCARDED)
-            self.proposals._pending.clear()
-        super()._SyncObj__setState(state)
+@as_core
+class DiscardsAtStepDown(Leader):
+    def leave_office(self) -> None:
+        for waiting in self._proposals._pending.values():
+            self._proposals.refuse(waiting, ProposalStatus.DISCARDED)
+        self._proposals._pending.clear()
+        super().leave_office()
 
 
-class SendsAtHeartbeatsOnly(SafeRaft):
-    def _replicate(self, *, everyone: bool = False) -> None:
+@as_core
+class SendsAtHeartbeatsOnly(Leader):
+    def replicate(self, *, everyone: bool = False) -> None:
         if everyone:
-            super()._replicate(everyone=True)
+            super().replicate(everyone=True)
 
 
 class StepsBackOneByOne(Replicator):
@@ -81,73 +116,78 @@ class StepsBackOneByOne(Replicator):
         super().on_reply(peer, reply)
 
 
-class StandsWithoutAsking(SafeRaft):
+@as_core
+class StandsWithoutAsking(Elections):
     """As pysyncobj does: every time-out is an election, in a new term."""
 
-    def _may_stand(self) -> bool:
-        return not self.is_leader() and self.clock.monotonic() > self._SyncObj__raftElectionDeadline
+    def campaign(self) -> bool:
+        return not self._raft.is_leader() and self._clock.monotonic() > self._raft.election_deadline()
 
 
-class NeverGivesWay(SafeRaft):
+@as_core
+class NeverGivesWay(Elections):
     """Of two that ask at once, both stand and each votes for itself."""
 
-    def _may_stand(self) -> bool:
-        may_stand = super()._may_stand()
-        self.elections._asked_at = -math.inf
-        return may_stand
+    def _crosses_own(self, request: PreVote) -> bool:
+        return False
 
 
-class NeverSticky(SafeRaft):
+@as_core
+class NeverSticky(Elections):
     def _is_sticky(self) -> bool:
         return False
 
 
-class HandsOverTooEarly(SafeRaft):
+@as_core
+class HandsOverTooEarly(Handovers):
     """Has the other node stand before it has the last entries: it loses, or is not even asked for its vote."""
 
-    def _go_on_with_handover(self, now: float) -> None:
-        if self.handover is not None and self.is_leader() and not self.handover.is_told:
-            self.handover.is_told = self.send(self.handover.target, TimeoutNow(self.term()))
-        super()._go_on_with_handover(now)
+    def _has_whole_log(self, peer: str) -> bool:
+        return True
 
 
-class RefusesDuringHandover(SafeRaft):
-    def _admit(self, proposals: list[Proposal]) -> None:
-        if self.handover is not None and self.is_leader():
-            self.proposals.refuse(proposals, ProposalStatus.REFUSED_NOT_LEADER)
+@as_core
+class RefusesDuringHandover(Leader):
+    def admit(self, proposals: list[Proposal]) -> None:
+        if self._handovers.current is not None and self._raft.is_leader():
+            self._proposals.refuse(proposals, ProposalStatus.REFUSED_NOT_LEADER)
             return
-        super()._admit(proposals)
+        super().admit(proposals)
 
 
-class VotesAfterDiskLoss(SafeRaft):
+@as_core
+class VotesAfterDiskLoss(RaftState):
     """A node that has forgotten its votes and acknowledgements goes on as if it had not."""
 
     def is_voter(self) -> bool:
         return True
 
 
-class CountsNonVoters(SafeRaft):
+@as_core
+class CountsNonVoters(Leader):
     def _counts(self, reply: AppendReply) -> bool:
         return True
 
 
-class PromotesUnproven(SafeRaft):
+@as_core
+class PromotesUnproven(Joining):
     """Gives the vote back as soon as the node has what this leader believes to be committed."""
 
-    def _promote(self, peer: str) -> None:
-        progress = self.replicator.peers[peer]
-        if progress.match_index >= self.commit_index():
-            self.send(peer, Promote(self.term(), self.commit_index()))
+    def _promote(self, peer: str, noop_index: int) -> None:
+        if self._replicator.peers[peer].match_index >= self._raft.commit_index():
+            self._send(peer, Promote(self._raft.term(), self._raft.commit_index()))
 
 
-class KeepsOldProofs(SafeRaft):
+@as_core
+class KeepsOldProofs(Joining):
     """Takes a node that lost its disk twice for the one that lost it once."""
 
-    def comes_without_vote(self, peer: str) -> None:
+    def non_voter_connected(self, peer: str) -> None:
         pass
 
 
-class CommitsOldTerms(SafeRaft):
+@as_core
+class CommitsOldTerms(RaftState):
     """Counts copies of entries of earlier terms (the Raft paper's figure 8)."""
 
     def _SyncObj__getEntries(  # noqa: N802
@@ -156,15 +196,15 @@ class CommitsOldTerms(SafeRaft):
         return [(None, index, self.term()) for _, index, _ in super()._SyncObj__getEntries(first)]
 
 
-class CompactsBeyondDurable(SafeRaft):
-    def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802
-        self.log.compact(self.applied_index())
+@as_core
+class CompactsBeyondDurable(Compactor):
+    def compact_if_due(self) -> None:
+        self._log.compact(self._raft.applied_index())
 
 
-class IgnoresItsDisk(SafeRaft):
+@as_core
+class IgnoresItsDisk(DiskHealth):
     """Takes work until the disk is full, and leads however slow it is."""
 
     room = property(lambda self: Room.OK, lambda self, room: None)
-
-    def _leave_when_unfit(self, now: float) -> None:
-        pass
+    sync_us = property(lambda self: 0, lambda self, sync_us: None)

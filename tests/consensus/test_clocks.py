@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.consensus.clocks import APART_NS_MAX, TELL_EVERY_S
+from node.consensus.clocks import APART_NS_MAX, BROADCAST_EVERY_S
 from node.consensus.messages import WallClock
 from tests.consensus.harness import Cluster, VirtualClock
 from tests.consensus.test_guards import Alone
@@ -64,8 +64,8 @@ def test_how_wrong_the_own_clock_is_can_be_seen() -> None:
 def test_nodes_tell_their_clocks_when_they_meet_and_every_second() -> None:
     cluster = Cluster()
     cluster.elect("a")
-    heard = [set(engine.core.clocks._heard_ns) for engine in cluster.engines.values()]
+    heard = [set(engine.core.clocks._offsets_ns) for engine in cluster.engines.values()]
     assert heard == [{"b", "c"}, {"a", "c"}, {"a", "b"}]
-    before = cluster.engines["a"].core.clocks._heard_ns["b"]
-    cluster.run(2 * TELL_EVERY_S)
-    assert cluster.engines["a"].core.clocks._heard_ns["b"] != before
+    before = cluster.engines["a"].core.clocks._offsets_ns["b"]
+    cluster.run(2 * BROADCAST_EVERY_S)
+    assert cluster.engines["a"].core.clocks._offsets_ns["b"] != before

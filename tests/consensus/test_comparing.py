@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.consensus.comparing import TELL_EVERY_S
+from node.consensus.comparing import BROADCAST_EVERY_S
 from node.consensus.messages import StateHash
 from node.consensus.seams import StateDiffersError
 from tests.consensus.test_guards import Alone
@@ -76,7 +76,7 @@ def test_what_is_told_too_early_is_compared_later() -> None:
         node.tell(peer, StateHash(0, 5_000, RIGHT))
     assert node.engine.status().differing == 0
     ledger.applied = 5_001
-    node.clock.now += TELL_EVERY_S
+    node.clock.now += BROADCAST_EVERY_S
     with pytest.raises(StateDiffersError):
         node.engine.step()
 
@@ -96,7 +96,7 @@ def test_a_peer_that_connects_anew_may_have_another_disk() -> None:
     before = len(told(node))
     node.engine.disconnected("b")
     node.engine.connected("b")
-    node.clock.now += TELL_EVERY_S
+    node.clock.now += BROADCAST_EVERY_S
     node.engine.step()
     assert node.engine.status().differing == 0
     assert ("b", 5_000) in told(node)[before:]

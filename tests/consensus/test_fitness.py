@@ -78,7 +78,7 @@ def test_full_node_takes_nothing_costs_little_and_catches_up() -> None:
 
 def test_full_node_acknowledges_nothing_that_it_did_not_take() -> None:
     node = Alone()
-    node.engine.core.room = Room.FULL
+    node.engine.core.disk.room = Room.FULL
     node.engine._room = lambda: Room.FULL
     node.tell("b", Append(1, 0, 0, 0, 0, 0, entries(1, b"1", b"2")))
     assert node.said(AppendReply) == [("b", AppendReply(1, 0, 0, True, 0, room=2))]
@@ -116,13 +116,13 @@ def test_leader_whose_disk_is_as_slow_as_the_others_stays() -> None:
     node = Alone()
     term = node.lead()
     node.tell("b", AppendReply(term, 0, 0, True, 1, sync_us=60_000))
-    node.engine.core.sync_us = 200_000
+    node.engine.core.disk.sync_us = 200_000
     node.engine.step()
-    assert node.engine.core.handover is None
+    assert node.engine.core.handovers.current is None
     node.tell("b", AppendReply(term, 0, 0, True, 1, sync_us=10_000))
-    node.engine.core.sync_us = 200_000
+    node.engine.core.disk.sync_us = 200_000
     node.engine.step()
-    assert node.engine.core.handover is not None
+    assert node.engine.core.handovers.current is not None
 
 
 def test_a_node_whose_disk_hangs_does_not_say_that_it_leads(monkeypatch: pytest.MonkeyPatch) -> None:

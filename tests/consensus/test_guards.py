@@ -88,7 +88,7 @@ class Alone:
         """Let the election timer run out, and have the peers say that they would vote; the term it stands for."""
         self.clock.now += 2.0
         self.engine.step()
-        for peer in self.engine.core.nodes:
+        for peer in self.engine.core.raft.peers:
             self.tell(peer, PreVoteGrant(self.engine.status().term + 1))
         return self.engine.status().term
 
@@ -229,7 +229,7 @@ def _commit_to_last_index(commit_index: int, match_index: int, last_index: int) 
 @pytest.mark.parametrize("guarded", [True, False])
 def test_commit_stops_at_what_the_message_verified(guarded: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if not guarded:
-        monkeypatch.setattr("node.consensus.following.verified_commit", _commit_to_last_index)
+        monkeypatch.setattr("node.consensus.follower.verified_commit", _commit_to_last_index)
     node = Alone()
     node.tell("b", Append(1, 0, 0, 0, 0, 0, entries(1, b"1", b"2", b"of a dead leader")))
     node.tell("c", Append(2, 0, 2, 1, 3, 0, []))  # the new leader's entry 3 is another one, and committed
@@ -324,10 +324,10 @@ def test_nothing_is_applied_before_it_is_durable() -> None:
     node = Alone()
     core = node.engine.core
     core._receive("b", Append(1, 0, 0, 0, 2, 0, entries(1, b"1", b"2")))
-    core._SyncObj__applyLogEntries()
-    assert (core.commit_index(), node.state.applied_position) == (2, 0)
-    core.flush()
-    core._SyncObj__applyLogEntries()
+    core.applier.apply_committed()
+    assert (core.raft.commit_index(), node.state.applied_position) == (2, 0)
+    core.promises.flush(core.raft.term())
+    core.applier.apply_committed()
     assert node.state.data() == [b"1", b"2"]
 
 
@@ -391,8 +391,8 @@ def test_new_leader_reads_behind_its_own_noop(core_class: type[SafeRaft], stale:
     cluster.propose(old, b"paid")
     cluster.run(0.2, until=lambda: b"paid" in cluster.acknowledged)
     cluster.crash(old)  # before it told anybody that this was committed
-    cluster.run(5.0, until=lambda: any(engine.core.is_leader() for engine in cluster.engines.values()))
-    new = next(node for node, engine in cluster.engines.items() if engine.core.is_leader())
+    cluster.run(5.0, until=lambda: any(engine.core.raft.is_leader() for engine in cluster.engines.values()))
+    new = next(node for node, engine in cluster.engines.items() if engine.core.raft.is_leader())
     answers = cluster.read(new)
     cluster.run(1.0)
     assert len(answers) == 1
@@ -502,7 +502,7 @@ def test_all_waiting_proposals_share_one_sync() -> None:
 @pytest.mark.parametrize("guarded", [True, False])
 def test_divergent_follower_is_found_in_few_questions(guarded: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     if not guarded:
-        monkeypatch.setattr("node.consensus.raft_state.Replicator", StepsBackOneByOne)
+        monkeypatch.setattr("node.consensus.core.Replicator", StepsBackOneByOne)
     cluster = Cluster()
     old = cluster.elect()
     cluster.isolate(old)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zlib
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
@@ -11,6 +12,7 @@ from node.consensus.core import SafeRaft
 from node.consensus.messages import (
     Append,
     AppendReply,
+    Message,
     PreVote,
     PreVoteGrant,
     Promote,
@@ -246,13 +248,12 @@ def test_earlier_life_is_outdated(seen: Seen, outdated: bool) -> None:
 
 
 class TellsBeforeItHasSynced(SafeRaft):
-    def flush(self) -> None:
-        self._tell_syncs()
-        super().flush()
-
-    def _syncs_known(self) -> tuple[tuple[str, int, int, int], ...]:
-        *peers, (node, since, starts, syncs) = super()._syncs_known()
-        return (*peers, (node, since, starts, syncs + self.log.dirty))
+    def _receive(self, peer: str, message: Message) -> None:
+        super()._receive(peer, message)
+        *peers, (node, since, starts, syncs) = self.sync_counts._counts()
+        early = (*peers, (node, since, starts, syncs + self.sync_counts._log.dirty))
+        with patch.object(self.sync_counts, "_counts", lambda: early):
+            self.sync_counts.broadcast_if_due(self.raft.term())
 
 
 @pytest.mark.parametrize(("core_class", "told"), [(SafeRaft, False), (TellsBeforeItHasSynced, True)])

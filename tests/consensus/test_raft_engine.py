@@ -19,17 +19,19 @@ import pysyncobj.syncobj
 import pytest
 
 from node.consensus.adapters import JournalView
+from node.consensus.compaction import Compactor
 from node.consensus.contract import LogEntry, ProposalOutcome, ProposalStatus
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
 from node.consensus.pinned import SOURCES_SHA256, UnexpectedEngineError, check_sources
+from node.consensus.raft_state import RaftState
 from node.consensus.seams import ConsensusConfig, SystemClock
 from node.ledger.entry import ENTRY_BYTES_MAX
 from node.storage.journal.raft_log import RaftLog
+from tests.consensus.canaries import as_core
 from tests.consensus.harness import Cluster, Recorder, SimDisk, SimLog, SimTransport
 
 ROOT = Path(__file__).parents[2]
-LAYERS = SafeRaft.__mro__[: SafeRaft.__mro__.index(pysyncobj.syncobj.SyncObj)]
 
 
 class Single:
@@ -183,9 +185,10 @@ def _short_log(**given: object) -> ConsensusConfig:
     return ConsensusConfig(**given, log_trailing_entries=10, log_bytes_max=60_000)  # type: ignore[arg-type]
 
 
-class ForgetsAbsentPeers(SafeRaft):
-    def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802
-        self.log.compact(min(self.state_machine.durable_position, self.commit_index()) - 10)
+@as_core
+class ForgetsAbsentPeers(Compactor):
+    def compact_if_due(self) -> None:
+        self._log.compact(min(self._state_machine.durable_position, self._raft.commit_index()) - 10)
 
 
 @pytest.mark.parametrize(("core_class", "forgotten"), [(SafeRaft, False), (ForgetsAbsentPeers, True)])
@@ -265,19 +268,24 @@ def test_other_source_is_refused(tmp_path: Path) -> None:
 def test_every_overridden_name_exists() -> None:
     """A private method that the library does not have would be a guard that never runs."""
     known = vars(pysyncobj.syncobj.SyncObj)
-    ours = {name for layer in LAYERS for name in vars(layer)}
+    ours = vars(RaftState)
     overridden = [name for name in ours if name.startswith("_SyncObj__") or name in ("_checkCommandsToApply",)]
     assert len(overridden) == 11
     assert [name for name in overridden if name not in known] == []
 
 
+def test_one_file_knows_the_private_names_of_the_library() -> None:
+    assert [path.name for path in (ROOT / "node").rglob("*.py") if "_SyncObj__" in path.read_text()] == [
+        "raft_state.py"
+    ]
+
+
 def test_every_private_attribute_that_is_used_exists() -> None:
-    sources = [Path(inspect.getfile(layer)).read_text() for layer in LAYERS]
-    nodes = [node for source in sources for node in ast.walk(ast.parse(source))]
+    nodes = ast.walk(ast.parse(inspect.getsource(RaftState)))
     used = {node.attr for node in nodes if isinstance(node, ast.Attribute)}
     private = {name for name in used if name.startswith("_SyncObj__")}
     cluster = Cluster()
-    missing = [name for name in private if not hasattr(cluster.engines["a"].core, name)]
+    missing = [name for name in private if not hasattr(cluster.engines["a"].core.raft, name)]
     assert private
     assert not missing
 

@@ -22,7 +22,7 @@ OLD_ENTRIES = 2_000
 def old_leader_in_a_new_term() -> tuple[Alone, int]:
     """All nodes have stored everything, nothing is compacted yet, c is away. Returns the new term, too."""
     node = Alone()
-    node.engine.core.config = replace(node.engine.core.config, log_trailing_entries=0, compact_entries_min=1)
+    node.engine.core.compactor._config = replace(node.engine._config, log_trailing_entries=0, compact_entries_min=1)
     term = node.lead()
     node.tell("b", AppendReply(term, 0, 0, True, 1))
     for number in range(ENTRIES):
@@ -53,7 +53,7 @@ def test_compaction_while_a_follower_is_asked() -> None:
     node.tell("c", AppendReply(term, 0, asked(node, "c")[-1], False, 3))  # it may have other entries behind 3
     assert asked(node, "c")[-1] == 3
     node.state.checkpoint()
-    node.clock.now += node.engine.core.config.compact_every_s + 0.1
+    node.clock.now += node.engine._config.compact_every_s + 0.1
     node.tell("b", AppendReply(term, 0, 0, True, node.log.last_index))
     assert node.log.base_index > 3
     node.tell("c", AppendReply(term, 0, 3, True, 3))
@@ -130,4 +130,4 @@ def test_replaying_hours_leaves_time_for_the_others() -> None:
         assert node.engine.wait_s() == 0.0
         began_at = clock.now
         node.engine.step()
-        assert clock.now - began_at < node.engine.core.config.heartbeat_s
+        assert clock.now - began_at < node.engine._config.heartbeat_s

@@ -11,11 +11,12 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
-from node.consensus import appending, following
+from node.consensus import appending, follower
 from node.consensus.clocks import Clocks
 from node.consensus.contract import ProposalStatus
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
+from node.consensus.leader import Leader
 from node.consensus.messages import Append, AppendReply, Vote
 from node.consensus.seams import RaftLog as RaftLogSeam
 from node.ledger import retries, ruleset, usage
@@ -39,11 +40,14 @@ from tests.consensus.canaries import (
     CountsNonVoters,
     CountsOldAcknowledgements,
     DiscardsAtStepDown,
+    EarlyPromises,
     KeepsOldProofs,
+    PromisesBeforeSync,
     PromotesUnproven,
     ReadsWithoutNoop,
     ReadsWithoutQuorum,
     VotesAfterDiskLoss,
+    as_core,
 )
 from tests.simulation.disk import DiskFailedError, SimDisk
 from tests.simulation.files import HostFile, HostFolder
@@ -51,46 +55,30 @@ from tests.simulation.files import HostFile, HostFolder
 Patch = Callable[[ExitStack], None]
 
 
-class AcknowledgesBeforeSync(SafeRaft):
-    def flush(self) -> None:
-        early = [promise for promise in self.promises if isinstance(promise[1], AppendReply)]
-        self.promises = [promise for promise in self.promises if not isinstance(promise[1], AppendReply)]
-        for peer, message in early:
-            self.send(peer, message)
-        super().flush()
+@as_core
+class AcknowledgesBeforeSync(EarlyPromises):
+    kind = AppendReply
 
 
-class VotesBeforeSync(SafeRaft):
-    def flush(self) -> None:
-        early = [promise for promise in self.promises if isinstance(promise[1], Vote)]
-        self.promises = [promise for promise in self.promises if not isinstance(promise[1], Vote)]
-        for peer, message in early:
-            self.send(peer, message)
-        super().flush()
+@as_core
+class VotesBeforeSync(EarlyPromises):
+    kind = Vote
 
 
-class SyncsAfterSend(SafeRaft):
-    """One sync at the end of a round, after everything was sent."""
-
-    def flush(self) -> None:
-        promises, self.promises = self.promises, []
-        for peer, message in promises:
-            self.send(peer, message)
-        super().flush()
-
-
-class ReadyBeforeNoop(SafeRaft):
+@as_core
+class ReadyBeforeNoop(Leader):
     def is_ready(self) -> bool:
-        return self.is_leader()
+        return self._raft.is_leader()
 
 
-class AnswersWhenAppended(SafeRaft):
+@as_core
+class AnswersWhenAppended(Leader):
     """A caller hears that its entry is committed as soon as this node has it."""
 
-    def _settle(self) -> None:
-        if self.is_leader() and self.log.last_index > self.commit_index():
-            self._SyncObj__raftCommitIndex = self.log.last_index
-        super()._settle()
+    def settle(self) -> None:
+        if self._raft.is_leader() and self._log.last_index > self._raft.commit_index():
+            self._raft._SyncObj__raftCommitIndex = self._log.last_index
+        super().settle()
 
 
 def _patched(owner: Any, name: str, new: Any) -> Patch:
@@ -111,11 +99,9 @@ def _commit_to_last_index(commit_index: int, match_index: int, last_index: int) 
 _append_entries = appending.append_entries
 
 
-def _acknowledge_to_last_index(log: RaftLogSeam, message: Append, commit_index: int) -> AppendReply:
-    reply = _append_entries(log, message, commit_index)
-    if not reply.success:
-        return reply
-    return AppendReply(reply.term, reply.read_round, reply.prev_index, True, log.last_index)
+def _acknowledge_to_last_index(log: RaftLogSeam, message: Append, commit_index: int) -> tuple[bool, int]:
+    success, match_index = _append_entries(log, message, commit_index)
+    return success, log.last_index if success else match_index
 
 
 _state = RaftLog._state
@@ -158,7 +144,7 @@ def _lying_disk(disk: SimDisk, *args: Any) -> None:
 
 def _disk_that_lies_to_the_leader(disk: SimDisk, *args: Any) -> None:
     _lying_disk(disk, *args)
-    disk.lies_to = lambda process: hasattr(process, "engine") and process.engine.core.is_leader()
+    disk.lies_to = lambda process: hasattr(process, "engine") and process.engine.core.raft.is_leader()
 
 
 _settle = Incoming._settle
@@ -244,7 +230,7 @@ _install = RaftLog.install
 CORES: dict[str, type[SafeRaft]] = {
     "acknowledge_before_sync": AcknowledgesBeforeSync,
     "vote_before_sync": VotesBeforeSync,
-    "sync_after_send": SyncsAfterSend,
+    "sync_after_send": PromisesBeforeSync,
     "acknowledgement_without_term": CountsOldAcknowledgements,
     "duplicate_votes": CountsEveryVote,
     "commit_of_old_terms": CommitsOldTerms,
@@ -262,8 +248,8 @@ CORES: dict[str, type[SafeRaft]] = {
 }
 PATCHES: dict[str, Patch] = {
     "truncate_always": _patched(appending, "first_new", _always_truncate),
-    "commit_to_last_index": _patched(following, "verified_commit", _commit_to_last_index),
-    "acknowledgement_to_last_index": _patched(following, "append_entries", _acknowledge_to_last_index),
+    "commit_to_last_index": _patched(follower, "verified_commit", _commit_to_last_index),
+    "acknowledgement_to_last_index": _patched(follower, "append_entries", _acknowledge_to_last_index),
     "vote_not_durable": _patched(RaftLog, "_state", _forget_vote),
     "goes_on_after_failed_sync": _patched(RaftLog, "sync", _go_on_after_failed_sync),
     "journal_data_not_synced": _patched(HostFile, "sync", _no_sync),

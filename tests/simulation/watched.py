@@ -10,7 +10,6 @@ from node.consensus import frames
 from node.consensus.contract import EngineStatus, LogEntry, ProposalCallback, ReadCallback
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
-from node.consensus.pinned import RAFT_STATE
 from node.consensus.seams import TransportEvents
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.disk.host import Host
@@ -211,18 +210,16 @@ class SimBackground:
 
 
 def with_points(core_class: type[SafeRaft], reach: Callable[[str], None]) -> type[SafeRaft]:
-    base: Any = core_class
+    base: Any = core_class.parts.leader
 
-    class Watched(base):  # type: ignore[misc]
-        def _SyncObj__onBecomeLeader(self) -> None:  # noqa: N802
+    class WatchedLeader(base):  # type: ignore[misc]
+        def take_office(self) -> None:
             reach("lead.begins")
-            super()._SyncObj__onBecomeLeader()
+            super().take_office()
             reach("lead.began")
 
-        def _SyncObj__setState(self, state: int) -> None:  # noqa: N802
-            led = self.is_leader()
-            super()._SyncObj__setState(state)
-            if led and state != RAFT_STATE.LEADER:
-                reach("lead.lost")
+        def leave_office(self) -> None:
+            super().leave_office()
+            reach("lead.lost")
 
-    return Watched
+    return type("Watched", (core_class,), {"parts": core_class.parts._replace(leader=WatchedLeader)})

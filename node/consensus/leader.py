@@ -1,0 +1,154 @@
+"""What a node does while it leads: it admits proposals, replicates them, counts acknowledgements and proves reads."""
+
+from __future__ import annotations
+
+from node.consensus.contract import Clock, ProposalStatus
+from node.consensus.disk_health import DiskHealth
+from node.consensus.handover import Handovers
+from node.consensus.joining import Joining
+from node.consensus.messages import AppendReply, SnapshotRequest
+from node.consensus.proposals import Proposal, Proposals
+from node.consensus.raft_state import RaftState
+from node.consensus.reads import ReadRounds
+from node.consensus.replication import LeaderView, Replicator
+from node.consensus.seams import ConsensusConfig, RaftLog, Room
+from node.consensus.snapshots import SnapshotSender
+
+COMMIT_NOTICE_S = 0.01  # how long a new commit index waits for an Append that would carry it anyway
+
+
+class Leader:
+    def __init__(
+        self,
+        config: ConsensusConfig,
+        raft: RaftState,
+        log: RaftLog,
+        clock: Clock,
+        *,
+        disk: DiskHealth,
+        proposals: Proposals,
+        reads: ReadRounds,
+        replicator: Replicator,
+        joining: Joining,
+        handovers: Handovers,
+        snapshots: SnapshotSender | None,
+    ) -> None:
+        self._config, self._raft, self._log, self._clock, self._disk = config, raft, log, clock, disk
+        self._proposals, self._reads, self._replicator = proposals, reads, replicator
+        self._joining, self._handovers, self._snapshots = joining, handovers, snapshots
+        self._noop_index = 0  # the first entry of this node's term
+        self.commit_notice_at = 0.0  # 0 = none is due
+
+    def take_office(self) -> None:
+        self._replicator.lead(self._log.last_index)
+        self._joining.lead()
+        self._noop_index = self._log.append(self._raft.term(), b"")
+        self._log.sync()  # the tick goes on to the commit rule, which counts this node
+        self.heartbeat()
+
+    def leave_office(self) -> None:
+        self._proposals.lead_lost(self._clock.monotonic())
+        self._reads.fail()
+
+    def is_ready(self) -> bool:
+        """Everything that earlier leaders may have acknowledged is applied here."""
+        return self._raft.is_leader() and self._raft.applied_index() >= self._noop_index
+
+    def admit(self, proposals: list[Proposal]) -> None:
+        if not proposals:
+            return
+        if self._handovers.current is not None:
+            self._handovers.current.held.extend(proposals)
+            return
+        if not self.is_ready():
+            self._proposals.refuse(proposals, ProposalStatus.REFUSED_NOT_LEADER)
+            return
+        if self._disk.room is not Room.OK:
+            self._proposals.refuse(proposals, ProposalStatus.REFUSED_NO_ROOM)
+            return
+        term = self._raft.term()
+        for offset, proposal in enumerate(proposals):
+            if self._log.bytes_total >= self._config.log_bytes_max:
+                self._proposals.refuse(proposals[offset:], ProposalStatus.REFUSED_QUEUE_FULL)
+                return
+            self._proposals.appended(proposal, self._log.append(term, proposal.data), term)
+
+    def replicate(self, *, everyone: bool = False) -> None:
+        if self._reads.begin(self._read_floor()):
+            everyone = True
+        self._replicator.replicate(self._view(), everyone=everyone)
+        if everyone:
+            self._offer_snapshots()
+            self._raft.postpone_heartbeat(self._config.heartbeat_s)
+
+    def heartbeat(self) -> None:
+        self.replicate(everyone=True)
+
+    def catch_up(self) -> None:
+        if self._replicator.has_more():
+            self._replicator.catch_up(self._view())
+
+    def on_append_reply(self, peer: str, reply: AppendReply) -> None:
+        raft = self._raft
+        raft.follow_term(reply.term)
+        if not raft.is_leader():
+            return
+        self._replicator.on_reply(peer, reply)
+        if self._counts(reply):
+            raft.count_acknowledgement(peer, self._replicator.peers[peer].match_index)
+        else:
+            raft.forget_acknowledgements(peer)
+        self._joining.on_reply(peer, self._noop_index, voter=reply.voter)
+
+    def on_snapshot_request(self, peer: str, request: SnapshotRequest) -> None:
+        if self._raft.is_leader() and self._snapshots is not None:
+            self._snapshots.on_request(peer, request, self._clock.monotonic())
+
+    def on_commit(self) -> None:
+        if self._raft.is_leader() and not self.commit_notice_at:
+            self.commit_notice_at = self._clock.monotonic() + COMMIT_NOTICE_S
+
+    def settle(self) -> None:
+        """After commit and apply. It runs in every role, because a former leader still owes its callers outcomes."""
+        raft, reads, now = self._raft, self._reads, self._clock.monotonic()
+        self._proposals.expire(now)
+        if ended := self._handovers.advance(now):
+            self.admit(ended.held)  # refused if another node leads now, which sends the callers there
+            ended.callback(not raft.is_leader())
+        if not raft.is_leader():
+            self.commit_notice_at = 0.0
+            reads.fail()
+            return
+        self._handovers.start_if_unfit(now)
+        self._replicator.settle_safe_index(raft.commit_index())
+        if reads.are_waiting():
+            self._settle_reads()
+        if self.commit_notice_at and now >= self.commit_notice_at:
+            self._replicator.send_commit(self._view())
+            self.commit_notice_at = 0.0
+
+    def _settle_reads(self) -> None:
+        self._reads.confirm(self._replicator.majority_round(self._reads.round))
+        self._reads.release(self._raft.applied_index())
+        if self._reads.begin(self._read_floor()):
+            self.heartbeat()
+
+    def _counts(self, reply: AppendReply) -> bool:
+        return reply.voter
+
+    def _read_floor(self) -> int:
+        """A new leader does not know what its predecessors committed until an entry of its own is committed."""
+        return max(self._raft.commit_index(), self._noop_index)
+
+    def _view(self) -> LeaderView:
+        return LeaderView(self._raft.term(), self._raft.commit_index(), self._reads.round)
+
+    def _offer_snapshots(self) -> None:
+        now, sender = self._clock.monotonic(), self._snapshots
+        for peer, progress in self._replicator.peers.items():
+            if sender is None or not progress.connected:
+                continue
+            if progress.needs_snapshot:
+                sender.offer(peer, self._raft.term(), now)
+            elif not progress.probing:
+                sender.has_caught_up(peer)

@@ -1,0 +1,33 @@
+"""Votes and acknowledgements promise that something is on disk, so they wait here until the log is synced."""
+
+from __future__ import annotations
+
+from operator import itemgetter
+
+from node.consensus.contract import Clock
+from node.consensus.disk_health import DiskHealth
+from node.consensus.messages import AppendReply, Message, Send
+from node.consensus.seams import RaftLog
+
+
+class Promises:
+    def __init__(self, log: RaftLog, clock: Clock, send: Send, disk: DiskHealth) -> None:
+        self._log, self._clock, self._send, self._disk = log, clock, send, disk
+        self._waiting: list[tuple[str, Message]] = []
+
+    def add(self, peer: str, message: Message) -> None:
+        self._waiting.append((peer, message))
+
+    def flush(self, term: int) -> None:
+        """The only way out of the node for a promise: one sync for all of them, then the messages. Acknowledgements of
+        an earlier term are dropped, because a newer leader may have replaced those entries since."""
+        if self._log.dirty:
+            started_at = self._clock.monotonic()
+            self._log.sync()
+            self._disk.record_sync(self._clock.monotonic() - started_at)
+        if not self._waiting:
+            return
+        waiting, self._waiting = self._waiting, []
+        for peer, message in sorted(waiting, key=itemgetter(0)):
+            if not isinstance(message, AppendReply) or message.term == term:
+                self._send(peer, message)
