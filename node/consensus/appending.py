@@ -1,4 +1,4 @@
-"""The follower's side of replication: what an Append does to the log, and what may be said about it afterwards."""
+"""The follower's side of replication: what an Append does to the log, and what the reply may claim."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def first_new(log: RaftLog, first: int, entries: Sequence[tuple[int, bytes]]) ->
 
 
 def verified_commit(commit_index: int, match_index: int, last_index: int) -> int:
-    """The leader's commit says nothing about entries behind those that this very message verified: our tail may be of
+    """The leader's commit says nothing about entries after those that this very message verified: our tail may be of
     an older term, so `last_index` must not count."""
     return min(commit_index, match_index)
 

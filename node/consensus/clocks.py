@@ -1,9 +1,9 @@
-"""What time it is, as most nodes have it.
+"""The wall-clock time that most nodes agree on.
 
 Entries carry the leader's time, and the ledger's never goes back. So one entry of a leader whose clock is a year ahead
-would end every reservation, and keep all daily limits in one day for a year. Nodes therefore tell each other their wall
-clocks, and one whose own is far from the others' goes by theirs. What is told travels for a while, so it errs towards
-the past, where time only stands still for a moment.
+would end every reservation, and keep all daily limits in one day for a year. Nodes therefore exchange their wall
+clocks, and one whose own is far from the median uses the median. A reading is late by its time in transit, which is the
+harmless direction: the ledger's time only stands still for a moment.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ BROADCAST_EVERY_S = 1.0
 
 
 class Clocks:
-    """Of the engine's thread, but for `time_ns` and `ahead_ns`."""
+    """Belongs to the engine's thread; `time_ns` and `ahead_ns` may be called from any."""
 
     def __init__(self, clock: Clock, peers: Iterable[str], send: Send) -> None:
         self._clock, self._peers, self._send = clock, tuple(peers), send
@@ -37,7 +37,7 @@ class Clocks:
                 self.send_to(peer, term)
 
     def on_wall_clock(self, peer: str, time_ns: int) -> None:
-        """A clock that was heard ticks on, whatever becomes of its node."""
+        """Stored as an offset, so the reading stays usable when the peer goes away."""
         self._offsets_ns = {**self._offsets_ns, peer: time_ns - self._monotonic_ns()}
 
     def time_ns(self) -> int:
@@ -51,7 +51,7 @@ class Clocks:
         return own_ns - self._agreed_ns(own_ns)
 
     def _agreed_ns(self, own_ns: int) -> int:
-        """The middle one; of two the earlier, since time that was too late cannot be taken back."""
+        """The median; of two the earlier, because the ledger's time cannot be set back."""
         now_ns = self._monotonic_ns()
         times = sorted([own_ns, *[now_ns + offset_ns for offset_ns in self._offsets_ns.values()]])
         return times[(len(times) - 1) // 2]

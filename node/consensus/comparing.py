@@ -1,8 +1,8 @@
-"""Running nodes compare their ledgers, so that one that went another way is found while it is one.
+"""Running nodes compare their ledgers, so that a node that diverges is found while a majority is still right.
 
-Every thousandth position or so each node keeps a hash of its state and history, and tells the others the newest. Where
-most members of the cluster have another one than this node, this node is wrong: it stops, and stays away until somebody
-has looked. Where only two are known and they differ, nobody can say which is right: both say so, and go on.
+About every thousandth position each node keeps a hash of its state and history, and broadcasts the newest. A node that
+a majority contradicts stops, and stays down until an operator has looked. If only two hashes are known and they differ,
+either may be wrong: both nodes report it and go on.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ KeptHash = Callable[[int], tuple[int, bytes]]
 
 
 class StateComparison:
-    """Of the engine's thread. `kept`: the newest position up to the given one whose hash this node has, and that hash;
-    (0, b"") = none. Its first byte says how it was made: a later release may do it otherwise."""
+    """Belongs to the engine's thread. `kept(position)` returns this node's newest (position, hash) up to that position,
+    or (0, b""). A hash's first byte names its method; hashes of different methods are not compared."""
 
     def __init__(self, config: ConsensusConfig, clock: Clock, send: Send, kept: KeptHash) -> None:
         self._peers, self._clock, self._send = tuple(config.other_peers()), clock, send
@@ -77,7 +77,7 @@ class StateComparison:
             self._note(peer, position, differs=peer in differing)
         if not differing:
             return
-        if position not in self._disputed:  # a node that is alone knows by this that it is
+        if position not in self._disputed:  # the diverged node needs our hash to see that it is outvoted
             self._disputed.append(position)
             self._broadcast(StateHash(term, position, mine))
         state, count = Counter(others.values()).most_common(1)[0]

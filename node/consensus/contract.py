@@ -66,7 +66,7 @@ class Clock(Protocol):
 
 
 class EngineStatus(NamedTuple):
-    """Made anew in each round: half of the time that a frozen dataclass takes."""
+    """A named tuple because one is built in each round, in half the time of a frozen dataclass."""
 
     node_id: str
     role: str  # leader | follower | candidate | stuck

@@ -1,6 +1,6 @@
-"""How old a node's data is, told in the metadata of node links in both directions: of which generation of the cluster
-it is (node/ledger/generation.py), and when its log ends. Of two generations the older node stops. A restored one never
-does, whatever an older one says to it, for it has what people have decided to go on with."""
+"""How old a node's data is: its generation (node/ledger/generation.py) and the time of its last entry. Both ends of a
+link send it as metadata. When two generations meet, the older node stops. The restored one never does, because it holds
+the data that the operators chose to continue with."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Metadata = Iterable[tuple[str, str | bytes]]
 class DataAge:
     generation: Generation = field(default_factory=Generation)
     ends_at_s: int = 0  # the time of the last entry, 0 = unknown
-    is_told: bool = True  # False: by a program that does not know of generations
+    knows_generations: bool = True  # False: the peer's release predates generations
 
     def metadata(self) -> tuple[tuple[str, str], ...]:
         return (_GENERATION, str(self.generation)), (_ENDS, str(self.ends_at_s))
@@ -30,13 +30,13 @@ class DataAge:
 
 
 def age_in(metadata: Metadata | None) -> DataAge:
-    told = {key: str(value) for key, value in metadata or ()}
-    ends_at = told.get(_ENDS, "")
+    values = {key: str(value) for key, value in metadata or ()}
+    ends_at = values.get(_ENDS, "")
     try:
-        generation = parse_generation(told.get(_GENERATION, ""))
+        generation = parse_generation(values.get(_GENERATION, ""))
     except ValueError:
         generation = Generation()
-    return DataAge(generation, int(ends_at) if ends_at.isdigit() else 0, is_told=_GENERATION in told)
+    return DataAge(generation, int(ends_at) if ends_at.isdigit() else 0, knows_generations=_GENERATION in values)
 
 
 def must_stop(peer: str, theirs: DataAge, mine: DataAge) -> str:
@@ -52,11 +52,11 @@ def must_stop(peer: str, theirs: DataAge, mine: DataAge) -> str:
 
 
 def must_wait(peer: str, theirs: DataAge, mine: DataAge, *, joins: bool) -> str:
-    """Why a peer cannot be heard now, though its data is none the worse; "" = it can. `joins`: this node has no vote,
-    and takes what the others have."""
+    """Why a peer is refused for now, though its data is valid; "" = it is not. `joins`: this node has no vote, and
+    adopts the others' data."""
     if theirs.generation > mine.generation and not joins:
         return f"the data of this node is of before the restore of {theirs.generation.time}, with which {peer} comes"
-    if not theirs.is_told and mine.generation != Generation():
+    if not theirs.knows_generations and mine.generation != Generation():
         return (
             f"the program of {peer} cannot go on with a restored ledger: install the release that the other nodes run"
         )

@@ -1,8 +1,8 @@
 """Messages into and out of running streams of gRPC on the threads that have them anyway, which gRPC's public interface
 does not offer: it hands each one to another thread, which for a small message costs more than sending it.
 
-gRPC leaves a call behind when its last operation that is due has ended; closing a channel or a server waits for every
-operation that was begun. So one that is begun here must be due like gRPC's own, or a node that stops waits for ever.
+gRPC forgets a call when the last operation in its `due` set has ended, but closing a channel or a server waits for
+every operation that was started. So one started here must be entered in `due`, or a stopping node waits for ever.
 """
 
 from __future__ import annotations
@@ -19,9 +19,8 @@ _RECEIVED = served._RECEIVE_MESSAGE_TOKEN
 
 
 class DirectReceiver:
-    """Of one call, a stream that is served and whose iterator nobody asks any more. `on_message` runs on the thread
-    that reads the server's sockets, so it must not raise; it returns whether more may come. `on_end` follows once
-    nothing more will."""
+    """Receives on one server stream whose iterator is no longer read. `on_message` runs on the thread that reads the
+    server's sockets, so it must not raise; it returns whether to go on. `on_end` is called after the last message."""
 
     def __init__(
         self, context: grpc.ServicerContext, on_message: Callable[[bytes], bool], on_end: Callable[[], None]
@@ -46,7 +45,7 @@ class DirectReceiver:
         return False
 
     def _received(self, event: Any) -> Any:
-        """What gRPC's server expects: the state of a call that is over with what is to be called then, or neither."""
+        """Returns what gRPC's server expects: (state, callbacks) of a finished call, otherwise (None, ())."""
         message = event.batch_operations[0].message()
         more = message is not None and self._on_message(message)
         with self._state.condition:
@@ -58,7 +57,7 @@ class DirectReceiver:
 
 
 class DirectSender:
-    """Of one call, a stream that is sent. gRPC takes one message at a time: whoever calls waits for `on_sent`, which
+    """Sends on one client stream. gRPC takes one message at a time, so the caller must wait for `on_sent`, which
     runs on the channel's thread."""
 
     def __init__(self, call: Any, on_sent: Callable[[], None]) -> None:
@@ -82,8 +81,8 @@ class DirectSender:
         return begun
 
     def _sent(self, event: object) -> bool:
-        """Whether the call is over. It needs no lock: until the call's end has come, by this same thread, that is due
-        as well, and behind it nothing is begun any more."""
+        """Whether the call is over. No lock is needed: `due` cannot be empty until this same thread has handled the
+        call's end, and after that no operation is started."""
         self._state.due.remove(_SEND)
         is_over = not self._state.due
         self._on_sent()

@@ -56,7 +56,7 @@ EXIT_FATAL = 70
 
 
 def exit_at_once(reason: str) -> None:
-    """No clean-up: a broken node must not say one more word."""
+    """No clean-up: a broken node must not send anything more."""
     with contextlib.suppress(Exception):
         sys.stderr.write(f"fatal: {reason}\n")
         sys.stderr.flush()
@@ -144,8 +144,8 @@ class RaftEngine:
         self._deliver(lambda: self.core.handovers.start(target, callback))
 
     def status(self) -> EngineStatus:
-        """As of the last round. While a round does not end, because the disk hangs, others may lead long since; of a
-        node that is alone there are none, so its callers wait for it."""
+        """As of the last round. If a round hangs (on the disk), another node may lead by now, so the role is STUCK. In
+        a cluster of one nobody else can lead, so callers keep waiting."""
         if not self.core.raft.peers or self._clock.monotonic() - self._round_at <= self._config.quorum_timeout_s:
             return self._status
         return self._status._replace(role=STUCK, leader_id="", ready=False)
@@ -185,7 +185,7 @@ class RaftEngine:
     def introduced(self, peer_id: str, seen: Seen, *, voter: bool) -> str:
         if not voter:
             self._deliver(lambda: self.core.joining.non_voter_connected(peer_id))
-            return ""  # it says itself that it has forgotten everything
+            return ""  # a non-voter claims no earlier promises, so it cannot be outdated
         if self._log.member.is_outdated(peer_id, seen):
             return (
                 f"{peer_id} comes with a data folder older than one that it had before, so it may have forgotten votes "
@@ -205,7 +205,7 @@ class RaftEngine:
         return ""
 
     def outdated(self, reason: str) -> None:
-        """Not one more word."""
+        """Stop at once, without sending anything more."""
         with self._lock:
             self._stopped = True
         self._on_fatal(reason)

@@ -22,10 +22,10 @@ from node.consensus.seams import ConsensusConfig, TlsFiles, TransportEvents
 from node.ledger import ruleset
 from node.storage.journal.member import Life, Seen
 
-WITHDRAWN_LOOK_S = 1.0  # between two looks whether the certificate of an open stream was withdrawn
+WITHDRAWN_CHECK_S = 1.0  # between checks whether the certificate of an open stream was withdrawn
 LINK_METHOD = "/kibubu.raft.v1.RaftService/Link"
 SPIFFE_PREFIX = "spiffe://kibubu/node/"
-OUTDATED = "outdated data folder"  # how this one refusal begins; the caller stops for good when it hears it
+OUTDATED = "outdated data folder"  # prefix of the one refusal that makes the caller stop for good
 SERVER_OPTIONS = (
     ("grpc.max_receive_message_length", FRAME_BYTES_MAX + 64),
     ("grpc.max_send_message_length", 4_096),
@@ -41,13 +41,13 @@ RULES_KNOWN = ((RULES_KEY, str(ruleset.NEWEST)),)
 
 
 def rules_known(metadata: Iterable[tuple[str, str | bytes]] | None) -> int:
-    """Programs that say nothing know the first ones."""
-    told = str(dict(metadata or ()).get(RULES_KEY, ""))
-    return int(told) if told.isdigit() else ruleset.FIRST
+    """A release that sends no version knows only the first."""
+    version = str(dict(metadata or ()).get(RULES_KEY, ""))
+    return int(version) if version.isdigit() else ruleset.FIRST
 
 
 class LinkRefusedError(Exception):
-    """Why a caller may not speak to this node; told to the caller and written to stderr."""
+    """Why a caller may not speak to this node; sent to the caller and written to stderr."""
 
 
 def node_of_certificate(auth_context: Mapping[str, bytes | Iterable[bytes]]) -> str:
@@ -100,7 +100,7 @@ class LinkServer(grpc.GenericRpcHandler):
         self._lock = threading.Lock()
         self._newest: dict[str, tuple[int, int]] = {}  # peer -> incarnation, epoch of its current stream
         self._calls: dict[str, grpc.ServicerContext] = {}  # peer -> that stream
-        self._said: set[str] = set()
+        self._logged: set[str] = set()
         workers = ThreadPoolExecutor(2 * len(config.peers) + 4, thread_name_prefix="link-server")
         self._server = grpc.server(workers, options=(*port_options(), *SERVER_OPTIONS))
         self._server.add_generic_rpc_handlers((self,))
@@ -121,7 +121,7 @@ class LinkServer(grpc.GenericRpcHandler):
         )
 
     def _link(
-        self, arrived: Iterator[raft_pb2.LinkFrame], context: grpc.ServicerContext
+        self, requests: Iterator[raft_pb2.LinkFrame], context: grpc.ServicerContext
     ) -> Iterator[raft_pb2.LinkFrame]:
         events = self._events
         try:
@@ -129,22 +129,22 @@ class LinkServer(grpc.GenericRpcHandler):
             certified_id = node_of_certificate(context.auth_context())
             if self._is_refused(context.auth_context()):
                 raise LinkRefusedError(f"the certificate of {certified_id!r} was withdrawn")
-            hello = decode_hello(next(arrived, raft_pb2.LinkFrame()).frame)
+            hello = decode_hello(next(requests, raft_pb2.LinkFrame()).frame)
             check_hello(hello, certified_id, self._config)
-            self._config.settings.heard(hello.node_id, context.invocation_metadata())
+            self._config.settings.record(hello.node_id, context.invocation_metadata())
             reason = events.knows_rules(hello.node_id, rules_known(context.invocation_metadata())) if events else ""
             if reason:
                 raise LinkRefusedError(reason)
             self._open(hello, events, context)
         except (LinkRefusedError, MalformedFrameError) as error:
-            self._say(f"node link refused: {error}")
+            self._log_once(f"node link refused: {error}")
             if events is not None:
-                context.set_trailing_metadata(events.data_age().metadata())  # by which the peer judges what it hears
+                context.set_trailing_metadata(events.data_age().metadata())  # the peer ignores older generations
             context.abort(grpc.StatusCode.PERMISSION_DENIED, str(error))
         if events is None:
             context.abort(grpc.StatusCode.UNAVAILABLE, "this node is starting")
         context.send_initial_metadata((*RULES_KNOWN, *events.data_age().metadata()))
-        yield raft_pb2.LinkFrame(frame=encode_hello(self._answer(hello)))
+        yield raft_pb2.LinkFrame(frame=encode_hello(self._reply_to(hello)))
         end = self._receive(events, hello, context)
         if end is not None:
             context.abort(*end)
@@ -164,14 +164,14 @@ class LinkServer(grpc.GenericRpcHandler):
             return end is None
 
         DirectReceiver(context, deliver, ended.set).start()
-        while not ended.wait(WITHDRAWN_LOOK_S):
+        while not ended.wait(WITHDRAWN_CHECK_S):
             if self._is_refused(context.auth_context()):
-                context.cancel()  # it calls again, and hears why not
+                context.cancel()  # the peer reconnects, and is refused with the reason
         return ends[0] if ends else None
 
     def _deliver(self, events: TransportEvents, hello: Hello, frame: bytes) -> _End | None:
-        # Under the lock of the hellos: once a successor has been met, which may have lost its disk, nothing that this
-        # process has acknowledged may reach the engine any more.
+        # Under the same lock as _open: once a peer's new process has connected, perhaps with an empty disk, no
+        # acknowledgement of its old process may reach the engine.
         with self._lock:
             if self._newest.get(hello.node_id) != (hello.incarnation, hello.epoch):
                 return grpc.StatusCode.ABORTED, "a newer stream of this peer has taken over"
@@ -180,8 +180,8 @@ class LinkServer(grpc.GenericRpcHandler):
         return None
 
     def _open(self, hello: Hello, events: TransportEvents | None, call: grpc.ServicerContext) -> None:
-        """A peer has one stream: the newest. Within one process epochs only grow, so an older one is a ghost. Of a peer
-        that lost its power or its network the older one never ends by itself, and each holds a thread until it does."""
+        """Only a peer's newest stream counts; within one process epochs only grow. The previous stream is cancelled: if
+        the peer lost power or network it would never end by itself, and it holds a thread."""
         with self._lock:
             incarnation, epoch = self._newest.get(hello.node_id, (0, 0))
             if hello.incarnation == incarnation and hello.epoch <= epoch:
@@ -193,11 +193,11 @@ class LinkServer(grpc.GenericRpcHandler):
         if older is not None:
             older.cancel()
 
-    def _answer(self, hello: Hello) -> Hello:
+    def _reply_to(self, hello: Hello) -> Hello:
         return Hello(hello.cluster_id, self._config.node_id, hello.node_id, hello.incarnation, hello.epoch)
 
-    def _say(self, line: str) -> None:
+    def _log_once(self, line: str) -> None:
         """Once per reason: a misconfigured peer calls again and again."""
-        if line not in self._said and len(self._said) < 100:
-            self._said.add(line)
+        if line not in self._logged and len(self._logged) < 100:
+            self._logged.add(line)
             sys.stderr.write(line + "\n")

@@ -26,7 +26,7 @@ class Hello:
 class PreVote:
     """Would you vote for me in this term? Changes nothing at either end."""
 
-    term: int  # one above the asker's own
+    term: int  # one above the sender's own
     last_index: int
     last_term: int
 
@@ -48,7 +48,7 @@ class RequestVote:
     term: int
     last_index: int
     last_term: int
-    handed_over: bool = False  # the leader itself wants it: who hears that leader may vote all the same
+    handed_over: bool = False  # the leader ordered this election, so its followers may vote too
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,5 +1,5 @@
-"""What must be the same on all nodes. Each tells the others a digest of every such setting when it connects, in the
-metadata of the link; programs of before tell nothing, and are not counted as different."""
+"""Settings that must be the same on all nodes. Each node sends a digest of every such setting in the metadata of its
+links. Older releases send none, and are not counted as different."""
 
 from __future__ import annotations
 
@@ -14,27 +14,27 @@ class PeerSettings:
     def __init__(self, own: Mapping[str, str] | None = None) -> None:
         """`own`: digests by the settings' names, neither with a comma or an equals sign."""
         self.own = dict(own or {})
-        self._told: dict[str, dict[str, str]] = {}
+        self._peer_digests: dict[str, dict[str, str]] = {}
 
     @property
     def metadata(self) -> tuple[tuple[str, str], ...]:
-        told = ",".join(f"{name}={digest}" for name, digest in self.own.items())
-        return ((KEY, told),) if told else ()
+        text = ",".join(f"{name}={digest}" for name, digest in self.own.items())
+        return ((KEY, text),) if text else ()
 
-    def heard(self, peer_id: str, metadata: Iterable[tuple[str, str | bytes]] | None) -> None:
-        told = str(dict(metadata or ()).get(KEY, ""))
-        pairs = (one.partition("=") for one in told.split(",") if one)
-        self._told[peer_id] = {name: digest for name, _, digest in pairs}
+    def record(self, peer_id: str, metadata: Iterable[tuple[str, str | bytes]] | None) -> None:
+        text = str(dict(metadata or ()).get(KEY, ""))
+        pairs = (one.partition("=") for one in text.split(",") if one)
+        self._peer_digests[peer_id] = {name: digest for name, _, digest in pairs}
 
     def all_have(self, name: str, peers: Iterable[str]) -> bool:
-        """Whether each of the peers has told the same as this node."""
-        return all(self._told.get(peer, {}).get(name) == self.own[name] for peer in peers)
+        """Whether each of the peers has sent the same digest as this node."""
+        return all(self._peer_digests.get(peer, {}).get(name) == self.own[name] for peer in peers)
 
     def compared(self) -> dict[tuple[str, str], bool]:
         """(setting, peer) -> whether it differs there, of all that both know."""
         return {
-            (name, peer): told[name] != digest
-            for peer, told in sorted(self._told.items())
+            (name, peer): digests[name] != digest
+            for peer, digests in sorted(self._peer_digests.items())
             for name, digest in self.own.items()
-            if name in told
+            if name in digests
         }

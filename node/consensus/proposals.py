@@ -1,7 +1,7 @@
-"""What becomes of each proposal, said honestly and once: the engine's promises to its callers.
+"""Each proposal gets exactly one outcome, which claims only what is certain.
 
 A proposal is DISCARDED only when another entry was applied at its index. Losing the lead proves nothing: callers wait a
-moment longer for a sure outcome, then hear UNKNOWN.
+moment longer for a sure outcome, then get UNKNOWN.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ class Progress:
     probe_sent: bool = False
     read_round: int = 0  # newest round that this peer answered in this term
     commit_sent: int = 0
-    voter: bool = True  # as its last answer said; what a non-voter acknowledges counts for nothing
+    voter: bool = True  # from its last reply; what a non-voter acknowledges counts for nothing
     room: Room = Room.OK
     sync_us: int = 0
     needs_snapshot: bool = False  # what it lacks was compacted away
@@ -75,11 +75,11 @@ class Replicator:
         self.peers[peer].connected = False
 
     def replicate(self, view: LeaderView, *, everyone: bool) -> None:
-        """Send what each peer lacks and its window allows; `everyone` hears something even when there is nothing."""
+        """Send what each peer lacks and its window allows; with `everyone`, at least an empty Append."""
         for peer, progress in self.peers.items():
             if not progress.connected:
                 continue
-            self._stay_behind_base(progress)
+            self._skip_compacted(progress)
             if progress.probing:
                 if everyone or not (progress.probe_sent or progress.needs_snapshot or progress.room is Room.FULL):
                     progress.probe_sent = self._send(peer, progress, view, [])
@@ -109,13 +109,13 @@ class Replicator:
     def send_commit(self, view: LeaderView) -> None:
         """Followers of a quiet leader learn at once what is committed, not at the next heartbeat."""
         for peer, progress in self.peers.items():
-            self._stay_behind_base(progress)
+            self._skip_compacted(progress)
             if progress.connected and not progress.probing and progress.commit_sent < view.commit_index:
                 self._send(peer, progress, view, [])
 
-    def _stay_behind_base(self, progress: Progress) -> None:
-        """The log may be compacted while a peer is asked or streamed to. Who lacks more than the base answers no, and
-        needs a snapshot."""
+    def _skip_compacted(self, progress: Progress) -> None:
+        """The log may be compacted while a peer is probed or streamed to. A peer that is behind the base rejects the
+        probe, and needs a snapshot."""
         if progress.next_index <= self._log.base_index:
             progress.probe(self._log.base_index + 1)
 
@@ -130,7 +130,7 @@ class Replicator:
             progress.needs_snapshot = False
             self._matched(peer, progress, reply.match_index)
             if progress.room is Room.FULL:
-                progress.probe(progress.match_index + 1)  # it took nothing of what was sent behind that
+                progress.probe(progress.match_index + 1)  # it took nothing of what was sent after that
         elif progress.probing:
             progress.needs_snapshot = reply.match_index < self._log.base_index
             if not reply.voter:  # an acknowledgement of the lost disk may have come late
@@ -141,7 +141,7 @@ class Replicator:
             progress.probe(min(reply.match_index + 1, reply.prev_index))
 
     def forget(self, peer: str) -> None:
-        """What it acknowledged was on the disk that it lost."""
+        """The peer lost its disk, and with it everything that it acknowledged."""
         progress = self.peers[peer]
         progress.voter = False
         progress.match_index = progress.read_round = 0

@@ -144,7 +144,7 @@ class RaftLog(Protocol):
     def member(self) -> Member: ...
     @property
     def syncs(self) -> int:
-        """How many have returned, counted on by every process that opens this journal."""
+        """How many syncs have returned, over all processes that ever opened this journal."""
         ...
 
     def term_at(self, index: int) -> int | None:
@@ -180,19 +180,19 @@ class TransportEvents(Protocol):
     """What a transport tells the engine, and asks it; every method may be called from any thread."""
 
     def introduction(self) -> Member:
-        """What this node says of itself when it connects; of the member's vote, what the engine says."""
+        """This node's membership for its Hello; `voter` is the engine's view, not the journal's."""
         ...
 
     def data_age(self) -> DataAge:
-        """Of this node's data."""
+        """The age of this node's data."""
         ...
 
     def restored_since(self) -> None:
-        """This node joins peers that come from a restore: what it remembers of their disks is of before."""
+        """This node joins peers that come from a restore: what it remembers of their disks is obsolete."""
         ...
 
     def introduced(self, peer_id: str, seen: Seen, *, voter: bool) -> str:
-        """Why a peer must not be heard; "" = it may."""
+        """Why a peer is refused; "" = it is accepted."""
         ...
 
     def knows_rules(self, peer_id: str, newest: int) -> str:

@@ -11,7 +11,7 @@ from node.consensus.messages import Send, SnapshotChunk, SnapshotOffer, Snapshot
 from node.consensus.seams import ConsensusConfig, RaftLog, SnapshotInfo, Snapshots
 
 RENEW_ENTRIES = 100_000  # a snapshot that is so far behind is made anew for the next one that needs it
-WAIT_S = 600.0  # for a peer that was sent a snapshot and is not heard of
+WAIT_S = 600.0  # for a peer that was sent a snapshot and has made no contact since
 
 
 class SnapshotSender:
@@ -42,7 +42,7 @@ class SnapshotSender:
         self._send(peer, SnapshotOffer(term, info.position, position_term, info.size, info.digest))
 
     def _prepare(self, before: SnapshotInfo | None, durable_position: int) -> None:
-        """What is made from now on is of no earlier position than this node has durably now."""
+        """The new snapshot will be at `durable_position` or later, so the log is kept from there."""
         if self._floor is None or (before is not None and self._floor <= before.position):
             self._floor = durable_position
         self._snapshots.prepare()
@@ -57,7 +57,7 @@ class SnapshotSender:
             self._send(peer, SnapshotChunk(request.term, info.digest, request.offset, data))
 
     def floor(self, now: float) -> int | None:
-        """Entries behind this position are needed by a peer that gets a snapshot; None = none does. It takes minutes to
+        """Entries after this position are needed by a peer that gets a snapshot; None = none does. It takes minutes to
         make a large one, and to start with it: without these entries, it would be of no use by then."""
         if all(now - at > WAIT_S for at in self._waiting.values()):
             self._floor = None
@@ -86,7 +86,7 @@ class SnapshotReceiver:
         return (self._received, self._info.size) if self._info is not None else (0, 0)
 
     def on_offer(self, leader: str, offer: SnapshotOffer, now: float) -> bool:
-        """True = it is complete, durable, and to be installed: this node had died with all of it here, unmarked."""
+        """True = it is complete, durable, and to be installed: all of its bytes had arrived before this offer."""
         info = SnapshotInfo(offer.position, offer.size, offer.digest)
         if info != self._info:
             if not self._snapshots.fits(info):
@@ -119,7 +119,7 @@ class SnapshotReceiver:
         return self._finish(info)
 
     def _finish(self, info: SnapshotInfo) -> bool:
-        """Asked again at each offer, until it is known."""
+        """Verifying takes time, so this is called again at each offer until there is a result."""
         is_complete = self._snapshots.complete(info, self._position_term)
         if is_complete is False:
             self._info = None  # the next offer begins anew

@@ -32,7 +32,7 @@ class GrpcTransport:
     """Implements seams.PeerTransport."""
 
     def __init__(
-        self, config: ConsensusConfig, is_refused: Callable[[Mapping[str, Any]], bool] = lambda shown: False
+        self, config: ConsensusConfig, is_refused: Callable[[Mapping[str, Any]], bool] = lambda certificate: False
     ) -> None:
         """`is_refused`: whether a peer's certificate, as gRPC tells it, was withdrawn."""
         if config.tls is None:
@@ -69,7 +69,7 @@ class GrpcTransport:
 
 
 class _Outbox:
-    """Frames of one stream, from the engine's thread to gRPC's. A small frame that nothing is before is sent on the
+    """Frames of one stream, from the engine's thread to gRPC's. A small frame with none ahead of it is sent on the
     engine's own thread: handing it to another one costs more than sending it, and a wake-up of latency. All others are
     taken by the stream's thread, so that no frame of a megabyte is encrypted while the engine could sync."""
 
@@ -83,7 +83,7 @@ class _Outbox:
         self._sender: DirectSender | None = None
 
     def send_through(self, call: grpc.Call) -> None:
-        """Of the call that drains this outbox."""
+        """Allow direct sends on `call`, which drains this outbox."""
         self._sender = DirectSender(call, self._sent)
 
     def put(self, frame: bytes) -> bool:
@@ -167,7 +167,7 @@ class _Link:
             call.cancel()
         self._channel.close()
         self._thread.join()
-        self._channel.close()  # a new one, where it was being made
+        self._channel.close()  # the thread may have opened a new one meanwhile
 
     def _open_channel(self) -> None:
         options = self._shown.options(TO_PEER, self._config.tls_server_name)
@@ -200,8 +200,8 @@ class _Link:
             outbox.send_through(call)
             if self._stopping.is_set():
                 call.cancel()
-            answer = decode_hello(next(call).frame)
-            is_peer = (answer.cluster_id, answer.node_id) == (hello.cluster_id, self._peer)
+            reply = decode_hello(next(call).frame)
+            is_peer = (reply.cluster_id, reply.node_id) == (hello.cluster_id, self._peer)
             if is_peer and self._may_take_part(call.initial_metadata()):
                 connected = True
                 self._outbox = outbox
@@ -209,9 +209,9 @@ class _Link:
                 ended = threading.Event()  # not by reading on: a reader wakes whenever a frame has been sent
                 if call.add_callback(ended.set):
                     ended.wait()
-                self._heed(call)
+                self._stop_if_outdated(call)
         except grpc.RpcError as error:
-            self._heed(error)
+            self._stop_if_outdated(error)
         except (MalformedFrameError, StopIteration, ValueError):
             pass  # whatever answers there is no node of this cluster
         finally:
@@ -223,18 +223,18 @@ class _Link:
                 self._events.disconnected(self._peer)
         return connected
 
-    def _may_take_part(self, told: Metadata) -> bool:
-        """A peer that has let this node in: an older program does not ask all that it would have to."""
-        theirs, mine = age_in(told), self._events.data_age()
+    def _may_take_part(self, metadata: Metadata) -> bool:
+        """Check a peer that has accepted this node, because an older release does not make these checks itself."""
+        theirs, mine = age_in(metadata), self._events.data_age()
         if must_wait(self._peer, theirs, mine, joins=True):
             return False
         if theirs.generation > mine.generation:
             self._events.restored_since()
-        return not self._events.knows_rules(self._peer, rules_known(told))
+        return not self._events.knows_rules(self._peer, rules_known(metadata))
 
-    def _heed(self, end: object) -> None:
-        """The peer is away, or refuses us: its log says why. One reason ends this node, unless who says it has not
-        heard of the restore that this node comes from."""
+    def _stop_if_outdated(self, end: object) -> None:
+        """Only one refusal stops this node: that its data folder is outdated. It is ignored from a peer of an older
+        generation, which does not know of the restore. The peer logs all other refusals."""
         if not isinstance(end, grpc.Call) or end.code() is not grpc.StatusCode.PERMISSION_DENIED:
             return
         is_older = age_in(end.trailing_metadata()).generation < self._events.data_age().generation

@@ -285,7 +285,7 @@ def test_a_restored_node_does_not_stop_for_one_that_knows_of_no_restore(authorit
     pair.a.heard.data_age = data_age  # type: ignore[method-assign]
     pair.a.heard.wait(lambda _: len(asked) > 9)  # b was refused, has called again, and so on
     pair.stop()
-    assert "b is one of before" in next(iter(pair.a.transport._server._said))
+    assert "b is one of before" in next(iter(pair.a.transport._server._logged))
     assert not pair.b.heard.reasons
 
 

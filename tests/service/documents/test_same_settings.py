@@ -49,8 +49,8 @@ def test_what_decides_otherwise_has_another_digest() -> None:
 
 def test_prometheus_hears_of_differences_and_of_old_rates(node: OneNode) -> None:
     settings, registry = PeerSettings({"tariff.file": "aa", "fraud.rules": "cc"}), CollectorRegistry()
-    settings.heard("n2", PeerSettings({"tariff.file": "ab", "fraud.rules": "cc"}).metadata)
-    settings.heard("n3", ())  # of an older release
+    settings.record("n2", PeerSettings({"tariff.file": "ab", "fraud.rules": "cc"}).metadata)
+    settings.record("n3", ())  # of an older release
     registry.register(SettingsCollector(settings))
     node.put_rate("KES/UGX", "28.45")
     registry.register(RateAges(node.store, lambda: START_NS + 90 * 10**9))
