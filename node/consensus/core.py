@@ -149,7 +149,7 @@ class SafeRaft:
         if raft.is_leader():
             due = 0.0 if self.replicator.has_more() else raft.heartbeat_deadline()
         else:
-            due = math.inf if raft.is_isolated() else raft.election_deadline()
+            due = raft.election_deadline() if self.elections.is_eligible() else math.inf
         if self.handovers.current is not None:
             due = min(due, self.handovers.current.deadline)
         return min(due, self.leader.commit_notice_at or math.inf, self.proposals.deadline or math.inf)

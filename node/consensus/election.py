@@ -62,10 +62,14 @@ class Elections:
 
     # Standing
 
+    def is_eligible(self) -> bool:
+        """If not, the election deadline passes without effect, and must not wake the engine."""
+        return not self._raft.is_leader() and self._raft.is_voter() and not self._raft.is_isolated()
+
     def campaign(self) -> bool:
         """Start a pre-vote if one is due. True: a majority or the leader agrees that this node stands now."""
         raft = self._raft
-        if raft.is_leader() or not raft.is_voter() or raft.is_isolated():
+        if not self.is_eligible():
             return False
         term = raft.term()
         if self._is_successor(term) or self._has_won_pre_vote(term + 1):

@@ -247,6 +247,14 @@ def test_earlier_life_is_outdated(seen: Seen, outdated: bool) -> None:
     assert not member.is_outdated("c", seen)
 
 
+def test_non_voter_without_a_leader_sleeps_between_rounds() -> None:
+    node = Alone(disk=SimDisk(joins=True))
+    node.clock.now += 2.0  # past its election deadline
+    node.engine.step()
+    assert not node.engine.status().voter
+    assert node.engine.wait_s() > 0
+
+
 class TellsBeforeItHasSynced(SafeRaft):
     def _receive(self, peer: str, message: Message) -> None:
         super()._receive(peer, message)
