@@ -53,6 +53,7 @@ INBOX_BYTES_MAX = 128 * MEBIBYTE
 ROUND_BYTES_MAX = 16 * MEBIBYTE  # of proposals appended in one round
 IDLE_S = 0.1
 EXIT_FATAL = 70
+_ROOM_NAMES = {room: room.name.lower() for room in Room}
 
 
 def exit_at_once(reason: str) -> None:
@@ -338,23 +339,25 @@ class RaftEngine:
         self._log.close()
 
     def _make_status(self) -> EngineStatus:
+        """Built in each round, not on demand, so that other threads see a consistent one. By position, because keywords
+        take twice as long."""
         core, raft = self.core, self.core.raft
         return EngineStatus(
-            node_id=self._config.node_id,
-            role=raft.role(),
-            term=raft.term(),
-            leader_id=raft.leader_id(),
-            last_index=self._log.last_index,
-            commit_position=raft.commit_index(),
-            applied_position=raft.applied_index(),
-            durable_position=self._state_machine.durable_position,
-            peers_connected=core.replicator.peers_connected(),
-            match_position=core.replicator.match_position() if raft.is_leader() else {},
-            ready=core.leader.is_ready(),
-            voter=raft.is_voter(),
-            room=core.disk.room.name.lower(),
-            log_first_index=self._log.base_index + 1,
-            log_bytes=self._log.bytes_total,
-            differing=len(core.states.differing),
-            snapshot_progress=core.snapshot_receiver.progress if core.snapshot_receiver is not None else (0, 0),
+            self._config.node_id,
+            raft.role(),
+            raft.term(),
+            raft.leader_id(),
+            self._log.last_index,
+            raft.commit_index(),
+            raft.applied_index(),
+            self._state_machine.durable_position,
+            core.replicator.peers_connected(),
+            core.replicator.match_position() if raft.is_leader() else {},
+            core.leader.is_ready(),
+            raft.is_voter(),
+            _ROOM_NAMES[core.disk.room],
+            self._log.base_index + 1,
+            self._log.bytes_total,
+            core.snapshot_receiver.progress if core.snapshot_receiver is not None else (0, 0),
+            len(core.states.differing),
         )
