@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -33,6 +32,7 @@ class Heard:
         self.frames: list[tuple[str, bytes]] = []
         self.connections: list[tuple[str, bool]] = []
         self.is_full = False
+        self.introductions = 0
         self.life, self.refusal = Life(0, 1), ""
         self.reasons: list[str] = []
         self.rules, self.rules_known = 1, dict[str, int]()
@@ -46,6 +46,7 @@ class Heard:
         self._note(lambda: self.connections.append((peer_id, False)))
 
     def introduction(self) -> Member:
+        self._note(lambda: setattr(self, "introductions", self.introductions + 1))
         return Member(voter=self.has_vote, life=self.life)
 
     def data_age(self) -> DataAge:
@@ -74,6 +75,11 @@ class Heard:
         with self._change:
             if not self._change.wait_for(lambda: condition(self), timeout=30):
                 raise TimeoutError(f"{self.frames} {self.connections}")
+
+    def wait_for_attempt(self) -> None:
+        """Until the transport begins to connect once more."""
+        before = self.introductions
+        self.wait(lambda heard: heard.introductions > before)
 
     def _note(self, change: Callable[[], None]) -> None:
         with self._change:
@@ -523,9 +529,14 @@ def test_node_of_another_cluster_never_connects(server: Node, authority: Authori
     tls = authority.issue("node", "b")
     stranger = Node("b", tls, {"a": server.address, "b": "127.0.0.1:0"}, cluster_id="other")
     stranger.start()
-    time.sleep(0.3)
+    try:
+        while not server.transport._server._logged:
+            stranger.heard.wait_for_attempt()
+        stranger.heard.wait_for_attempt()  # so the refused one is over
+    finally:
+        stranger.transport.stop()
+    assert server.transport._server._logged == {"node link refused: cluster 'other' is not this cluster, 'c'"}
     assert not stranger.heard.connections
-    stranger.transport.stop()
 
 
 def test_send_queue_is_bounded() -> None:

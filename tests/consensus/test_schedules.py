@@ -77,6 +77,14 @@ def _act(cluster: Cluster, chance: random.Random, seed: int, number: int) -> Non
             cluster.read(node)
 
 
+@pytest.mark.parametrize("seed", range(SEEDS, SEEDS + 8))
+def test_a_few_schedules_keep_every_promise(seed: int) -> None:
+    cluster = run_schedule(seed)
+    assert not cluster.violations
+    assert cluster.outcomes
+
+
+@pytest.mark.long
 def test_random_schedules_keep_every_promise() -> None:
     outcomes: Counter[ProposalStatus] = Counter()
     installs = 0

@@ -6,6 +6,7 @@ from __future__ import annotations
 import importlib
 import random
 from collections import Counter
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -39,7 +40,7 @@ BY_RANDOM_SCHEDULES = {
     "journal_names_not_synced": ("replication", 1),
     "journal_notes_before_sync": ("replication", 1),
     "last_group_not_written_again": ("replication", 7),
-    "snapshot_not_synced": ("snapshots", 5),
+    "snapshot_not_synced": ("snapshots", 3),
     "journal_never_synced": ("replication", 1),
     "leader_counts_unsynced": ("replication", 1),
     "unknown_is_refused": ("anything", 320),
@@ -83,15 +84,20 @@ def test_every_canary_has_its_test() -> None:
     assert len(NAMES) >= 16
 
 
+@cache
+def violations_without_a_bug(seed: int, profile: str) -> list[str]:
+    """Many canaries share a schedule."""
+    return run_plan(make_plan(seed, profile)).violations
+
+
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("name", BY_RANDOM_SCHEDULES)
 def test_random_schedules_find_it(name: str) -> None:
     profile, known = BY_RANDOM_SCHEDULES[name]
     for seed in (known, *range(1, SEARCHED_MAX + 1)):
-        plan = make_plan(seed, profile)
-        violations = run_plan(plan, name).violations
+        violations = run_plan(make_plan(seed, profile), name).violations
         if violations:
-            assert run_plan(plan).violations == []  # it is the bug that was found, and nothing else
+            assert violations_without_a_bug(seed, profile) == []  # it is the bug that was found, and nothing else
             print(f"{name}: found by schedule {seed} of profile {profile}: {violations[0]}")
             return
     pytest.fail(f"{SEARCHED_MAX} schedules of profile {profile} found nothing wrong with {name}")

@@ -19,7 +19,6 @@ from tests.simulation.points import PowerCutError
 from tests.simulation.run import run_plan
 
 TABLES = (b"one", b"two")
-REAL_SEEDS = range(1, 25)
 MEMORY_FOLDER = "/dev/shm" if Path("/dev/shm").is_dir() else None
 
 
@@ -288,13 +287,16 @@ def test_lying_disk_loses_what_it_called_durable() -> None:
 
 
 @pytest.mark.timeout(1_800)
-def test_whole_runs_are_the_same_on_real_lmdb() -> None:
+@pytest.mark.parametrize(
+    "seeds", [pytest.param(range(1, 4), id="few"), pytest.param(range(4, 25), id="many", marks=pytest.mark.long)]
+)
+def test_whole_runs_are_the_same_on_real_lmdb(seeds: range) -> None:
     """Every frame, outcome and crash, to the last byte: so what the simulated disk shows is true of LMDB."""
     died: Counter[str] = Counter()
-    for seed in REAL_SEEDS:
+    for seed in seeds:
         with tempfile.TemporaryDirectory(dir=MEMORY_FOLDER) as folder:
             real = run_plan(make_plan(seed), disk_folder=Path(folder))
         assert not real.violations
         assert real.trace_hash == run_plan(make_plan(seed)).trace_hash
         died += real.died
-    assert sum(died.values()) > len(REAL_SEEDS) // 4
+    assert sum(died.values()) > len(seeds) // 4

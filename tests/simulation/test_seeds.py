@@ -1,8 +1,9 @@
-"""Three hundred seeds with every oracle on; each kind of fault and each crash point must really have happened. More:
-`kibubu simulate --start 301 --seeds 1000`."""
+"""Three hundred seeds with every oracle on. The fixed ones prove that each kind of fault and each crash point really
+happens; the rest are new whenever the node's sources change. More: `kibubu simulate --start 301 --seeds 1000`."""
 
 from __future__ import annotations
 
+import hashlib
 import os
 import subprocess
 import sys
@@ -12,10 +13,11 @@ import pytest
 
 from tests.simulation.points import POINTS
 from tests.simulation.profiles import FAULT_KINDS
-from tests.simulation.run import run_many
+from tests.simulation.run import Summary, run_many, run_seed
 
 ROOT = Path(__file__).resolve().parents[2]
-SEEDS = range(1, 301)
+FIXED_SEEDS = range(1, 201)
+FRESH_SEEDS_COUNT = 300 - len(FIXED_SEEDS)
 JOBS = 2
 HARM = (  # what faults lead to, counted where it happens
     "answer_lost", "bit_flipped", "bit_overwritten", "client_cut", "damage_found", "disk_really_lost", "disk_slow",
@@ -26,19 +28,59 @@ HARM = (  # what faults lead to, counted where it happens
 )  # fmt: skip
 
 
-@pytest.mark.timeout(3_600)  # a few minutes of CPU, however long that takes on a machine that others use, too
-def test_seeds_keep_every_promise() -> None:
-    summary, seconds = run_many(SEEDS, JOBS)
+def fresh_seeds(sources: Path) -> range:
+    """The same for the same sources, so a failure can be repeated."""
+    digest = hashlib.sha256()
+    for path in sorted(sources.rglob("*.py")):
+        digest.update(path.read_bytes())
+    start = FIXED_SEEDS.stop + int.from_bytes(digest.digest()[:4], "big")
+    return range(start, start + FRESH_SEEDS_COUNT)
+
+
+def run_without_violation(seeds: range, jobs: int = JOBS) -> Summary:
+    summary, seconds = run_many(seeds, jobs)
     print(f"{summary.seeds} seeds, {summary.seeds / seconds:.1f} seeds/s, {summary.seconds / 3600:.1f} simulated hours")
     print(dict(summary.faults), dict(summary.died))
-    assert not summary.failed, f"seed {summary.failed[0].seed}: {summary.failed[0].violations}"
-    assert summary.seeds == len(SEEDS)
+    for failed in summary.failed:
+        pytest.fail(f"{failed.violations}\npython -m tests.simulation --trace --start {failed.seed}")
+    assert summary.seeds == len(seeds)
+    assert summary.acknowledgements > 20 * len(seeds)
+    assert summary.reads > 10 * len(seeds)
+    return summary
+
+
+def test_a_few_seeds_keep_every_promise() -> None:
+    run_without_violation(FIXED_SEEDS[:8], jobs=1)
+
+
+def test_fresh_seeds_change_with_the_sources_only(tmp_path: Path) -> None:
+    source = tmp_path / "part" / "module.py"
+    source.parent.mkdir()
+    source.write_text("one")
+    before = fresh_seeds(tmp_path)
+    source.with_suffix(".pyc").write_text("no source")
+    assert fresh_seeds(tmp_path) == before
+    source.write_text("two")
+    assert set(fresh_seeds(tmp_path)).isdisjoint(before)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3_600)
+def test_fresh_seeds_keep_every_promise(capsys: pytest.CaptureFixture[str]) -> None:
+    seeds = fresh_seeds(ROOT / "node")
+    with capsys.disabled():
+        print(f"\nfresh seeds: kibubu simulate --start {seeds.start} --seeds {len(seeds)}")
+    run_without_violation(seeds)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3_600)  # a few minutes of CPU, however long that takes on a machine that others use, too
+def test_fixed_seeds_meet_every_fault_and_keep_every_promise() -> None:
+    summary = run_without_violation(FIXED_SEEDS)
     assert [kind for kind in (*FAULT_KINDS, *HARM) if not summary.faults[kind]] == []
     assert [point for point in POINTS if not summary.reached[point]] == []
     survived = [point for point in POINTS if not summary.died[point]]
     assert len(survived) <= len(POINTS) // 4, survived
-    assert summary.acknowledgements > 20 * len(SEEDS)
-    assert summary.reads > 10 * len(SEEDS)
 
 
 def simulate(*arguments: str, hash_seed: str = "0") -> subprocess.CompletedProcess[str]:
@@ -50,7 +92,7 @@ def simulate(*arguments: str, hash_seed: str = "0") -> subprocess.CompletedProce
 
 
 @pytest.mark.timeout(1_800)
-@pytest.mark.parametrize("seed", ["3", "17"])
+@pytest.mark.parametrize("seed", ["3", pytest.param("17", marks=pytest.mark.long)])
 def test_same_seed_has_the_same_trace_in_every_process(seed: str) -> None:
     traces = [simulate("--trace", "--start", seed, hash_seed=hash_seed).stdout for hash_seed in ("1", "4242")]
     assert "trace hash" in traces[0]
@@ -58,10 +100,10 @@ def test_same_seed_has_the_same_trace_in_every_process(seed: str) -> None:
 
 
 def test_other_seeds_have_other_traces() -> None:
-    hashes = {simulate("--trace", "--start", seed).stdout.rpartition("trace hash ")[2] for seed in ("3", "4")}
-    assert len(hashes) == 2
+    assert run_seed(3).trace_hash != run_seed(4).trace_hash
 
 
+@pytest.mark.long
 @pytest.mark.timeout(1_800)
 def test_failing_seed_is_shrunk_and_can_be_repeated() -> None:
     found = simulate("--seeds", "20", "--jobs", "1", "--canary", "commit_when_appended")

@@ -54,7 +54,7 @@ async def test_a_withdrawn_certificate_opens_nothing_and_its_successor_is_taken_
 def test_a_withdrawn_node_is_cut_off_until_it_has_a_new_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(link_server, "WITHDRAWN_LOOK_S", 0.01)
+    monkeypatch.setattr(link_server, "WITHDRAWN_CHECK_S", 0.01)
     authority, ledger = Authority(tmp_path), OneNode(tmp_path / "ledger")
     first = Node("a", authority.issue("node", "a"), {"a": "127.0.0.1:0", "b": "127.0.0.1:1"})
     first.transport._server._is_refused = RefusedCertificates(ledger.store)
