@@ -3,6 +3,7 @@ that late, duplicated or foreign ones can be told apart and dropped. node/consen
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 
 
@@ -25,7 +26,7 @@ class Hello:
 class PreVote:
     """Would you vote for me in this term? Changes nothing at either end."""
 
-    term: int  # one above the asker's own
+    term: int  # one above the sender's own
     last_index: int
     last_term: int
 
@@ -47,7 +48,7 @@ class RequestVote:
     term: int
     last_index: int
     last_term: int
-    handed_over: bool = False  # the leader itself wants it: who hears that leader may vote all the same
+    handed_over: bool = False  # the leader ordered this election, so its followers may vote too
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,3 +162,4 @@ Message = (
     | SnapshotRequest
     | SnapshotChunk
 )
+Send = Callable[[str, Message], bool]  # to a peer; False = dropped
