@@ -29,32 +29,32 @@ def main() -> int:
     parser.add_argument("--cluster-position", type=int, default=0, help="take: how far the cluster is, to be noted")
     parser.add_argument("action", choices=("take", "restore", "check"))
     parser.add_argument("folder", type=Path, help="of the backup")
-    asked = parser.parse_args()
-    if asked.config is None and asked.action != "check":
+    arguments = parser.parse_args()
+    if arguments.config is None and arguments.action != "check":
         parser.error("--config: the node's TOML file is needed")
     try:
-        told = _done(asked)
+        message = _run(arguments)
     except (
         BackupError, BrokenHistoryError, ConfigError, ForeignDataError, RaftLogError, SnapshotError, OSError,
         ValueError, *STORAGE_FAILURES,
     ) as error:  # fmt: skip
         print(f"kibubu backup: {error}", file=sys.stderr)  # noqa: T201
         return 2
-    print(told)  # noqa: T201
+    print(message)  # noqa: T201
     return 0
 
 
-def _done(asked: argparse.Namespace) -> str:
-    if asked.action == "check":
-        found = check_backup(asked.folder)
-        return f"{asked.folder} is whole: of {found.node} of {found.cluster!r}, {found}"
-    config = load_config(asked.config)
+def _run(arguments: argparse.Namespace) -> str:
+    if arguments.action == "check":
+        found = check_backup(arguments.folder)
+        return f"{arguments.folder} is whole: of {found.node} of {found.cluster!r}, {found}"
+    config = load_config(arguments.config)
     store = StoreConfig(config.cluster_id, config.node_id, map_bytes=map_bytes_for(config.data_dir, config.map_gib))
-    if asked.action == "take":
-        taken = take(config.data_dir, asked.folder, store, cluster_position=asked.cluster_position)
+    if arguments.action == "take":
+        taken = take(config.data_dir, arguments.folder, store, cluster_position=arguments.cluster_position)
         return f"{config.node_id}: {taken}"
-    begun = parse_generation(asked.generation) if asked.generation else None
-    generation = restore(asked.folder, asked.into or config.data_dir, store, begun)
+    begun = parse_generation(arguments.generation) if arguments.generation else None
+    generation = restore(arguments.folder, arguments.into or config.data_dir, store, begun)
     return f"{config.node_id}: the ledger up to position {generation.behind}{_for_others(config, generation, begun)}"
 
 

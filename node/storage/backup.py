@@ -34,7 +34,7 @@ from node.storage.manifest import (
 )
 from node.storage.snapshot_files import Mark, check_room, mark_to_install
 
-LAST_BACKUP = "last-backup"  # in the node's data folder: an empty file of that time
+LAST_BACKUP = "last-backup"  # an empty file in the node's data folder, touched by each backup
 FIRST_TERM = 1  # of the entry that the new journals begin behind
 APPLY_ENTRIES_MAX, APPLY_BYTES_MAX = 1_024, 4 << 20
 CLOCK_BEHIND_S_MAX = 60  # the nodes' clocks, by which entries are stamped, may be ahead of this one
@@ -47,10 +47,10 @@ class _Entry(NamedTuple):
 
 
 def take(data_folder: Path, target: Path, config: StoreConfig, *, cluster_position: int = 0) -> Manifest:
-    """Copy the ledger into `target`, a new folder, which appears when it is whole. Of a running node that is its last
-    checkpoint. Of one that has stopped everything in its journal is applied, whether it knows that it was committed or
-    not: if no other node is left, what callers were told may be there only. Nothing is written to the node's own data,
-    whose disk may be read-only by now. `cluster_position`: how far the cluster is, if that is known."""
+    """Copy the ledger into `target`, a new folder that appears once it is complete. A running node gives its last
+    checkpoint. A stopped node's whole journal is applied, committed or not: if no other node is left, acknowledged
+    payments may exist only there. Nothing is written to a stopped node's disk, which may be read-only.
+    `cluster_position`: the cluster's commit position, if known."""
     if not (data_folder / "ledger" / DATA).exists():
         raise BackupError(f"{data_folder} holds no ledger")
     if reason := why_kept_away(data_folder):
@@ -77,7 +77,7 @@ def take(data_folder: Path, target: Path, config: StoreConfig, *, cluster_positi
 
 
 def last_backup_s(data_folder: Path) -> float:
-    """When the last one was taken, as Unix time; 0 = never."""
+    """When the last backup was taken, as Unix time; 0 = never."""
     try:
         return (data_folder / LAST_BACKUP).stat().st_mtime
     except FileNotFoundError:
@@ -86,7 +86,7 @@ def last_backup_s(data_folder: Path) -> float:
 
 @contextmanager
 def _nobody_else_starts(journal: Path) -> Iterator[bool]:
-    """Whether the node has stopped; if so, it does not start before the end."""
+    """Yields whether the node has stopped; if so, it cannot start until the block ends."""
     try:
         descriptor = os.open(journal / "owner", os.O_RDONLY)
     except FileNotFoundError:
@@ -99,7 +99,7 @@ def _nobody_else_starts(journal: Path) -> Iterator[bool]:
 
 
 def _is_locked(descriptor: int) -> bool:
-    """By this process, until it closes the file."""
+    """Try to take the lock; this process holds it until it closes the file."""
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
@@ -142,7 +142,7 @@ def _size_of(folder: Path) -> int:
 
 
 def _apply_journal(journal: Path, target: Path, config: StoreConfig) -> None:
-    """From a copy: whoever opens a journal writes to it."""
+    """Works on a copy, because opening a journal writes to it."""
     copy = target / "journal"
     if not journal.exists():
         return
@@ -158,9 +158,9 @@ def _apply_journal(journal: Path, target: Path, config: StoreConfig) -> None:
 
 
 def restore(backup: Path, data_folder: Path, config: StoreConfig, begun: Generation | None = None) -> Generation:
-    """Have a node begin with this ledger at its next start. The same must be done to every node of the cluster before
-    any of them starts, to the others with what the first one returns. What breaks off is done anew by the next call;
-    until then the node does not start."""
+    """Make a node start from this backup. Restore every node before any of them starts, and pass the generation that
+    the first restore returns to the others. An interrupted restore must be repeated; until then the node does not
+    start."""
     found = check_backup(backup)
     if found.cluster != config.cluster_id:
         raise BackupError(

@@ -63,14 +63,14 @@ class Incoming:
             self._begin_to_settle()
 
     def write(self, offset: int, data: bytes) -> None:
-        """In order."""
+        """Pieces must come in order."""
         self._file.write([data], offset)
         self.have = offset + len(data)
         if self.have - self._settled >= self._sync_every_bytes:
             self._begin_to_settle()
 
     def check(self) -> None:
-        """Raises what a sync in the background has met."""
+        """Raises the error of a failed background sync."""
         if self._failure is not None:
             raise self._failure
 
@@ -124,7 +124,7 @@ class Incoming:
 
 
 def bytes_in(folder: Folder) -> int:
-    """How much room what was received takes."""
+    """The size of what has been received so far."""
     if DATA not in folder.names():
         return 0
     file = folder.open(DATA)

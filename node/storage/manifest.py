@@ -1,5 +1,5 @@
-"""What a backup says of itself, in a file that is written last: by it a whole copy is told from half a one before LMDB
-opens anything, for LMDB ends the process where pages are missing. Release 0.1.0 wrote none."""
+"""A backup's manifest, written last. It shows whether a copy is complete before LMDB opens it, because LMDB crashes the
+process on missing pages. Backups of release 0.1.0 have none."""
 
 from __future__ import annotations
 
@@ -96,7 +96,8 @@ def _read_manifest(path: Path) -> Manifest | None:
 
 
 def _has_all_pages(data: Path) -> bool:
-    """By LMDB's header. The last pages may be free ones that were never written: then a process of its own tries."""
+    """Judged by LMDB's header. The last pages may be free and never written, so a shorter file is read through in a
+    separate process."""
     if data.stat().st_size < _HEADER_BYTES:
         return False
     with closing(lmdb.open(str(data.parent), readonly=True, lock=False)) as env:

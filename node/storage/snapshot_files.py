@@ -93,7 +93,7 @@ class SnapshotFiles:
         self._too_large: SnapshotInfo | None = None
 
     def tidy(self) -> None:
-        """Now and then. Raises what the threads beside have met."""
+        """Call periodically: releases an unused snapshot, and raises the errors of background threads."""
         if self._incoming is not None:
             self._incoming.check()
         if self.newest() is None or self._newest is None:
@@ -135,19 +135,19 @@ class SnapshotFiles:
         return self._newest[0] if self._newest is not None else None
 
     def prepare(self) -> None:
-        """Asked for at every heartbeat."""
+        """Start making a snapshot unless one is under way. Called at every heartbeat."""
         is_under_way = self._making is not None and self._making.is_alive()
         is_too_early = self._host.monotonic() < self._again_at
         if self._finished is None and self._damage is None and not is_under_way and not is_too_early:
             self._making = self._host.start(self._make, "kibubu-snapshot")
 
     def _make(self) -> None:
-        """A failure costs nothing: a later offer tries again. But damage is told to the engine."""
+        """After a failure a later offer tries again. Damage is reported to the engine."""
         state: State | None = None
         try:
             position, state = self._take()
             digest = self._digest_of(state)
-            read_through(state, lambda: self._is_open)  # after it, so that it is of nothing that is damaged
+            read_through(state, lambda: self._is_open)  # after the digest, so that it covers no damaged bytes
             self._finished = SnapshotInfo(position, state.size, digest), state
         except Exception as error:
             if state is not None:

@@ -36,7 +36,7 @@ def decode_batch(value: bytes) -> AppliedBatch:
     if version != _VERSION or zero or len(value) != expired_at + n_expired * 8:
         raise BrokenHistoryError(f"stored batch at {position} does not fit its own lengths")
     outcomes = np.frombuffer(value, np.int64, n * OUTCOME_WORDS, outcomes_at).reshape(n, OUTCOME_WORDS)
-    if not outcomes.flags.aligned:  # behind commands of an odd length: kernels are compiled for words in their place
+    if not outcomes.flags.aligned:  # after commands of odd length: the kernels need aligned words
         outcomes = outcomes.copy()
         outcomes.flags.writeable = False
     expired = tuple(np.frombuffer(value, "<i8", n_expired, expired_at).tolist())
@@ -50,7 +50,7 @@ def chain_hash_of(value: bytes) -> bytes:
 
 
 def timestamp_of(value: bytes) -> int:
-    """The same of its time."""
+    """The timestamp out of a stored batch, without decoding the rest."""
     return int(_HEADER.unpack_from(value)[4])
 
 

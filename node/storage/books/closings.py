@@ -56,7 +56,7 @@ def day_of(timestamp_ns: int, offset_s: int) -> int:
 
 
 def next_end_ns(timestamp_ns: int) -> int:
-    """When the next day ends, wherever."""
+    """The next local midnight in any country."""
     return min((day_of(timestamp_ns, one) + 1) * _DAY_S - one for one in OFFSETS_S) * _NS
 
 
@@ -73,7 +73,7 @@ def day_start_ns(day: int, offset_s: int) -> int:
 
 
 def timestamp_in(data: bytes) -> int:
-    """Of an entry, as its leader wrote it; 0 = it has none."""
+    """The entry's timestamp, as its leader wrote it; 0 = it has none."""
     return int(HEADER.unpack_from(data)[3]) if len(data) >= HEADER.size else 0
 
 
@@ -119,7 +119,7 @@ def _key(offset_s: int, day: int, account: int) -> bytes:
 
 
 def is_of(ledgers: Int64s, offset_s: int) -> Any:
-    """Which of these ledgers end their days so."""
+    """Which of these ledgers have this offset from UTC."""
     return np.isin(ledgers, [one for one in np.unique(ledgers).tolist() if utc_offset_s(one) == offset_s])
 
 

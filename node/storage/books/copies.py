@@ -1,4 +1,4 @@
-"""What of the ledger goes elsewhere is read through before: a bit that flipped here must not spread there."""
+"""Checks a backup or snapshot in full before it leaves the node, so that a flipped bit does not spread."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ from node.storage.books.postings import added_up, by_kind, moves_of, postings_of
 from node.storage.books.scrub import STEP_BYTES
 
 BYTES_PER_S, PASS_S_MIN = 1 << 20, 3_600.0  # beside payments: a day of a million in twenty minutes
-_MOVES_MAX = 1 << 20  # that are held before only each account's last is kept
+_MOVES_MAX = 1 << 20  # moves in memory before all but each account's last are dropped
 _NOTHING: Int64s = np.zeros((0, 4), dtype=np.int64)
 
 
@@ -81,7 +81,7 @@ class DayMaker:
 
 
 class _LastMoves:
-    """Of each account that moved, what moves_of says of its last transfer."""
+    """The last move (see moves_of) of each account that moved."""
 
     def __init__(self) -> None:
         self._parts: list[Int64s] = []

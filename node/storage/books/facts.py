@@ -40,7 +40,7 @@ def remembered_in(value: bytes) -> Remembered:
 
 
 def reservation_in(value: bytes) -> Reservation | None:
-    """Of a pending transfer that has ended; None as the format before had it."""
+    """What an ended pending transfer had reserved; None if an older format did not store it."""
     return Reservation(*_RESERVATION.unpack(value[1:])) if len(value) > 1 else None
 
 

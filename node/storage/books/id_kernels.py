@@ -36,8 +36,8 @@ def _block_at(x: int, blocks: int) -> int:
 
 @unlocked
 def fill_filter(words: Any, ids: Any) -> None:
-    """Note ids in a filter of whole blocks: one block and six bits of it for each id. A filter is larger than any
-    cache, and each id's block lies elsewhere: so it is asked for some ids ahead."""
+    """Add ids to a blocked filter: six bits of one block for each id. The filter is larger than any CPU cache, so
+    blocks are prefetched a few ids ahead."""
     blocks = np.uint64(words.shape[0] // FILTER_BLOCK_WORDS)
     for i in range(ids.shape[0]):
         ahead = i + FETCHED_AHEAD

@@ -166,7 +166,7 @@ def find(found: list[Candidates], txn: Any, databases: Databases, words: Int64s,
 
 
 def _grouped(numbers: Int64s) -> Iterator[tuple[int, Int64s]]:
-    """(number, where it stands) of each that there is. Mostly there is one, if any."""
+    """Each distinct number with the indices at which it occurs. Usually there is at most one."""
     if len(numbers) == 1:
         yield int(numbers[0]), np.zeros(1, dtype=np.int64)
     elif len(numbers):
@@ -323,7 +323,7 @@ def _write_run(txn: Any, databases: Databases, number: int, count: int, parts: I
 
 
 def _begin_run(txn: Any, databases: Databases, number: int, count: int, sources: tuple[Run, ...]) -> Growing:
-    """Noted as dead, so that no chunk is forgotten when the node stops."""
+    """The run is stored as dead until complete, so that its chunks are deleted if the node stops."""
     _put_run(txn, databases, number, 0, np.zeros((2, 2), dtype=np.int64), alive=False)
     return Growing(number, count, _empty_filter(count), sources)
 
@@ -406,7 +406,7 @@ def _chunks(txn: Any, databases: Databases, run: Run, first: int = 0) -> Iterato
 
 
 def _rest(txn: Any, databases: Databases, run: Run, growing: Growing) -> Iterator[Part]:
-    """Of a source, what the growing run does not have yet."""
+    """The ids of a source that the growing run does not have yet."""
     low, high = growing.last.tolist()
     had = count_up_to(run.fences, low, high) if growing.written else 0
     if had:

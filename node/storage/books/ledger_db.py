@@ -165,7 +165,7 @@ class Snapshot:
         return int.from_bytes(unseal("meta", _ROWS_POSITION, value), "little") if value is not None else 0
 
     def reservation(self, reference: int) -> Reservation | None:
-        """Of a pending transfer that has ended; None also for what ended under an older version of the format."""
+        """What an ended pending transfer had reserved; None also if it ended under an older format."""
         body = self.get("ended", number_key(reference)) or b""
         return reservation_in(body)
 
@@ -178,7 +178,7 @@ class Snapshot:
         return documents.versions(self._txn, self._db["documents"], kind, key)
 
     def closed_days(self, offset_s: int) -> Iterator[closings.Closing]:
-        """Of the days that ended so, the newest first; some may be missing."""
+        """The closed days of this offset from UTC, newest first; some may be missing."""
         return closings.newest_first(self._txn, self._db[closings.NAME], offset_s)
 
     def row_of_day(self, closing: closings.Closing, account: int) -> tuple[int, int] | None:
@@ -226,7 +226,7 @@ class LedgerDb:
                     )
 
     def _payments_in_runs(self, txn: Any) -> None:
-        """A folder of a format before, made into one of this: all of it or nothing."""
+        """Convert a folder of an older format to the current one, atomically."""
         keys = self._env.open_db(_PAYMENT_KEYS, txn=txn)
         ids, references = bytearray(), bytearray()  # there may be many millions
         with txn.cursor(keys) as cursor:
@@ -315,7 +315,7 @@ class LedgerDb:
             return take(open_batch(decode_batch(self._unsealed_batch(position, value))))
 
     def timestamp_at(self, position: int) -> int:
-        """Of a stored batch. Raises BrokenHistoryError where none is stored."""
+        """The timestamp of a stored batch. Raises BrokenHistoryError where none is stored."""
         with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
             value = txn.get(number_key(position))
             if value is None:
@@ -323,8 +323,8 @@ class LedgerDb:
             return timestamp_of(self._unsealed_batch(position, value))
 
     def _unsealed_batch(self, position: int, value: Any) -> Any:
-        """Its checksum costs more than one transfer of thousands in it: it is computed at the first read only, and the
-        scrubber comes by again."""
+        """A batch's checksum is verified at the first read only: it costs far more than reading one transfer, and the
+        scrubber checks it again later."""
         if position in self._checked_batches:
             return value[:-SEAL_BYTES]
         body = unseal("batches", number_key(position), value)
@@ -373,8 +373,8 @@ class LedgerDb:
 
     @contextmanager
     def snapshot(self) -> Iterator[Snapshot]:
-        """One moment of the whole database, whatever is written meanwhile. LMDB keeps its pages until it is closed, and
-        what is got of it is that memory: not to be kept for longer."""
+        """A consistent view of the database, whatever is written meanwhile. Values point into LMDB's memory and must
+        not be used after the view is closed."""
         with self._env.begin(buffers=True) as txn:
             yield Snapshot(txn, self._db)
 
@@ -383,12 +383,12 @@ class LedgerDb:
     def write(self, checkpoint: Checkpoint) -> None:
         """Everything up to one position, in one synced transaction."""
         memtable = checkpoint.memtable
-        # Whoever was killed while reading, a backup perhaps, would keep every page that is freed from now on.
+        # A reader that was killed, such as a backup, would keep LMDB from ever reusing freed pages.
         self._env.reader_check()
         with self._env.begin(write=True) as txn:
 
             def put_all(db: str, items: Iterable[tuple[bytes, bytes]], *, append: bool = False) -> None:
-                """One after the other: a checkpoint's values in their stored form together are as much as it holds."""
+                """Encodes values one at a time: all of them at once would double a checkpoint's memory."""
                 with txn.cursor(self._db[db]) as cursor:
                     sealed = ((key, seal(key, value)) for key, value in items)
                     cursor.putmulti(sealed, append=append)
@@ -419,7 +419,7 @@ class LedgerDb:
         self._runs = runs
 
     def write_day(self, items: Iterable[tuple[bytes, bytes]]) -> None:
-        """One that no checkpoint has written: all of it or nothing."""
+        """Store a day that no checkpoint has written, atomically."""
         with self._env.begin(write=True) as txn, txn.cursor(self._db[closings.NAME]) as cursor:
             cursor.putmulti((key, seal(key, value)) for key, value in items)
 
@@ -437,15 +437,15 @@ def _index(databases: dict[str, Any], name: str) -> id_runs.Databases:
 
 
 def _taken(items: list[T]) -> Iterator[T]:
-    """In order, and each is given up when the next one is asked for: with millions of accounts the rows of a checkpoint
-    are its largest part, and LMDB keeps a copy of each until the end."""
+    """Yields in order and releases each item when the next is taken: with millions of accounts the rows are a
+    checkpoint's largest part, and LMDB keeps its own copy until the commit."""
     items.reverse()
     while items:
         yield items.pop()
 
 
 def copy_ledger(path: Path, folder: Path, *, is_open: bool = True) -> None:
-    """Of a database that another process may have open; where none has, nothing is written to it. See read_copy."""
+    """Copy a database that another process may have open. If none has, the source is not written to."""
     with closing(lmdb.open(str(path), readonly=True, lock=is_open, max_dbs=1)) as env:
         env.copy(str(folder), compact=True)
 

@@ -1,4 +1,4 @@
-"""What was applied, for whoever asks: the state of its own past, and readers on any thread. Memory first, then disk."""
+"""Reads of applied state, for the state machine itself and for readers on any thread. Memory first, then disk."""
 
 from __future__ import annotations
 
@@ -68,16 +68,16 @@ class LedgerReader:
         return max(self._generations, default=Generation())
 
     def left_out_by(self, position: int) -> Generation | None:
-        """The restore since which the log has no such position."""
+        """The restore that skipped this position, if any."""
         return next((one for one in self._generations if one.behind < position < one.position), None)
 
     def stored_from(self, position: int) -> int:
-        """This one, or the next that the log has."""
+        """This position, or the next one that the log has."""
         left_out_by = self.left_out_by(position) if self._generations else None
         return left_out_by.position if left_out_by is not None else position
 
     def stored_up_to(self, position: int) -> int:
-        """This one, or the last before it that the log has."""
+        """This position, or the last one before it that the log has."""
         left_out_by = self.left_out_by(position) if self._generations else None
         return left_out_by.behind if left_out_by is not None else position
 
@@ -213,7 +213,7 @@ class LedgerReader:
         or only those that do not."""
         with self._applying:
             if debit_account and not int(self._state.columns[debit_account, Column.DEBITS_PENDING]):
-                return []  # as for most who ask
+                return []  # the usual case
             rows = self._state.pending_rows
             # A row is a cache line: one column is read of all rows, the others of the few that are left.
             some = rows[rows[:, layout.P_DEBIT] == debit_account] if debit_account else rows
@@ -275,7 +275,7 @@ class LedgerReader:
             reference = self._previous(stored, account_number)
 
     def behind(self, reference: int, account_number: int) -> int:
-        """The account's transfer before this one, 0 = none. Raises UnknownReferenceError when this is none of its."""
+        """The account's previous transfer, 0 = none. Raises UnknownReferenceError for another account's transfer."""
         return self._previous(self._page_start(reference, account_number), account_number)
 
     def _page_start(self, reference: int, account_number: int) -> StoredTransfer:
@@ -296,8 +296,8 @@ class LedgerReader:
         raise BrokenHistoryError(f"the history of account {account_number} leads to another account's transfer")
 
     def lookup_payment(self, number: int) -> StoredPayment | None:
-        """The first with this id: a later one, proposed by a leader that did not know of it, changes nothing. Of one
-        that was challenged, what became of it once it was answered."""
+        """The first payment with this id; a later one, proposed by a leader that did not know it, changes nothing. For
+        a challenged payment that was answered, the record that followed from the answer."""
         stored = self._payment(number)
         if stored is None or int(stored.record["status"]) != PaymentStatus.PAYMENT_CHALLENGED:
             return stored
@@ -315,7 +315,7 @@ class LedgerReader:
         return self.payment_references([number])[0]
 
     def payment_references(self, numbers: Sequence[int]) -> list[int]:
-        """The same of many at once, which costs little more than one."""
+        """The references of many payments at once, which costs little more than one."""
         memtables = self._memtables()
         references = self._db.payments(numbers)
         for memtable in reversed(memtables):
@@ -346,7 +346,7 @@ class LedgerReader:
         return self.stored_from(1 + found)
 
     def timestamp_at(self, position: int) -> int:
-        """Of the entry there, or of the next that the log has."""
+        """The timestamp of the entry at this position, or of the next one that the log has."""
         position = self.stored_from(position)
         for memtable in self._memtables():
             batch = memtable.batches.get(position)
@@ -406,7 +406,7 @@ class LedgerReader:
         return self._db
 
     def state_hash(self) -> bytes:
-        """Of the applied position. The entry that is being applied meanwhile is waited for."""
+        """The state hash at the applied position. Waits for an entry that is being applied."""
         with self._applying:
             return self._state.state_hash()
 
@@ -418,13 +418,13 @@ class LedgerReader:
             return self._kept_hash(position)
 
     def state_hash_kept(self, position: int) -> tuple[int, bytes]:
-        """The same of those that were kept in passing."""
+        """Like state_hash_at, but only among the hashes that were kept while applying."""
         with self._applying:
             return self._kept_hash(position)
 
     def ledger_hash_kept(self, position: int) -> tuple[int, bytes]:
-        """The same of the whole ledger: its state, and by the chain hash all that was ever decided, refusals included.
-        From the engine's thread."""
+        """A position and the hash of the whole ledger there: its state and, through the chain hash, every outcome
+        including refusals. Call it from the engine's thread."""
         at, state = self._kept_hash(position)
         if not at:
             return 0, b""

@@ -167,17 +167,17 @@ class LedgerStore(LedgerReader):
 
     @property
     def profiles_version(self) -> int:
-        """Another number whenever a profile may have changed: what is remembered of profiles holds until then."""
+        """Changes whenever a profile may have changed; cached profiles are valid until then."""
         return self._profiles_version
 
     @property
     def handles_version(self) -> int:
-        """Another number whenever a handle has left its account: whom a handle names holds until then."""
+        """Changes whenever a handle leaves its account; cached handles are valid until then."""
         return self._handles_version
 
     @property
     def documents_version(self) -> int:
-        """Another number whenever a document may have changed: what was made of documents holds until then."""
+        """Changes whenever a document may have changed; whatever was parsed from documents is valid until then."""
         return self._documents_version
 
     @property
@@ -192,7 +192,7 @@ class LedgerStore(LedgerReader):
     # --- the state machine, on the engine's thread ----------------------------------------------------------------
 
     def apply(self, entries: Sequence[LogEntryLike]) -> list[EntryResult]:
-        """Apply in order; what is at or below the applied position must not come. Raises: the node must stop."""
+        """Apply entries above the applied position, in order. After any exception the node must stop."""
         self._raise_writer_error()
         return [self._apply_one(entry.position, entry.term, entry.data) for entry in entries]
 
@@ -220,7 +220,7 @@ class LedgerStore(LedgerReader):
         )
 
     def _close_days(self, timestamp_ns: int) -> None:
-        """Before the first entry of a new day. What the rows are by now is written with that entry."""
+        """Called before the first entry of a new day: the closing balances are stored with that entry."""
         state = self._state
         if state.position:
             self._note_ledgers()
@@ -292,7 +292,7 @@ class LedgerStore(LedgerReader):
         self._writer = self._host.start(lambda: self._write(checkpoint), "kibubu-checkpoint")
 
     def _waiting_pending(self) -> list[tuple[int, bytes]]:
-        """What waits and came since the last checkpoint; older ones are stored already."""
+        """Pending transfers made since the last checkpoint; older ones are stored already."""
         rows, keys = self._state.pending_rows, self._state.pending_keys
         since = (self._durable.position + 1) << OFFSET_BITS
         fresh = np.flatnonzero(rows[:, layout.P_REF] >= since)  # a row is a cache line, and most are older

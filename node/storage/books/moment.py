@@ -124,9 +124,9 @@ class Moment:
 
 
 def write_newest_again(data: Path) -> None:
-    """Before LMDB opens this file. It syncs a commit, and then writes to one of two pages which state is the newest. If
-    that write failed, the kernel may show another state than the disk has: the node would go on from the one, use pages
-    of the other again, and find that other one after a power cut. So what is shown is made true first."""
+    """Call before LMDB opens this file. LMDB syncs a commit and then writes one of two meta pages. If that write
+    failed, the page cache may show a newer state than the disk has: the node would reuse pages of the older state, and
+    find that older state after a power cut. So the cached meta pages are written and synced first."""
     file = SystemFile(os.open(data, os.O_RDWR | os.O_CLOEXEC))
     try:
         head = file.read(_PAGE.size + _META.size, 0)
@@ -149,7 +149,7 @@ def _as_newest(meta: _Meta, number: int) -> bytes:
 
 
 def _listed(value: bytes) -> Int64s:
-    """How many there are, and each."""
+    """A stored list of page numbers: its length, then the numbers."""
     return np.frombuffer(value, "<i8", _NUMBER.unpack_from(value)[0], _NUMBER.size)
 
 

@@ -26,7 +26,7 @@ class Move:
 
 
 def newest_move_before(store: LedgerStore, account: int, time_ns: int) -> Move:
-    """The nearest that is known. Costs the same, however long ago it was."""
+    """The known move nearest to that time. The cost does not depend on how long ago it was."""
     balance_minor, newest = store.newest_move(account)
     if not newest or store.timestamp_at(newest >> OFFSET_BITS) < time_ns:
         return Move(newest, balance_minor, is_last=True)

@@ -168,12 +168,12 @@ class ReplayedHistory:
         return first_seen_in(open_batch(decode_batch(value)), reference & _OFFSET_MASK)
 
     def pending_end(self, reference: int) -> int:
-        """Asked only of what waits no more: so it has ended, here or in what was compared before."""
+        """Called only for transfers that have ended, in this window or in one that was compared before."""
         stored = self._snapshot.get("ended", number_key(reference))
         return self.memtable.ended.get(reference) or (stored[0] if stored else 0)
 
     def account_by_handle(self, ledger: int, key: str, value: str) -> int:
-        """One that an account will only get later is not in its profile yet."""
+        """A handle that an account only gets later is not in its profile yet."""
         handle = (ledger, key, value)
         for known in (self.memtable.handles, self.handles_unlike_stored):
             if handle in known:

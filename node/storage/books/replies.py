@@ -35,9 +35,9 @@ class StoredPayment:
 
 
 def replies_of(batch: AppliedBatch, first: int = 0, count: int | None = None, *, term: int = 0) -> Records:
-    """REPLY records of a batch, or of some of it; a duplicate says where and when the first was decided. The term is
-    that of the log's entry, which is known when it is applied and not stored: 0 later. What was held says so in its
-    status: whoever looks at nothing else must not take it for moved."""
+    """REPLY records for a batch or a part of it. A duplicate has the position and time of the first outcome. The term
+    is not stored, so it is 0 except while the entry is applied. A held transfer has a status of its own, so that no
+    caller mistakes it for posted."""
     outcomes = batch.outcomes[first:] if count is None else batch.outcomes[first : first + count]
     n = len(outcomes)
     words = np.zeros((n, REPLY_WORDS), dtype=np.int64)
@@ -59,7 +59,7 @@ def replies_of(batch: AppliedBatch, first: int = 0, count: int | None = None, *,
 
 
 def is_applied(outcome: Int64s) -> bool:
-    """It moved or reserved money or ended a reservation, and was not merely told again; 8 words of an outcome."""
+    """Whether the transfer with these outcome words took effect: neither refused nor a duplicate."""
     return not int(outcome[0]) & (0xFFFF | _DUPLICATE << 16)
 
 

@@ -66,7 +66,7 @@ class RowSweep:
         return values, int(since.min())
 
     def _choose(self, changed: Any, rows: int, bytes_held: int) -> Int64s:
-        """New rows always; of the others all, or where these are too many the next ones behind the last time's."""
+        """New rows always; of the changed ones all, or, if they are too many, the next ones in turn."""
         numbers = np.flatnonzero(changed)
         new = numbers >= self._rows // CHUNK_ROWS if rows > self._rows else np.zeros(len(numbers), dtype=np.bool_)
         self._credit = min(self._credit + len(changed) * bytes_held / self._redo_bytes, float(len(changed)))

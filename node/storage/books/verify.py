@@ -45,7 +45,7 @@ class VerifyReport:
 
 
 def verify_history(snapshot: Snapshot, is_unwanted: Callable[[], bool] = lambda: False) -> VerifyReport:
-    """All of one moment: the node goes on writing meanwhile. Once it `is_unwanted`, what it says is worth nothing."""
+    """Verifies one snapshot while the node goes on writing. Once `is_unwanted` is true, the report is incomplete."""
     report, state = VerifyReport(), LedgerState(apply_verdicts)
     history, days = ReplayedHistory(snapshot, state, report.problem), _Days(report, snapshot, state)
     try:
@@ -160,7 +160,7 @@ def _compare_rows(report: VerifyReport, snapshot: Snapshot, state: LedgerState, 
 
 
 def _compare_ids(report: VerifyReport, snapshot: Snapshot, index: str, expected: int) -> None:
-    """That it leads to every id of the history was compared before: now, that it has no others."""
+    """The index has no extra ids; that it has every id of the history was checked during the replay."""
     total = snapshot.check_ids(index)
     if total != expected:
         report.problem(f"{index}: the index of ids has {total} entries, the history {expected}")
@@ -182,7 +182,7 @@ def _compare_pending(report: VerifyReport, snapshot: Snapshot, state: LedgerStat
 
 
 def _compare_facts(report: VerifyReport, snapshot: Snapshot, history: ReplayedHistory) -> None:
-    """Documents are few, and kept; of all else, which was compared as it came, there must be no others."""
+    """Documents are compared here. Other facts were compared during the replay: there must be no extra ones."""
     for number in sorted(history.unlike_stored):
         report.problem(f"account {number}: the stored profile is not what its history leads to")
     for handle in sorted(history.handles_unlike_stored):

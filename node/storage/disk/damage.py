@@ -74,7 +74,7 @@ def set_aside(folder: Path) -> None:
 
 
 def _may_have_voted(journal: Path) -> bool:
-    """Supposed of a journal that is there and cannot be read."""
+    """A journal that exists and cannot be read is assumed to be a voter's."""
     if not journal.exists():
         return False
     try:

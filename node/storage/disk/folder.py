@@ -34,7 +34,7 @@ class File(Protocol):
 
     def sync(self) -> None: ...
     def forget(self) -> None:
-        """Its bytes need not stay in memory."""
+        """Drop the file's bytes from the page cache."""
         ...
 
     def close(self) -> None: ...
@@ -48,7 +48,7 @@ class Folder(Protocol):
         ...
 
     def rename(self, name: str, new_name: str) -> None:
-        """In the place of a file that has the new name."""
+        """Replaces a file that already has the new name."""
         ...
 
     def remove(self, name: str) -> None: ...
@@ -119,7 +119,7 @@ class SystemFile:
 
 class SystemFolder:
     def __init__(self, path: Path) -> None:
-        """Made when it is not there."""
+        """The folder is created if it is missing."""
         path.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._path = path
 
@@ -130,9 +130,9 @@ class SystemFolder:
         return SystemFile(os.open(self._path / name, os.O_RDWR | os.O_CLOEXEC))
 
     def create(self, name: str, size: int) -> File:
-        """Zeros are really written: into space that is only reserved, each first write would have to be noted in the
-        file system's own journal when it is synced. And then forgotten, for they were written in large pieces, and a
-        small write into such a piece would be counted, and may be written, as the whole of it."""
+        """Writes real zeros: in space that is only reserved, each first write would also need a sync of the file
+        system's journal. The zeros are then dropped from the page cache, where they lie in large pieces that a small
+        write would make dirty as a whole."""
         descriptor = os.open(self._path / name, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, _MODE)
         try:
             if size:

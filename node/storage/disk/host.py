@@ -19,7 +19,7 @@ from node.storage.books.moment import write_newest_again
 from node.storage.disk.files import sync_path
 from node.storage.disk.folder import Folder, SystemFolder
 
-_MODE = 0o600  # names, balances, what is left of PINs: nobody else's on this machine; LMDB would let everybody read
+_MODE = 0o600  # names, balances and PIN verifiers are private; by default LMDB lets everybody read
 _MAP_BYTES_LEAST = 1 << 30
 
 
@@ -41,7 +41,7 @@ def open_environment(path: Path, *, map_bytes: int, max_dbs: int) -> Any:
     if not (path / "data.mdb").exists():
         _create_whole(path)
     for file in path.glob("*.mdb"):
-        with contextlib.suppress(PermissionError):  # another user's, by whose leave this one writes to it
+        with contextlib.suppress(PermissionError):  # the file may belong to another user
             file.chmod(_MODE)
     write_newest_again(path / "data.mdb")
     while True:

@@ -1,5 +1,5 @@
-"""A node whose ledger is another one than the others' stays away until somebody has looked: started again, it might
-lead, and its books would be the ones that count."""
+"""A node whose ledger differs from the others' does not start until an operator has looked at it: it might become
+leader, and then its books would count."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def keep_away(folder: Path, reason: str) -> None:
 
 
 def why_kept_away(folder: Path) -> str:
-    """And what to do; "" = it is not."""
+    """The reason and what to do about it; "" = the node may start."""
     try:
         reason = (folder / MARK).read_text(encoding="utf-8")
     except FileNotFoundError:

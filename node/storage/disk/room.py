@@ -23,7 +23,7 @@ class Room(IntEnum):
 
 
 class Free(NamedTuple):
-    """Bytes that may still be written, by what ends them."""
+    """Bytes that may still be written, under each of the three limits."""
 
     disk: int
     map: int
@@ -31,8 +31,8 @@ class Free(NamedTuple):
 
 
 def map_bytes_for(folder: Path, map_gib: int) -> int:
-    """How far the ledger's file may grow: that is address space and no disk, so it is as much as the disk has, and the
-    disk is the only limit. Unless `map_gib` sets another one than the first release did for everybody."""
+    """How far the ledger's file may grow. The map takes only address space, so it is at least as large as the disk,
+    unless `map_gib` differs from its default."""
     if map_gib != MAP_GIB_DEFAULT:
         return map_gib * _GIB
     while not folder.exists():
@@ -42,8 +42,8 @@ def map_bytes_for(folder: Path, map_gib: int) -> int:
 
 
 class RoomWatch:
-    """Callable, cheap, from one thread; what it saw last is for all. The reserve is what a running checkpoint and the
-    entries in flight may need."""
+    """Cheap to call, from one thread; any thread may read the last result. The reserve is what a running checkpoint and
+    the entries in flight may need."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class RoomWatch:
         self._map_room, self._journal_room, self._monotonic = map_room, journal_room, monotonic
         self._look_at = 0.0
         self.free = Free(0, 0, 0)
-        self.room, self.shortage = Room.OK, ""  # the shortage in words, for who is refused for it
+        self.room, self.shortage = Room.OK, ""  # shortage: the message for refused callers
         self()
 
     def __call__(self) -> Room:

@@ -2,7 +2,7 @@
 
 The second one closes a gap. A damaged last group looks like one that a crash has cut short; cutting it off would lose
 what was acknowledged. So once a sync has returned, its number is noted here, and every group up to it must be there.
-The note itself is not synced: it may be late, but never names a group that was not. A kill -9 leaves it up to date; a
+The note itself is not synced: it may lag behind the journal, never lead it. A kill -9 leaves it up to date; a
 power cut may take the last seconds of it, and then damage to the very last group can be mistaken for a torn write.
 """
 
@@ -41,12 +41,12 @@ def key_of(folder: Folder, cluster_id: str, node_id: str, where: str, random_byt
 
 
 def read_key(folder: Folder) -> bytes:
-    """Of a journal that is there, whosever it is."""
+    """The secret of an existing journal, whichever node it belongs to."""
     return _checked_body(folder)[:_KEY_BYTES]
 
 
 def check_identity(folder: Folder, key: bytes) -> None:
-    """That the file is still there and as it was; from any thread."""
+    """Check that the identity file is still there and unchanged; from any thread."""
     if IDENTITY not in folder.names():
         raise RaftLogCorruptError(f"the journal's {IDENTITY} is gone")
     if not _checked_body(folder).startswith(key):
@@ -75,17 +75,17 @@ class SyncedNote:
         self.number = self._read()
 
     def _read(self) -> int:
-        """One that does not fit is as good as none: it was the evidence, not the thing itself."""
+        """A damaged note counts as no note: it is only evidence about the journal, and holds no data."""
         number, crc = _NOTE.unpack(content_of(self._folder, NOTE)[: _NOTE.size].ljust(_NOTE.size, b"\0"))
         return int(number) if crc32(number.to_bytes(8, "little")) == crc else 0
 
     def take(self, number: int) -> None:
-        """Only of a sync that has returned."""
+        """Call only after the sync has returned."""
         self._file.write([_NOTE.pack(number, crc32(number.to_bytes(8, "little")))], 0)
         self.number = number
 
     def check(self) -> None:
-        """That it says what was taken last; from any thread, so that a newer one may be half written."""
+        """Check that the file holds the last noted number. From any thread, so a newer one may be half written."""
         for _ in range(_HALF_WRITTEN_MAX):
             taken = self.number
             if self._read() >= taken:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 
 from zlib_ng.zlib_ng import crc32
 
-BEGAN_KEPT = 16  # starts of which is remembered how they found the disk
+BEGAN_KEPT = 16  # how many starts are remembered, each with the syncs that it found
 
 
 class MemberRecordError(Exception):
@@ -48,7 +48,7 @@ class Member:
     cluster: tuple[str, ...] = ()  # all members, itself included; they never change. () = not noted yet
 
     def started(self, syncs: int) -> Member:
-        """By a process that found so many syncs."""
+        """The record after a start that found this many syncs in the journal."""
         life = Life(self.life.since, self.life.starts + 1)
         return replace(self, life=life, began=(*self.began, (life.starts, syncs))[-BEGAN_KEPT:])
 
@@ -71,9 +71,9 @@ class Member:
         return replace(self, peers={**self.peers, peer: replace(known, syncs=syncs)})
 
     def is_outdated(self, peer: str, seen: Seen) -> bool:
-        """Whether the data folder of that peer went back in time: this node has met a later life of it, or knows of
-        more syncs than the next life found when it began. That one, and not only the present: a copy counts on, too,
-        each time that it is started."""
+        """Whether the peer's data folder went back in time: this node has met a later life of it, or knows of more
+        syncs than the following life found at its start. The following life counts, not only the present one, because a
+        copied folder also counts up at each start."""
         known = self.peers.get(peer)
         if known is None:
             return False
@@ -96,7 +96,9 @@ def decode_member(value: bytes) -> Member:
     text = value[4:]
     if crc32(text).to_bytes(4, "little") != value[:4]:
         raise MemberRecordError("the membership record does not fit its checksum")
-    voter, since, starts, peers, *later = json.loads(text)  # once without the last two
+    voter, since, starts, peers, *later = json.loads(text)  # older records lack the last two
     began, cluster = [*later, (), ()][:2]
-    seen = {peer: Seen(Life(at, count), *rest) for peer, (at, count, *rest) in peers.items()}  # once without syncs
+    seen = {
+        peer: Seen(Life(at, count), *rest) for peer, (at, count, *rest) in peers.items()
+    }  # older records lack syncs
     return Member(bool(voter), Life(since, starts), seen, tuple((at, syncs) for at, syncs in began), tuple(cluster))

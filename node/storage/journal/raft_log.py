@@ -1,10 +1,10 @@
 """The Raft journal: entries, term, vote, commit and membership, appended to preallocated files, by one write and one
 sync for each flush.
 
-    raft_log.py      the log's rules            journal/index.py     which group holds which entries
-    groups.py        the form of a group        journal/identity.py  whose folder it is; what was synced last
-    segments.py      groups in files            spares.py        files for the next segments
-    folder.py        the seam to the operating system
+    raft_log.py      the log's rules            index.py     which group holds which entries
+    groups.py        the form of a group        identity.py  whose folder it is; what was synced last
+    segments.py      groups in files            spares.py    files for the next segments
+    disk/folder.py   the seam to the operating system
 
 Appending, truncating, compacting and voting between two sync() calls become durable together or not at all. The newest
 entries stay in memory, bounded in bytes; older ones are read back. Every entry carries a checksum over its index, term
@@ -98,7 +98,7 @@ class RaftLog:
 
     @property
     def syncs(self) -> int:
-        """How many have returned, of all processes that ever had this journal: the number of the newest group."""
+        """Completed syncs over the journal's whole life, which is the number of the newest group."""
         return self._files().number
 
     @property

@@ -42,7 +42,7 @@ def read_entries(file: File, key: bytes, run: Sequence[Found], wanted: Wanted) -
 
 
 def _read_group(file: File, key: bytes, place: Place, wanted: Wanted) -> list[tuple[int, bytes]]:
-    """It may be of many megabytes, of which few are wanted."""
+    """A group may have many megabytes, so only the wanted entries are read."""
     offset = place.block * BLOCK
     data = file.read(BLOCK, offset)
     head, _ = measure(data)

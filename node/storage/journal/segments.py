@@ -65,7 +65,8 @@ class Segments:
         self.used: dict[int, int] = {}  # segment -> blocks with groups in them, oldest first
 
     def load(self) -> Iterator[Group]:
-        """Every group, oldest first; afterwards the newest ones are durable, whatever the process before had heard."""
+        """Every group, oldest first. Afterwards the newest ones are durable, even if the previous process's last sync
+        failed."""
         newest: Group | None = None
         for segment in segments_in(self._folder):
             for group, damaged in walk(self._follow(segment), self._key, segment):

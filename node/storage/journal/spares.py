@@ -39,7 +39,7 @@ class Spares:
                 folder.remove(name)
 
     def prepare(self) -> None:
-        """Have one made, unless there is one; returns at once."""
+        """Start making a spare file unless one exists; returns at once."""
         if not self._names and (self._making is None or not self._making.is_alive()):
             self._making = self._start(self._make, "journal-spare")
 
@@ -76,7 +76,7 @@ class Spares:
             file.close()
 
     def room_bytes(self) -> int:
-        """What is left while no more can be made; as long as it can, the disk's own room is what counts."""
+        """Bytes left in spare files once no new one can be made; until then only the disk's free space counts."""
         if self._shortage is None:
             return _ROOM_UNKNOWN
         self.prepare()
