@@ -24,7 +24,19 @@ from node.ledger.currencies import CURRENCIES, HOME_OFFSET_MINUTES, utc_offset_s
 from node.ledger.entry import HEADER
 from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.records import reference_of
-from node.storage.books.row_sums import MOVED_FIELDS, SUM_FIELDS, sum_rows
+from node.storage.books.row_sums import (
+    MOVE_ACCOUNT,
+    MOVE_BALANCE,
+    MOVE_REFERENCE,
+    MOVED_FIELDS,
+    POSTED_FIELDS,
+    SUM_DEBITS,
+    SUM_FIELDS,
+    SUM_HAS_OFFSET,
+    SUM_KIND,
+    SUM_LEDGER,
+    sum_rows,
+)
 from node.storage.disk.checked import unseal
 
 NAME = "days"
@@ -79,7 +91,7 @@ def timestamp_in(data: bytes) -> int:
 
 def posted_now(columns: Int64s, accounts: int) -> Int64s:
     """As Closing.posted, of all ledgers, and of kinds that nothing was posted to as well."""
-    return _looked_through(columns, accounts, _NEVER, 0)[0][:, :4]
+    return _looked_through(columns, accounts, _NEVER, 0)[0][:, :POSTED_FIELDS]
 
 
 def closed(
@@ -87,7 +99,7 @@ def closed(
 ) -> list[tuple[bytes, bytes]]:
     """What is stored of a day, from the account rows as its last entry left them."""
     sums, moved = _looked_through(columns, accounts, reference_of(first_position, 0), offset_s)
-    posted = sums[sums[:, 4] != 0][:, :4]
+    posted = sums[sums[:, SUM_HAS_OFFSET] != 0][:, :POSTED_FIELDS]
     return items(Closing(offset_s, day, first_position, last_position, posted), moved)
 
 
@@ -104,13 +116,13 @@ def _looked_through(columns: Int64s, accounts: int, since: int, offset_s: int) -
 
 def items(closing: Closing, moved: Int64s) -> list[tuple[bytes, bytes]]:
     """(key, value); the same bytes, however the day was made. `moved`: in the order of accounts."""
-    posted = closing.posted[closing.posted[:, 2:].any(axis=1)]
-    posted = posted[np.lexsort((posted[:, 1], posted[:, 0]))]
+    posted = closing.posted[closing.posted[:, SUM_DEBITS:].any(axis=1)]
+    posted = posted[np.lexsort((posted[:, SUM_KIND], posted[:, SUM_LEDGER]))]
     entries = _ENTRIES.pack(closing.first_position, closing.last_position)
     found = [(_key(closing.offset_s, closing.day, 0), entries + posted.astype("<i8").tobytes())]
     for at in range(0, len(moved), ROWS_IN_VALUE):
         part = moved[at : at + ROWS_IN_VALUE]
-        found.append((_key(closing.offset_s, closing.day, int(part[-1, 0])), part.astype("<i8").tobytes()))
+        found.append((_key(closing.offset_s, closing.day, int(part[-1, MOVE_ACCOUNT])), part.astype("<i8").tobytes()))
     return found
 
 
@@ -150,5 +162,7 @@ def row_of(txn: Any, database: Any, closing: Closing, account: int) -> tuple[int
         if not cursor.set_range(wanted) or bytes(cursor.key())[:6] != wanted[:6]:
             return None
         rows = np.frombuffer(unseal(NAME, cursor.key(), cursor.value()), "<i8").reshape(-1, MOVED_FIELDS)
-        at = int(np.searchsorted(rows[:, 0], account))
-        return (int(rows[at, 1]), int(rows[at, 2])) if rows[at, 0] == account else None
+        at = int(np.searchsorted(rows[:, MOVE_ACCOUNT], account))
+        return (
+            (int(rows[at, MOVE_BALANCE]), int(rows[at, MOVE_REFERENCE])) if rows[at, MOVE_ACCOUNT] == account else None
+        )

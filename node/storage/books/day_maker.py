@@ -13,6 +13,7 @@ from node.ledger.history import AppliedBatch, Int64s
 from node.storage.books.closings import OFFSETS_S, Closing, day_of, is_of, items
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.postings import added_up, by_kind, moves_of, postings_of
+from node.storage.books.row_sums import MOVE_ACCOUNT, SUM_LEDGER
 from node.storage.books.scrub import STEP_BYTES
 
 BYTES_PER_S, PASS_S_MIN = 1 << 20, 3_600.0  # beside payments: a day of a million in twenty minutes
@@ -35,7 +36,7 @@ class DayMaker:
         return size
 
     def _pass(self) -> Iterator[int]:
-        ledgers = np.unique(self._store.posted_now()[1][:, 0]).tolist()
+        ledgers = np.unique(self._store.posted_now()[1][:, SUM_LEDGER]).tolist()
         for offset_s in OFFSETS_S:
             if not any(utc_offset_s(ledger) == offset_s for ledger in ledgers):
                 continue  # nobody will ask; and once there is an account, the next pass makes them
@@ -70,13 +71,13 @@ class DayMaker:
                 moves.add([moves_of(batch, self._store.first_seen) for batch in of_day])
             yield sum(len(batch.entry) for batch in batches) + 1
         rows = moves.of_each()
-        rows = rows[is_of(self._store.columns[rows[:, 0], Column.LEDGER], offset_s)]
+        rows = rows[is_of(self._store.columns[rows[:, MOVE_ACCOUNT], Column.LEDGER], offset_s)]
         self._store.database.write_day(items(Closing(offset_s, day, first, last, posted), rows))
 
     def _posted_in(self, batches: list[AppliedBatch], offset_s: int) -> Int64s:
         postings = [postings_of(batch, self._store.first_seen) for batch in batches]
         sums = by_kind(np.concatenate(postings), self._store.columns)
-        mine: Int64s = sums[is_of(sums[:, 0], offset_s)]
+        mine: Int64s = sums[is_of(sums[:, SUM_LEDGER], offset_s)]
         return mine
 
 
@@ -97,6 +98,6 @@ class _LastMoves:
     def of_each(self) -> Int64s:
         """In the order of accounts."""
         newest_first = np.concatenate([np.zeros((0, 3), dtype=np.int64), *self._parts])[::-1]
-        _, places = np.unique(newest_first[:, 0], return_index=True)
+        _, places = np.unique(newest_first[:, MOVE_ACCOUNT], return_index=True)
         last: Int64s = newest_first[places]
         return last

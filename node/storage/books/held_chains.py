@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from node.ledger.records import OutcomeFlag, Records, TransferFlag
+from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
 from node.storage.books.batch_codec import OpenBatch
 
 
@@ -30,7 +30,7 @@ class HeldChain:
 
     @property
     def first_reference(self) -> int:
-        return self.position << 16 | self.first_offset
+        return reference_of(self.position, self.first_offset)
 
 
 def held_chain_in(opened: OpenBatch, offset: int) -> HeldChain | None:

@@ -7,10 +7,12 @@ from typing import Any
 import numpy as np
 
 from node.ledger.compiled import allocating, inlined, njit, unlocked
+from node.ledger.layout import ID_HI, ID_LO
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_address, prefetch_item, word_at
 
 FILTER_BLOCK_WORDS = 8  # a cache line
 _PROBES = 6
+_HASH, _OFFSET, _BLOCK = 2, 3, 4  # in a row of `wanted`, after the id
 
 
 @inlined
@@ -42,8 +44,8 @@ def fill_filter(words: Any, ids: Any) -> None:
     for i in range(ids.shape[0]):
         ahead = i + FETCHED_AHEAD
         if ahead < ids.shape[0]:
-            prefetch_item(words, _block_at(_mixed(ids[ahead, 0], ids[ahead, 1]), blocks))
-        x = _mixed(ids[i, 0], ids[i, 1])
+            prefetch_item(words, _block_at(_mixed(ids[ahead, ID_LO], ids[ahead, ID_HI]), blocks))
+        x = _mixed(ids[i, ID_LO], ids[i, ID_HI])
         at = _block_at(x, blocks)
         y = x * np.uint64(0x9E3779B97F4A7C15)
         for _ in range(_PROBES):
@@ -74,43 +76,43 @@ def candidates(edges: Any, filters: Any, words: Any, out: Any, wanted: Any, foun
     runs, count = edges.shape[0], 0
     for i in range(words.shape[0]):
         if out[i] == 0:
-            wanted[count, 0], wanted[count, 1], wanted[count, 3] = words[i, 0], words[i, 1], i
+            wanted[count, ID_LO], wanted[count, ID_HI], wanted[count, _OFFSET] = words[i, ID_LO], words[i, ID_HI], i
             count += 1
     if count == 0:
         return 0, runs
     low = high = 0
     for i in range(1, count):
-        if _is_less(wanted[i, 0], wanted[i, 1], wanted[low, 0], wanted[low, 1]):
+        if _is_less(wanted[i, ID_LO], wanted[i, ID_HI], wanted[low, ID_LO], wanted[low, ID_HI]):
             low = i
-        elif _is_less(wanted[high, 0], wanted[high, 1], wanted[i, 0], wanted[i, 1]):
+        elif _is_less(wanted[high, ID_LO], wanted[high, ID_HI], wanted[i, ID_LO], wanted[i, ID_HI]):
             high = i
     are_hashed, many = False, 0
     for run in range(first_run, runs):
         first, last = edges[run, 0], edges[run, 1]
-        if _is_less(last[0], last[1], wanted[low, 0], wanted[low, 1]):
+        if _is_less(last[ID_LO], last[ID_HI], wanted[low, ID_LO], wanted[low, ID_HI]):
             continue
-        if _is_less(wanted[high, 0], wanted[high, 1], first[0], first[1]):
+        if _is_less(wanted[high, ID_LO], wanted[high, ID_HI], first[ID_LO], first[ID_HI]):
             continue
         if found.shape[0] - many < count:
             return many, run
         if not are_hashed:
             for i in range(count):
-                wanted[i, 2] = np.int64(_mixed(wanted[i, 0], wanted[i, 1]))
+                wanted[i, _HASH] = np.int64(_mixed(wanted[i, ID_LO], wanted[i, ID_HI]))
             are_hashed = True
         address, blocks = filters[run, 0], np.uint64(filters[run, 1])
         for i in range(count):
-            lo, hi = wanted[i, 0], wanted[i, 1]
-            wanted[i, 4] = 0
-            if not _is_less(last[0], last[1], lo, hi) and not _is_less(lo, hi, first[0], first[1]):
-                wanted[i, 4] = address + 8 * _block_at(np.uint64(wanted[i, 2]), blocks)
+            lo, hi = wanted[i, ID_LO], wanted[i, ID_HI]
+            wanted[i, _BLOCK] = 0
+            if not _is_less(last[ID_LO], last[ID_HI], lo, hi) and not _is_less(lo, hi, first[ID_LO], first[ID_HI]):
+                wanted[i, _BLOCK] = address + 8 * _block_at(np.uint64(wanted[i, _HASH]), blocks)
                 if i < FETCHED_AHEAD:
-                    prefetch_address(wanted[i, 4])
+                    prefetch_address(wanted[i, _BLOCK])
         for i in range(count):
             ahead = i + FETCHED_AHEAD
-            if ahead < count and wanted[ahead, 4]:
-                prefetch_address(wanted[ahead, 4])
-            if wanted[i, 4] and _may_have(wanted[i, 4], np.uint64(wanted[i, 2])):
-                found[many, 0], found[many, 1] = run, wanted[i, 3]
+            if ahead < count and wanted[ahead, _BLOCK]:
+                prefetch_address(wanted[ahead, _BLOCK])
+            if wanted[i, _BLOCK] and _may_have(wanted[i, _BLOCK], np.uint64(wanted[i, _HASH])):
+                found[many, 0], found[many, 1] = run, wanted[i, _OFFSET]
                 many += 1
     return many, runs
 
@@ -121,7 +123,7 @@ def chunk_of(fences: Any, lo: int, hi: int) -> int:
     low, high = 0, fences.shape[0]
     while high - low > 1:
         middle = (low + high) // 2
-        if _is_less(lo, hi, fences[middle, 0], fences[middle, 1]):
+        if _is_less(lo, hi, fences[middle, ID_LO], fences[middle, ID_HI]):
             high = middle
         else:
             low = middle
@@ -132,13 +134,13 @@ def chunk_of(fences: Any, lo: int, hi: int) -> int:
 def note_chunks(fences: Any, words: Any, where: Any, chunks: Any) -> None:
     """chunks[k]: of the id words[where[k]]."""
     for k in range(chunks.shape[0]):
-        chunks[k] = chunk_of(fences, words[where[k], 0], words[where[k], 1])
+        chunks[k] = chunk_of(fences, words[where[k], ID_LO], words[where[k], ID_HI])
 
 
 @njit
 def count_up_to(ids: Any, lo: int, hi: int) -> int:
     """How many of these ids, at least one and in order, are not above this one."""
-    if _is_less(lo, hi, ids[0, 0], ids[0, 1]):
+    if _is_less(lo, hi, ids[0, ID_LO], ids[0, ID_HI]):
         return 0
     return chunk_of(ids, lo, hi) + 1
 
@@ -148,16 +150,16 @@ def search_chunk(ids: Any, refs: Any, words: Any, wanted: Any, out: Any) -> None
     """Fill `out` for the transfers `wanted` whose ids are in this chunk."""
     for k in range(wanted.shape[0]):
         i = wanted[k]
-        lo, hi = words[i, 0], words[i, 1]
+        lo, hi = words[i, ID_LO], words[i, ID_HI]
         at = chunk_of(ids, lo, hi)
-        if ids[at, 0] == lo and ids[at, 1] == hi:
+        if ids[at, ID_LO] == lo and ids[at, ID_HI] == hi:
             out[i] = refs[at]
 
 
 @unlocked
 def is_sorted(ids: Any) -> bool:
     for i in range(1, ids.shape[0]):  # noqa: SIM110 - a generator is no business of a compiled kernel
-        if not _is_less(ids[i - 1, 0], ids[i - 1, 1], ids[i, 0], ids[i, 1]):
+        if not _is_less(ids[i - 1, ID_LO], ids[i - 1, ID_HI], ids[i, ID_LO], ids[i, ID_HI]):
             return False
     return True
 
@@ -169,11 +171,11 @@ def merge_two(ids_a: Any, refs_a: Any, ids_b: Any, refs_b: Any) -> Any:
     ids, refs = np.empty((n_a + n_b, 2), dtype=np.int64), np.empty(n_a + n_b, dtype=np.int64)
     a = b = 0
     for at in range(n_a + n_b):
-        take_a = b == n_b or (a < n_a and _is_less(ids_a[a, 0], ids_a[a, 1], ids_b[b, 0], ids_b[b, 1]))
+        take_a = b == n_b or (a < n_a and _is_less(ids_a[a, ID_LO], ids_a[a, ID_HI], ids_b[b, ID_LO], ids_b[b, ID_HI]))
         if take_a:
-            ids[at, 0], ids[at, 1], refs[at] = ids_a[a, 0], ids_a[a, 1], refs_a[a]
+            ids[at, ID_LO], ids[at, ID_HI], refs[at] = ids_a[a, ID_LO], ids_a[a, ID_HI], refs_a[a]
             a += 1
         else:
-            ids[at, 0], ids[at, 1], refs[at] = ids_b[b, 0], ids_b[b, 1], refs_b[b]
+            ids[at, ID_LO], ids[at, ID_HI], refs[at] = ids_b[b, ID_LO], ids_b[b, ID_HI], refs_b[b]
             b += 1
     return ids, refs

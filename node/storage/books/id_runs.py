@@ -23,6 +23,7 @@ import numpy.typing as npt
 from zlib_ng.zlib_ng import crc32
 
 from node.ledger.history import BrokenHistoryError, Int64s
+from node.ledger.layout import ID_HI, ID_LO
 from node.storage.books.id_kernels import (
     FILTER_BLOCK_WORDS,
     candidates,
@@ -277,7 +278,7 @@ def _in_order(ids: Int64s, refs: Int64s) -> tuple[Int64s, Int64s]:
     if is_sorted(ids):
         return ids, refs
     unsigned = ids.view(np.uint64)
-    order = np.lexsort((unsigned[:, 0], unsigned[:, 1]))
+    order = np.lexsort((unsigned[:, ID_LO], unsigned[:, ID_HI]))
     return ids[order], refs[order]
 
 

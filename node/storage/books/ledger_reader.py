@@ -14,16 +14,9 @@ from blake3 import blake3
 from node.ledger import layout
 from node.ledger.columns import Column
 from node.ledger.generation import Generation
-from node.ledger.history import (
-    AppliedBatch,
-    BrokenHistoryError,
-    Document,
-    FirstSeen,
-    Int64s,
-    Profile,
-    Remembered,
-)
-from node.ledger.records import OFFSET_BITS, TRANSFER_WORDS, TransferFlag, answered_id, split_id
+from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, Remembered
+from node.ledger.layout import ID_HI
+from node.ledger.records import OFFSET_BITS, TRANSFER_WORDS, TransferFlag, answered_id, reference_of, split_id
 from node.ledger.state import LedgerState
 from node.ledger.statuses import PaymentStatus
 from node.storage.books import closings
@@ -31,13 +24,7 @@ from node.storage.books.batch_codec import OpenBatch, chain_hash_of, decode_batc
 from node.storage.books.held_chains import HeldChain, held_chain_in
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.memtable import Memtable
-from node.storage.books.replies import (
-    StoredPayment,
-    StoredTransfer,
-    is_applied,
-    stored_payment,
-    stored_transfer,
-)
+from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
 from node.storage.books.reservations import reserved_for_in
 from node.storage.books.verify import VerifyReport, verify_history
 
@@ -181,7 +168,7 @@ class LedgerReader:
     def references(self, ids: Int64s) -> Int64s:
         """Where transfers with these ids, low and high word of each, were recorded first; 0 = nowhere."""
         words, out = np.zeros((len(ids), TRANSFER_WORDS), dtype=np.int64), np.zeros(len(ids), dtype=np.int64)
-        words[:, :2] = ids
+        words[:, : ID_HI + 1] = ids
         with self._applying:
             if self._active.ids.find_ids(words, out):
                 self.find_ids(words, out)
@@ -202,7 +189,7 @@ class LedgerReader:
             def take(opened: OpenBatch, _: int, at: Int64s = offsets) -> Int64s:
                 return reserved_for_in(opened, at)
 
-            found[mine] = self._copied(position << OFFSET_BITS, take)
+            found[mine] = self._copied(reference_of(position, 0), take)
         return found
 
     def waiting_references(

@@ -21,7 +21,7 @@ from node.ledger.columns import Column
 from node.ledger.counting import by_kind_and_outcome
 from node.ledger.currencies import utc_offset_s
 from node.ledger.history import BrokenHistoryError, CommandOutcome, Int64s
-from node.ledger.records import OFFSET_BITS, Records
+from node.ledger.records import Records, reference_of
 from node.ledger.state import STATE_HASH_EVERY, LedgerState
 from node.ledger.tiers import Tiers, parse_tiers
 from node.payments.pin_tries import apply_verdicts
@@ -294,7 +294,7 @@ class LedgerStore(LedgerReader):
     def _waiting_pending(self) -> list[tuple[int, bytes]]:
         """Pending transfers made since the last checkpoint; older ones are stored already."""
         rows, keys = self._state.pending_rows, self._state.pending_keys
-        since = (self._durable.position + 1) << OFFSET_BITS
+        since = reference_of(self._durable.position + 1, 0)
         fresh = np.flatnonzero(rows[:, layout.P_REF] >= since)  # a row is a cache line, and most are older
         waits = fresh[rows[fresh, layout.P_STATE] == layout.ACTIVE]
         return [(int(rows[at, layout.P_REF]), keys[at].tobytes() + rows[at].tobytes()) for at in waits]

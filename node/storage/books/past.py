@@ -10,6 +10,7 @@ from node.ledger.currencies import utc_offset_s
 from node.ledger.records import OFFSET_BITS
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.postings import moves_of
+from node.storage.books.row_sums import MOVE_ACCOUNT, MOVE_BALANCE, MOVE_REFERENCE
 
 ENTRIES_LOOKED_AT_MAX = 128  # before the moment: a busy account is in them, and of others a day holds few transfers
 TRANSFERS_LOOKED_AT_MAX = 10_000  # an entry may hold thousands
@@ -43,9 +44,9 @@ def _in_last_entries(store: LedgerStore, account: int, last: int) -> Move | None
         (batch,) = store.export(position, position, 1)
         looked_at += len(batch.outcomes)
         moves = moves_of(batch, store.first_seen)
-        mine = moves[moves[:, 0] == account]
+        mine = moves[moves[:, MOVE_ACCOUNT] == account]
         if len(mine):
-            return Move(int(mine[-1, 2]), int(mine[-1, 1]), is_last=True)
+            return Move(int(mine[-1, MOVE_REFERENCE]), int(mine[-1, MOVE_BALANCE]), is_last=True)
         position = store.stored_up_to(position - 1)
     return None
 

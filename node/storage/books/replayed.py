@@ -18,6 +18,7 @@ import numpy as np
 
 from node.ledger.entry import decode_entry
 from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, Remembered
+from node.ledger.layout import ID_HI
 from node.ledger.records import OFFSET_BITS
 from node.ledger.state import LedgerState
 from node.ledger.tables import IdTable
@@ -152,8 +153,8 @@ class ReplayedHistory:
 
     def find_ids(self, words: Int64s, out: Int64s) -> None:
         position = self.state.position + 1
-        ids, leads = self._ids.get(position, (words[:0, :2], out[:0]))
-        if len(ids) == len(words) and np.array_equal(ids, words[:, :2]):
+        ids, leads = self._ids.get(position, (words[:0, : ID_HI + 1], out[:0]))
+        if len(ids) == len(words) and np.array_equal(ids, words[:, : ID_HI + 1]):
             found = leads.copy()
         else:
             found = np.zeros(len(words), dtype=np.int64)

@@ -7,11 +7,15 @@ from dataclasses import dataclass
 import numpy as np
 
 from node.ledger.history import AppliedBatch, Int64s
-from node.ledger.records import OFFSET_BITS, OUTCOME, REPLY, REPLY_WORDS, OutcomeFlag, Records
+from node.ledger.layout import DUPLICATE, HELD, O_CREDIT_AVAILABLE, O_DEBIT_BALANCE, O_ORIGINAL, O_STATUS
+from node.ledger.records import OFFSET_BITS, OUTCOME, REPLY, REPLY_WORDS, Records
 from node.ledger.statuses import Status
 from node.storage.books.batch_codec import OpenBatch
 
-_DUPLICATE, _HELD = int(OutcomeFlag.DUPLICATE), int(OutcomeFlag.HELD)
+NOT_APPLIED = 0xFFFF | DUPLICATE  # bits of an outcome's first word: refused with a status, or a duplicate
+# Words of a REPLY. The first holds status and flags as the outcome does, and the offset above them.
+_STATUS, _POSITION, _TIMESTAMP, _BALANCES, _TERM = 0, 1, 2, slice(3, 7), 7
+_STATUS_AND_FLAGS, _OFFSET_SHIFT = 0xFFFF_FFFF, 32
 _HELD_FOR_REVIEW = int(Status.HELD_FOR_REVIEW)
 
 
@@ -41,26 +45,28 @@ def replies_of(batch: AppliedBatch, first: int = 0, count: int | None = None, *,
     outcomes = batch.outcomes[first:] if count is None else batch.outcomes[first : first + count]
     n = len(outcomes)
     words = np.zeros((n, REPLY_WORDS), dtype=np.int64)
-    words[:, 0] = (outcomes[:, 0] & 0xFFFFFFFF) | np.arange(first, first + n, dtype=np.int64) << 32
-    words[:, 1] = batch.position
-    words[:, 2] = batch.timestamp_ns
-    words[:, 3:7] = outcomes[:, 1:5]
-    words[:, 7] = term
-    flags = outcomes[:, 0] >> 16
+    offsets = np.arange(first, first + n, dtype=np.int64)
+    words[:, _STATUS] = (outcomes[:, O_STATUS] & _STATUS_AND_FLAGS) | offsets << _OFFSET_SHIFT
+    words[:, _POSITION] = batch.position
+    words[:, _TIMESTAMP] = batch.timestamp_ns
+    words[:, _BALANCES] = outcomes[:, O_DEBIT_BALANCE : O_CREDIT_AVAILABLE + 1]
+    words[:, _TERM] = term
+    flags = outcomes[:, O_STATUS] & (DUPLICATE | HELD)
     if not flags.any():
         return words.view(REPLY).reshape(-1)
-    for i in np.flatnonzero(flags & _DUPLICATE).tolist():
-        reference = int(outcomes[i, 7])
-        words[i, 0] = (int(outcomes[i, 0]) & 0xFFFFFFFF) | (reference & ((1 << OFFSET_BITS) - 1)) << 32
-        words[i, 1] = reference >> OFFSET_BITS
-        words[i, 2] = batch.first_timestamps_ns.get(reference, batch.timestamp_ns)
-    words[(flags & _HELD) != 0, 0] |= _HELD_FOR_REVIEW
+    for i in np.flatnonzero(flags & DUPLICATE).tolist():
+        reference = int(outcomes[i, O_ORIGINAL])
+        position, offset = divmod(reference, 1 << OFFSET_BITS)
+        words[i, _STATUS] = (int(outcomes[i, O_STATUS]) & _STATUS_AND_FLAGS) | offset << _OFFSET_SHIFT
+        words[i, _POSITION] = position
+        words[i, _TIMESTAMP] = batch.first_timestamps_ns.get(reference, batch.timestamp_ns)
+    words[(flags & HELD) != 0, _STATUS] |= _HELD_FOR_REVIEW
     return words.view(REPLY).reshape(-1)
 
 
 def is_applied(outcome: Int64s) -> bool:
     """Whether the transfer with these outcome words took effect: neither refused nor a duplicate."""
-    return not int(outcome[0]) & (0xFFFF | _DUPLICATE << 16)
+    return not int(outcome[O_STATUS]) & NOT_APPLIED
 
 
 def stored_transfer(opened: OpenBatch, offset: int) -> StoredTransfer:

@@ -11,8 +11,12 @@ from node.ledger.compiled import inlined, njit
 
 LEDGER, KIND, LAST = layout.LEDGER, int(Column.KIND), layout.LAST
 D_POSTED, C_POSTED = layout.D_POSTED, layout.C_POSTED
-SUM_FIELDS = 5  # ledger, kind, debits posted, credits posted, whether its days end with those asked for
-MOVED_FIELDS = 3  # account, balance, reference of its last transfer
+# A row of sums: what was posted by ledger and kind, then whether the ledger has the wanted offset from UTC.
+POSTED_FIELDS, SUM_FIELDS = 4, 5
+SUM_LEDGER, SUM_KIND, SUM_DEBITS, SUM_CREDITS, SUM_HAS_OFFSET = range(SUM_FIELDS)
+# A move: an account, its balance after a transfer, and that transfer.
+MOVED_FIELDS = 3
+MOVE_ACCOUNT, MOVE_BALANCE, MOVE_REFERENCE = range(MOVED_FIELDS)
 
 
 @inlined
@@ -33,21 +37,26 @@ def sum_rows(
     kinds, found, at = 0, 0, 0
     for number in range(1, accounts + 1):
         ledger, kind = columns[number, LEDGER], columns[number, KIND]
-        if kinds == 0 or sums[at, 0] != ledger or sums[at, 1] != kind:
+        if kinds == 0 or sums[at, SUM_LEDGER] != ledger or sums[at, SUM_KIND] != kind:
             at = 0
-            while at < kinds and (sums[at, 0] != ledger or sums[at, 1] != kind):
+            while at < kinds and (sums[at, SUM_LEDGER] != ledger or sums[at, SUM_KIND] != kind):
                 at += 1
             if at == kinds:
                 if kinds == sums.shape[0]:
                     return -1, 0
-                sums[at, 0], sums[at, 1], sums[at, 2], sums[at, 3] = ledger, kind, 0, 0
-                sums[at, 4] = _offset_of(offsets, ledger) == offset_s
+                sums[at, SUM_LEDGER], sums[at, SUM_KIND], sums[at, SUM_DEBITS], sums[at, SUM_CREDITS] = (
+                    ledger,
+                    kind,
+                    0,
+                    0,
+                )
+                sums[at, SUM_HAS_OFFSET] = _offset_of(offsets, ledger) == offset_s
                 kinds += 1
         debits_minor, credits_minor = columns[number, D_POSTED], columns[number, C_POSTED]
-        sums[at, 2] += debits_minor
-        sums[at, 3] += credits_minor
-        if sums[at, 4] and columns[number, LAST] >= since:
-            moved[found, 0], moved[found, 1] = number, credits_minor - debits_minor
-            moved[found, 2] = columns[number, LAST]
+        sums[at, SUM_DEBITS] += debits_minor
+        sums[at, SUM_CREDITS] += credits_minor
+        if sums[at, SUM_HAS_OFFSET] and columns[number, LAST] >= since:
+            moved[found, MOVE_ACCOUNT], moved[found, MOVE_BALANCE] = number, credits_minor - debits_minor
+            moved[found, MOVE_REFERENCE] = columns[number, LAST]
             found += 1
     return kinds, found

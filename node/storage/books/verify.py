@@ -18,7 +18,7 @@ from node.payments.pin_tries import apply_verdicts
 from node.storage.books import closings
 from node.storage.books.facts import fact_items
 from node.storage.books.ledger_db import DurableState, Snapshot
-from node.storage.books.postings import postings_of
+from node.storage.books.postings import POSTING_AMOUNT, POSTING_CREDIT, POSTING_DEBIT, postings_of
 from node.storage.books.replayed import LOOKED_UP, ReplayedHistory, windows_of
 from node.storage.books.row_redo import load_rows
 
@@ -140,8 +140,8 @@ def _compare(report: VerifyReport, stored: AppliedBatch, again: AppliedBatch) ->
 
 def _add_up(history: ReplayedHistory, stored: AppliedBatch, sums: Int64s) -> None:
     postings = postings_of(stored, history.first_seen)
-    np.add.at(sums[:, 0], postings[:, 0], postings[:, 2])
-    np.add.at(sums[:, 1], postings[:, 1], postings[:, 2])
+    np.add.at(sums[:, POSTING_DEBIT], postings[:, POSTING_DEBIT], postings[:, POSTING_AMOUNT])
+    np.add.at(sums[:, POSTING_CREDIT], postings[:, POSTING_CREDIT], postings[:, POSTING_AMOUNT])
 
 
 def _compare_rows(report: VerifyReport, snapshot: Snapshot, state: LedgerState, sums: Int64s) -> None:
