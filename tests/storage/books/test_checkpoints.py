@@ -24,7 +24,7 @@ from tests.storage.applying_process import MAP_BYTES, catch_up
 from tests.storage.stores import HeldHost, open_store, write
 
 KILLS = 5
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 
 
 def opened(folder: Path, held: HeldHost | None = None, **config: int | float) -> LedgerStore:

@@ -22,7 +22,7 @@ from node.storage.journal.raft_log import RaftLog
 from node.storage.journal.segments import name_of, segments_in
 from tests.storage.journal.test_raft_log import SEGMENT, contents, open_log
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 Entries = list[tuple[int, bytes]]
 
 
