@@ -158,7 +158,7 @@ def search_chunk(ids: Any, refs: Any, words: Any, wanted: Any, out: Any) -> None
 
 @unlocked
 def is_sorted(ids: Any) -> bool:
-    for i in range(1, ids.shape[0]):  # noqa: SIM110 - a generator is no business of a compiled kernel
+    for i in range(1, ids.shape[0]):
         if not _is_less(ids[i - 1, ID_LO], ids[i - 1, ID_HI], ids[i, ID_LO], ids[i, ID_HI]):
             return False
     return True

@@ -44,12 +44,8 @@ def sum_rows(
             if at == kinds:
                 if kinds == sums.shape[0]:
                     return -1, 0
-                sums[at, SUM_LEDGER], sums[at, SUM_KIND], sums[at, SUM_DEBITS], sums[at, SUM_CREDITS] = (
-                    ledger,
-                    kind,
-                    0,
-                    0,
-                )
+                sums[at, SUM_LEDGER], sums[at, SUM_KIND] = ledger, kind
+                sums[at, SUM_DEBITS] = sums[at, SUM_CREDITS] = 0
                 sums[at, SUM_HAS_OFFSET] = _offset_of(offsets, ledger) == offset_s
                 kinds += 1
         debits_minor, credits_minor = columns[number, D_POSTED], columns[number, C_POSTED]
