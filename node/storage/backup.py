@@ -93,15 +93,15 @@ def _nobody_else_starts(journal: Path) -> Iterator[bool]:
         yield True
         return
     try:
-        yield _is_locked(descriptor)
+        yield _try_lock(descriptor, fcntl.LOCK_SH)  # shared, or another backup would pass for a running node
     finally:
         os.close(descriptor)
 
 
-def _is_locked(descriptor: int) -> bool:
+def _try_lock(descriptor: int, mode: int) -> bool:
     """Try to take the lock; this process holds it until it closes the file."""
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, mode | fcntl.LOCK_NB)
     except OSError:
         return False
     return True
@@ -115,7 +115,7 @@ def _made_beside(target: Path) -> Iterator[Path]:
     partial.mkdir(parents=True, mode=0o700, exist_ok=True)
     descriptor = os.open(partial, os.O_RDONLY)
     try:
-        if not _is_locked(descriptor):
+        if not _try_lock(descriptor, fcntl.LOCK_EX):
             raise BackupError(f"another backup is being written to {partial}")
         _empty(partial)
         try:

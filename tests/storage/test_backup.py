@@ -13,6 +13,7 @@ from node.storage.backup import restore, take
 from node.storage.books.ledger_db import read_copy
 from node.storage.data_folder import open_data_folder
 from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.host import FolderInUseError, own_folder
 from node.storage.manifest import BackupError, check_backup
 from node.storage.snapshot_files import SnapshotError
 from tests.storage.kept import Kept, config
@@ -145,3 +146,23 @@ def test_a_damaged_backup_is_not_restored(backup: Path, tmp_path: Path) -> None:
     with pytest.raises(DamagedDataError):
         restore(backup, tmp_path / "n2", config("n2"))
     assert not (tmp_path / "n2").exists()
+
+
+def test_two_backups_of_a_stopped_node_at_once_are_both_whole(
+    node: Kept, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first one's lock keeps the node from starting, and must not pass for the node's own."""
+    position = node.store.applied_position
+    node.die()
+    before = files_of(tmp_path / "n1")
+
+    def meanwhile(*_: object) -> None:
+        monkeypatch.undo()
+        take(tmp_path / "n1", tmp_path / "second", config())
+        with pytest.raises(FolderInUseError):
+            own_folder(tmp_path / "n1" / "raft")
+
+    monkeypatch.setattr("node.storage.backup.check_room", meanwhile)
+    take(tmp_path / "n1", tmp_path / "first", config())
+    assert [check_backup(tmp_path / name).position for name in ("first", "second")] == [position, position]
+    assert files_of(tmp_path / "n1") == before
