@@ -191,6 +191,13 @@ REFUSED = {
     "was_stopped": N_("You stopped this payment. Nothing was paid."),
     "held_for_review": N_("Your payment is being checked; the money is reserved. We will tell you."),
 }
+# Where the phone is the payee's, "your account" is the payee's too, and the payer's state is not disclosed.
+_WHEN_REDEEMING = {"payee_frozen": "payer_frozen", "payer_frozen": "refused_by_fraud_check"}
+_WHEN_ASKING_BACK = {
+    "payee_frozen": "payer_frozen",
+    "payer_frozen": "original_is_not_reversible",
+    "payer_closed": "original_is_not_reversible",
+}
 LIMITS = {  # where the ledger says which number it is
     "agent_has_not_enough_float": N_("Your float is {limit}: too little for this."),
     "amount_under_tier_minimum": N_("The least that you can pay is {limit}."),
@@ -363,8 +370,10 @@ class Words(Sentences):
         if answer.status == "payee_not_found" and order is not None:
             return self(_NOBODY[order.kind])
         status = answer.status
-        if status == "payer_frozen" and order is not None and order.kind is Kind.REDEEM_VOUCHER:
-            return self(REFUSED["refused_by_fraud_check"])  # not the agent's account: that of who sent the voucher
+        if answer.asked_name and status in _WHEN_ASKING_BACK:
+            return self(REFUSED[_WHEN_ASKING_BACK[status]])
+        if order is not None and order.kind is Kind.REDEEM_VOUCHER and status in _WHEN_REDEEMING:
+            return self(REFUSED[_WHEN_REDEEMING[status]])
         if status == "amount_outside_tariff" and order is not None:
             is_too_little = order.amount_minor < answer.limit_minor
             status = "amount_under_tier_minimum" if is_too_little else "amount_over_tier_maximum"
