@@ -22,7 +22,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.consensus.contract import Consensus, ProposalOutcome, ProposalStatus
 from node.ledger.entry import BATCH_PAYMENTS_MAX, COMMANDS_BYTES_MAX, encode_entry
 from node.ledger.records import BATCH_TRANSFERS_MAX, PAYMENT, TRANSFER, Records, TransferFlag
-from node.service.calls.errors import NotAppliedError, UnknownOutcomeError
+from node.service.calls.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from node.service.limits import (
     CROWD_ENTRIES,
     CROWD_MIN,
@@ -171,9 +171,11 @@ class Admission:
     ) -> Applied:
         """Propose and wait; wait_s None = until the engine knows. `scored`: the transfers' scoring words are the
         leader's own, after a look at them by this model and these thresholds. Raises NotAppliedError, QueueFullError or
-        UnknownOutcomeError."""
+        UnknownOutcomeError, and InvalidRequestError for commands that fit no entry."""
         future: asyncio.Future[Applied] = self._loop.create_future()
         command_bytes = sum(command.ByteSize() + 8 for command in commands)
+        if command_bytes > COMMANDS_BYTES_MAX:
+            raise InvalidRequestError(f"commands: at most {COMMANDS_BYTES_MAX} bytes in one call, is {command_bytes}")
         n_commands, n_transfers = len(commands), len(transfers) // TRANSFER.itemsize
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(
