@@ -134,10 +134,10 @@ class Node:
         self._tariffs = TariffBook(self._store, files)
         self._store.on_failure = self._die
         self._scrubber = Scrubber(data.store.database, data.log)
-        self._reports = ReportThreads()
         self._registry = CollectorRegistry()
         note_certificate(config.tls, self._registry)
         self._metrics = NodeMetrics(self._registry)
+        self._reports = ReportThreads(self._metrics.queue_full)
         self._applied = AppliedSignal(lambda: self._store.applied_position)
         self._room = RoomWatch(
             config.data_dir, config.reserve_mib << 20, map_room=data.store.database.map_room,

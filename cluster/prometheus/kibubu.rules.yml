@@ -260,7 +260,7 @@ groups:
             Node {{ $labels.node }} has lost its disk and still has no vote: until it has, the loss of another node stops all
             payments
       - alert: KibubuQueueRefuses
-        expr: sum by (queue) (increase(kibubu_queue_refusals_total{queue!~"pin|same_payment|pay_requests"}[1m])) > 0
+        expr: sum by (queue) (increase(kibubu_queue_refusals_total{queue!~"pin|same_payment|pay_requests|reports"}[1m])) > 0
         for: 10s
         labels: {severity: critical}
         annotations:

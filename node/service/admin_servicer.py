@@ -53,7 +53,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         self._scrubber, self._journal = scrubber, journal
         self._payments, self._free_bytes = payments, free_bytes
         self._started_at = time.monotonic()
-        self._reports = reports or ReportThreads()
+        self._reports = reports or ReportThreads(guard.queue_full)
         self._proof = OneAtATime(self._verify, "kibubu-verify")
 
     def close(self) -> None:

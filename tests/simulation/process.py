@@ -153,10 +153,9 @@ class Process:
         codes = (requests.CODE,) if self.world.settings.score_transfers else ()
         policy = ScoringPolicy(codes, UNSCORED_ALLOW_MAX_MINOR)
         transfers = TransferDesk(self.store, admission, fraud, _METRICS, policy, in_flight=in_flight, time_ns=time_ns)
+        reports = ReportThreads(guard.queue_full, lambda: 0.0)
         self._servicers = (
-            LedgerServicer(
-                self.store, admission, barrier, guard, PIN_KEY, transfers, time_ns, ReportThreads(lambda: 0.0)
-            ),
+            LedgerServicer(self.store, admission, barrier, guard, PIN_KEY, transfers, time_ns, reports),
             PaymentsServicer(book, desk, barrier, guard, admission, PIN_KEY),
             ConfigServicer(self.store, admission, barrier, guard, TariffBook(self.store, _TARIFFS), time_ns),
         )

@@ -21,7 +21,11 @@ IsOver = Callable[[], bool]
 
 
 class ReportThreads:
-    def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, queue_full: Callable[[str, str], QueueFullError], monotonic: Callable[[], float] = time.monotonic
+    ) -> None:
+        """`queue_full`: see NodeMetrics.queue_full."""
+        self._queue_full = queue_full
         self._pool = ThreadPoolExecutor(limits.REPORT_THREADS, "kibubu-reports")
         self._monotonic = monotonic
         self._inside = 0
@@ -30,7 +34,9 @@ class ReportThreads:
         """`work` asks after each step whether its time is over. Raises QueueFullError when too many wait already; not
         for what `goes_on`, of which somebody has read a part."""
         if self._inside >= limits.REPORT_THREADS + limits.REPORTS_WAITING_MAX and not goes_on:
-            raise QueueFullError(f"busy: {self._inside} reports are being made here; try later, or ask another node")
+            raise self._queue_full(
+                "reports", f"busy: {self._inside} reports are being made here; try later, or ask another node"
+            )
         self._inside += 1
         try:  # when its caller has gone before its turn, it is never begun
             return await asyncio.get_running_loop().run_in_executor(self._pool, self._in_turn, work)

@@ -68,7 +68,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self._desk = desk
         self._two_persons = TwoPersonRules(store)
         self._proposals = ProposalBook(store, admission, time_ns)
-        self._reports = reports or ReportThreads()
+        self._reports = reports or ReportThreads(guard.queue_full)
 
     # --- writes -------------------------------------------------------------------------------------------------
 

@@ -8,14 +8,17 @@ from collections.abc import Callable
 from functools import partial
 
 import pytest
+from prometheus_client import CollectorRegistry
 
 from node.service.calls.errors import QueueFullError
 from node.service.calls.reports import IsOver, OneAtATime, ReportThreads
 from node.service.limits import REPORT_THREADS, REPORTS_WAITING_MAX
+from node.service.metrics import NodeMetrics
 
 
 async def test_beyond_a_short_queue_reports_are_refused_and_nobody_else_waits() -> None:
-    reports, may_end = ReportThreads(), threading.Event()
+    registry = CollectorRegistry()
+    reports, may_end = ReportThreads(NodeMetrics(registry).queue_full), threading.Event()
     begun: list[int] = []
 
     def work(number: int, _: IsOver) -> int:
@@ -28,6 +31,7 @@ async def test_beyond_a_short_queue_reports_are_refused_and_nobody_else_waits() 
     await asyncio.sleep(0)
     with pytest.raises(QueueFullError, match="busy"):
         await reports.run(partial(work, 99))
+    assert registry.get_sample_value("kibubu_queue_refusals_total", {"queue": "reports"}) == 1
     assert await asyncio.to_thread(lambda: "a menu") == "a menu"
     waiting[-1].cancel()  # its caller has gone before its turn: it is never begun, and another has its place
     await asyncio.wait([waiting[-1]])
