@@ -152,13 +152,10 @@ class Process:
         pipeline.on_storage_failure = self._found_damage
         codes = (requests.CODE,) if self.world.settings.score_transfers else ()
         policy = ScoringPolicy(codes, UNSCORED_ALLOW_MAX_MINOR)
-        transfers = TransferPipeline(
-            self.store, admission, fraud, _METRICS, policy, in_flight=in_flight, time_ns=time_ns
-        )
+        transfers = TransferPipeline(self.store, admission, fraud, _METRICS, policy, in_flight=in_flight
+        reports = ReportThreads(guard.queue_full, lambda: 0.0)
         self._servicers = (
-            LedgerServicer(
-                self.store, admission, barrier, guard, PIN_KEY, transfers, time_ns, ReportThreads(lambda: 0.0)
-            ),
+            LedgerServicer(self.store, admission, barrier, guard, PIN_KEY, transfers, time_ns, reports),
             PaymentsServicer(view, pipeline, barrier, guard, admission, PIN_KEY),
             ConfigServicer(self.store, admission, barrier, guard, TariffsInForce(self.store, _TARIFFS), time_ns),
         )

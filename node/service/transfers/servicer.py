@@ -68,7 +68,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self._pipeline = pipeline
         self._two_persons = TwoPersonRules(store)
         self._proposals = Proposals(store, admission, time_ns)
-        self._reports = reports or ReportThreads()
+        self._reports = reports or ReportThreads(guard.queue_full)
 
     # --- writes -------------------------------------------------------------------------------------------------
 

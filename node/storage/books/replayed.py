@@ -18,6 +18,7 @@ import numpy as np
 
 from node.ledger.entry import decode_entry
 from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, Remembered
+from node.ledger.layout import ID_HI
 from node.ledger.records import OFFSET_BITS
 from node.ledger.state import LedgerState
 from node.ledger.tables import IdTable
@@ -152,8 +153,8 @@ class ReplayedHistory:
 
     def find_ids(self, words: Int64s, out: Int64s) -> None:
         position = self.state.position + 1
-        ids, leads = self._ids.get(position, (words[:0, :2], out[:0]))
-        if len(ids) == len(words) and np.array_equal(ids, words[:, :2]):
+        ids, leads = self._ids.get(position, (words[:0, : ID_HI + 1], out[:0]))
+        if len(ids) == len(words) and np.array_equal(ids, words[:, : ID_HI + 1]):
             found = leads.copy()
         else:
             found = np.zeros(len(words), dtype=np.int64)
@@ -168,12 +169,12 @@ class ReplayedHistory:
         return first_seen_in(open_batch(decode_batch(value)), reference & _OFFSET_MASK)
 
     def pending_end(self, reference: int) -> int:
-        """Asked only of what waits no more: so it has ended, here or in what was compared before."""
+        """Called only for transfers that have ended, in this window or in one that was compared before."""
         stored = self._snapshot.get("ended", number_key(reference))
         return self.memtable.ended.get(reference) or (stored[0] if stored else 0)
 
     def account_by_handle(self, ledger: int, key: str, value: str) -> int:
-        """One that an account will only get later is not in its profile yet."""
+        """A handle that an account only gets later is not in its profile yet."""
         handle = (ledger, key, value)
         for known in (self.memtable.handles, self.handles_unlike_stored):
             if handle in known:

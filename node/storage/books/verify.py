@@ -18,7 +18,7 @@ from node.payments.pin_tries import apply_verdicts
 from node.storage.books import closings
 from node.storage.books.facts import fact_items
 from node.storage.books.ledger_db import DurableState, Snapshot
-from node.storage.books.postings import postings_of
+from node.storage.books.postings import POSTING_AMOUNT, POSTING_CREDIT, POSTING_DEBIT, postings_of
 from node.storage.books.replayed import LOOKED_UP, ReplayedHistory, windows_of
 from node.storage.books.row_redo import load_rows
 
@@ -45,7 +45,7 @@ class VerifyReport:
 
 
 def verify_history(snapshot: Snapshot, is_unwanted: Callable[[], bool] = lambda: False) -> VerifyReport:
-    """All of one moment: the node goes on writing meanwhile. Once it `is_unwanted`, what it says is worth nothing."""
+    """Verifies one snapshot while the node goes on writing. Once `is_unwanted` is true, the report is incomplete."""
     report, state = VerifyReport(), LedgerState(apply_verdicts)
     history, days = ReplayedHistory(snapshot, state, report.problem), _Days(report, snapshot, state)
     try:
@@ -140,8 +140,8 @@ def _compare(report: VerifyReport, stored: AppliedBatch, again: AppliedBatch) ->
 
 def _add_up(history: ReplayedHistory, stored: AppliedBatch, sums: Int64s) -> None:
     postings = postings_of(stored, history.first_seen)
-    np.add.at(sums[:, 0], postings[:, 0], postings[:, 2])
-    np.add.at(sums[:, 1], postings[:, 1], postings[:, 2])
+    np.add.at(sums[:, POSTING_DEBIT], postings[:, POSTING_DEBIT], postings[:, POSTING_AMOUNT])
+    np.add.at(sums[:, POSTING_CREDIT], postings[:, POSTING_CREDIT], postings[:, POSTING_AMOUNT])
 
 
 def _compare_rows(report: VerifyReport, snapshot: Snapshot, state: LedgerState, sums: Int64s) -> None:
@@ -160,7 +160,7 @@ def _compare_rows(report: VerifyReport, snapshot: Snapshot, state: LedgerState, 
 
 
 def _compare_ids(report: VerifyReport, snapshot: Snapshot, index: str, expected: int) -> None:
-    """That it leads to every id of the history was compared before: now, that it has no others."""
+    """The index has no extra ids; that it has every id of the history was checked during the replay."""
     total = snapshot.check_ids(index)
     if total != expected:
         report.problem(f"{index}: the index of ids has {total} entries, the history {expected}")
@@ -182,7 +182,7 @@ def _compare_pending(report: VerifyReport, snapshot: Snapshot, state: LedgerStat
 
 
 def _compare_facts(report: VerifyReport, snapshot: Snapshot, history: ReplayedHistory) -> None:
-    """Documents are few, and kept; of all else, which was compared as it came, there must be no others."""
+    """Documents are compared here. Other facts were compared during the replay: there must be no extra ones."""
     for number in sorted(history.unlike_stored):
         report.problem(f"account {number}: the stored profile is not what its history leads to")
     for handle in sorted(history.handles_unlike_stored):
