@@ -21,6 +21,7 @@ import numpy as np
 
 from node.ledger.columns import COLUMN_COUNT
 from node.storage.backup import restore, take
+from node.storage.books import id_runs
 from node.storage.books.ledger_store import EntryResult, StoreConfig
 from node.storage.books.scrub import STEP_BYTES, Scrubber
 from node.storage.data_folder import NEW_CLUSTER, DataFolder, open_data_folder
@@ -33,6 +34,7 @@ A_DAY = 1_000_000
 SPANS = {"a day": 1, "a month": 30, "a year": 365, "ten years": 3_650}
 CONFIG = StoreConfig("test", "n1", map_bytes=1 << 40)
 GB = 1e9
+PIECE_BYTES = 1 << 20
 SYNCED_EVERY = 256  # entries
 SCRUB_MIB_PER_S = 8  # as a node has it unless told otherwise (node/service/config.py)
 
@@ -69,6 +71,7 @@ def opened(folder: Path) -> DataFolder:
 
 
 def closed(data: DataFolder) -> None:
+    data.snapshots.close()
     data.store.close()
     data.log.close()
 
@@ -104,6 +107,29 @@ def index_bytes(store: Any) -> int:
     return sum(run.filter.nbytes + run.fences.nbytes for run in runs)
 
 
+def load_index(store: Any) -> None:
+    """The part of a start that grows with every payment."""
+    with store.database.read() as (txn, _):
+        for index in store.database._indexes.values():
+            id_runs.load(txn, index)
+
+
+def replace_node(leader: DataFolder, folder: Path) -> None:
+    """All but the network: a snapshot is checked, sent in pieces, read back and installed."""
+    leader.snapshots.prepare()
+    while (info := leader.snapshots.newest()) is None:
+        time.sleep(0.01)
+    new = opened(folder)
+    for offset in range(new.snapshots.received(info), info.size, PIECE_BYTES):
+        new.snapshots.write(info, offset, leader.snapshots.read(info, offset, PIECE_BYTES))
+    while new.snapshots.complete(info, 1) is None:
+        time.sleep(0.01)
+    closed(new)
+    new = opened(folder)
+    assert new.store.applied_position == info.position
+    closed(new)
+
+
 def measure(folder: Path, payments: int, in_entry: int, say: Callable[[str], None]) -> None:
     took: dict[str, float] = {}
     node = Kept(folder / "n1")
@@ -117,6 +143,10 @@ def measure(folder: Path, payments: int, in_entry: int, say: Callable[[str], Non
     node.close()
     with timed(took, "start"):
         data = opened(folder / "n1")
+    with timed(took, "index"):
+        load_index(data.store)
+    with timed(took, "replace"):
+        replace_node(data, folder / "n3")
     closed(data)
     with timed(took, "back up"):
         take(folder / "n1", folder / "backup", CONFIG)
@@ -130,19 +160,19 @@ def measure(folder: Path, payments: int, in_entry: int, say: Callable[[str], Non
     say("bytes a payment: " + ", ".join(f"{name} {count:,.0f}" for name, count in each.items()))
     say(f"memory: {memory / payments:.1f} bytes a payment, {COLUMN_COUNT * 8 + 9} an account")
     say("the journal keeps the newest 1,000 entries, and more only while another node lacks them\n")
-    say(f"start: {took['start']:.1f} s; it grows with accounts and the last ten million transfers alone")
-    for what in ("back up", "restore"):
+    say(f"start: {took['start']:.1f} s, and {took['index'] / memory * GB:.1f} s more per GB of memory for ids")
+    for what in ("back up", "restore", "replace"):
         say(f"{what}: {took[what]:.1f} s, {took[what] / size * 10 * GB:,.0f} s per 10 GB")
     paced_s = steps * STEP_BYTES / (SCRUB_MIB_PER_S << 20)
     say(
         f"scrub: {took['scrub']:.1f} s at full speed; at {SCRUB_MIB_PER_S} MiB/s {paced_s:,.0f} s, "
         f"{paced_s / size * 10 * GB / 3_600:.1f} h per 10 GB\n"
     )
-    say(f"| {A_DAY:,} payments a day | ledger, on each node | memory for ids | back up | restore | scrub's pass |")
-    say("|---|---|---|---|---|---|")
+    say(f"| {A_DAY:,} payments a day | ledger | memory for ids | back up | restore | replace | scrub's pass |")
+    say("|---|---|---|---|---|---|---|")
     for span, days in SPANS.items():
         total = ledger / payments * A_DAY * days
-        hours = [took[what] / size * total / 3_600 for what in ("back up", "restore")] + [
+        hours = [took[what] / size * total / 3_600 for what in ("back up", "restore", "replace")] + [
             paced_s / size * total / 3_600
         ]
         ids = memory / payments * A_DAY * days

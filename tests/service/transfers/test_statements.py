@@ -16,8 +16,8 @@ from node.ledger.columns import AccountKind
 from node.ledger.entry import encode_entry
 from node.payments.plan import pack_verdict
 from tests.service.books import Books, open_books
+from tests.service.feed.test_servicer import held
 from tests.service.one_node import START_NS
-from tests.service.test_feed import held
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 

@@ -17,7 +17,7 @@ from node.service.calls.tls import load_server_credentials
 from node.warm_up import warm_up
 from tests.consensus.certs import Authority
 from tests.service.one_node import OneNode
-from tests.service.test_review import AMOUNT, RELEASE, Office
+from tests.service.review.test_servicer import AMOUNT, RELEASE, Office
 
 DENIED, BAD = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.INVALID_ARGUMENT
 pytestmark = pytest.mark.timeout(400)  # a busy machine compiles the kernels for minutes, once

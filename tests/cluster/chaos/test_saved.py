@@ -18,7 +18,7 @@ from cluster.chaos.people import Paid
 from cluster.chaos.saved import Saved, load, save
 from cluster.commands.chaos import chaos
 from tests.chaos.synthetic import synthesize
-from tests.chaos.test_payments_checker import LIES, right
+from tests.cluster.chaos.test_payments_checker import LIES, right
 
 PAID = Paid("254731000001", "254731000002", 1_700, "ussd", Outcome.ACKNOWLEDGED, moved=True, waited_s=0.25)
 
