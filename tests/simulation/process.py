@@ -152,7 +152,9 @@ class Process:
         pipeline.on_storage_failure = self._found_damage
         codes = (requests.CODE,) if self.world.settings.score_transfers else ()
         policy = ScoringPolicy(codes, UNSCORED_ALLOW_MAX_MINOR)
-        transfers = TransferPipeline(self.store, admission, fraud, _METRICS, policy, in_flight=in_flight
+        transfers = TransferPipeline(
+            self.store, admission, fraud, _METRICS, policy, in_flight=in_flight, time_ns=time_ns
+        )
         reports = ReportThreads(guard.queue_full, lambda: 0.0)
         self._servicers = (
             LedgerServicer(self.store, admission, barrier, guard, PIN_KEY, transfers, time_ns, reports),
