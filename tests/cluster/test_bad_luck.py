@@ -8,6 +8,7 @@ import re
 import secrets
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import httpx
 import pytest
@@ -103,8 +104,21 @@ async def test_the_leader_is_killed_between_the_pin_and_five_answers(
     assert (balance_minor(operator, payer), balance_minor(operator, payee)) == (949_300, 1_050_000)
 
 
-def test_two_phones_drain_one_account(cluster: Layout, operator: Caller, customer: Customer) -> None:
-    payer, first, second = customer(), customer(), customer()
+@pytest.fixture
+def trusted(customer: Customer, kibubu: Callable[..., str], tmp_path: Path) -> Customer:
+    """Makes a customer whom the fraud check lets through: a payment that is held races with nothing."""
+
+    def make(opening_minor: int) -> str:
+        msisdn, rules = customer(opening_minor), tmp_path / "rules.toml"
+        rules.write_text(f'lists = [{{msisdn = "{msisdn}", verdict = "allow", until = 2100-01-01}}]')
+        kibubu("document", "put", "fraud_rules", rules, "--yes")
+        return msisdn
+
+    return make
+
+
+def test_two_phones_drain_one_account(cluster: Layout, operator: Caller, customer: Customer, trusted: Customer) -> None:
+    payer, first, second = trusted(1_000_000), customer(), customer()
 
     def draw(number: int) -> str:
         return dial(cluster, payer, f"1*{(first, second)[number % 2]}*2000*{DEMO_PIN}", session())
@@ -113,30 +127,29 @@ def test_two_phones_drain_one_account(cluster: Layout, operator: Caller, custome
         screens = list(both.map(draw, range(12)))
     sent = sum(screen.startswith("END Sent KES 2,000.00") for screen in screens)
     poor = sum(screen == "END You do not have enough money for this and its fee." for screen in screens)
-    held = sum("is being checked" in screen or "stopped for your safety" in screen for screen in screens)
-    assert (sent + poor + held, sent <= 4) == (12, True), screens
+    assert (sent, poor) == (4, 8), screens
     received = balance_minor(operator, first) + balance_minor(operator, second) - 2_000_000
     assert received == sent * 200_000
     assert 0 <= balance_minor(operator, payer) < 1_000_000 - received
 
 
-@pytest.mark.parametrize("number", range(3))
+@pytest.mark.parametrize("order", ["race", "race again", "reversal first", "cash first"])
 def test_a_reversal_raced_with_the_receivers_cash_out(
-    cluster: Layout, operator: Caller, customer: Customer, number: int
+    cluster: Layout, operator: Caller, customer: Customer, trusted: Customer, order: str
 ) -> None:
-    payer, receiver = customer(), customer(opening_minor=0)
+    payer, receiver = customer(), trusted(0)
     sent = dial(cluster, payer, f"1*{receiver}*1000*{DEMO_PIN}", session())
     receipt = re.search(r"\b[A-Z0-9]{10}\b", sent)
     assert receipt is not None, sent
-    with ThreadPoolExecutor(2) as both:
-        asked = both.submit(dial, cluster, payer, f"9*2*{receipt[0]}*{DEMO_PIN}", session())
-        cashed = both.submit(dial, cluster, receiver, f"7*{AGENT}*900*{DEMO_PIN}", session())
-    told = (asked.result(), cashed.result())
+    steps = [(payer, f"9*2*{receipt[0]}*{DEMO_PIN}"), (receiver, f"7*{AGENT}*900*{DEMO_PIN}")]
+    way = -1 if order == "cash first" else 1
+    with ThreadPoolExecutor(2 if order.startswith("race") else 1) as both:
+        told = list(both.map(lambda step: dial(cluster, *step, session()), steps[::way]))[::way]
     reserved = told[0].startswith("END The money is reserved.")
     left_minor = balance_minor(operator, receiver)
     if told[1].startswith("END Take KES 900.00 in cash"):
         assert left_minor < 10_000
-        assert not reserved or left_minor == 0  # what the fee left was all that could be reserved
+        assert find_account(operator, receiver).available_minor == (0 if reserved else left_minor), told
     else:
         assert reserved, told
         assert left_minor == 100_000

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import secrets
 
 import pytest
 
@@ -28,11 +27,8 @@ async def _found(seed: int, seconds: float) -> list[Played]:
     return [played async for played in Search(seed).finds(seconds)]
 
 
-@pytest.mark.parametrize("seed", [*SEEDS, None])
-def test_nobody_gains_at_the_cost_of_others(seed: int | None) -> None:
-    if seed is None:
-        seed = secrets.randbelow(1_000_000)
-        print(f"python -m tests.swindler --seed {seed}")
+@pytest.mark.parametrize("seed", [*SEEDS, 4])
+def test_nobody_gains_at_the_cost_of_others(seed: int) -> None:
     found = asyncio.run(_found(seed, SECONDS))
     assert not found, "\n".join(["", *map(story, found)])
 

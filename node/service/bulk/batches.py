@@ -70,7 +70,7 @@ def problems_of(request: bulk_pb2.SubmitBatchRequest) -> list[bulk_pb2.Problem]:
             rule = f"must be a mobile number, is {row.payee[:20]!r}"
             found.append(bulk_pb2.Problem(row=number, field="payee", rule=rule))
         if not 0 < row.amount_minor <= AMOUNT_MINOR_MAX:
-            rule = f"must be more than 0, is {row.amount_minor}"
+            rule = f"must be more than 0 and at most {AMOUNT_MINOR_MAX}, is {row.amount_minor}"
             found.append(bulk_pb2.Problem(row=number, field="amount_minor", rule=rule))
         if len(row.reference.encode()) > REFERENCE_BYTES_MAX or not row.reference.isprintable():
             rule = f"at most {REFERENCE_BYTES_MAX} bytes that can be printed"

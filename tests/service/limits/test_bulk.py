@@ -9,6 +9,7 @@ import pytest
 from kibubu.bulk.v1 import bulk_pb2 as pb
 from kibubu.bulk.v1 import bulk_pb2_grpc
 
+from node.ledger.records import REFERENCE_BYTES_MAX
 from node.service import limits
 from tests.service.books import Books
 from tests.service.limits.borders import at_most, text_of
@@ -31,10 +32,10 @@ def batch(count: int, batch_id: str = "b", amount_minor: int = 1_000, reference:
 
 
 async def test_rows_of_a_batch_and_their_references(stub: Any) -> None:
-    too_many, too_long = batch(limits.BULK_ROWS_MAX + 1), batch(1, reference=text_of(limits.REFERENCE_BYTES_MAX + 1))
+    too_many, too_long = batch(limits.BULK_ROWS_MAX + 1), batch(1, reference=text_of(REFERENCE_BYTES_MAX + 1))
     for request, field in ((too_many, "rows"), (too_long, "reference")):
         assert [problem.field for problem in (await stub.SubmitBatch(request)).problems] == [field]
-    largest = batch(limits.BULK_ROWS_MAX, reference=text_of(limits.REFERENCE_BYTES_MAX))
+    largest = batch(limits.BULK_ROWS_MAX, reference=text_of(REFERENCE_BYTES_MAX))
     assert (await stub.SubmitBatch(largest)).batch.rows == limits.BULK_ROWS_MAX
 
 

@@ -9,8 +9,12 @@ import grpc
 import pytest
 from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.payments.v1 import payments_pb2_grpc
+from msgspec.structs import replace
 
+from node.ledger.records import REFERENCE_BYTES_MAX
 from node.service import limits
+from node.service.calls.errors import QueueFullError
+from node.service.payments.stages.who import order_of
 from tests.service.books import Books
 from tests.service.leader import SENT
 from tests.service.limits.borders import at_most, text_of
@@ -58,7 +62,7 @@ async def test_payments_that_wait_behind_one_of_the_same_payer(stub: Any) -> Non
 
 @pytest.mark.parametrize(("above", "status"), [(0, "ok"), (1, "reference_malformed")])
 async def test_bytes_of_a_reference(stub: Any, requests: Any, above: int, status: str) -> None:
-    reference = text_of(limits.REFERENCE_BYTES_MAX + above)
+    reference = text_of(REFERENCE_BYTES_MAX + above)
     bill = payment(1, kind=pb.PAYMENT_KIND_PAY_BILL, payee="888880", reference=reference)
     assert (await stub.MakePayment(bill)).outcome.status_name == status
     assert (await requests.RequestPayment(pay_request(reference=reference))).status_name == status
@@ -97,3 +101,11 @@ async def test_how_far_a_list_looks_back(books: Books, stub: Any) -> None:
         for _ in range(later):
             books.node.fund(books.people["wanjiku"], 1, books.people["issuance"])
         assert len((await stub.ListReturnable(pb.ListReturnableRequest(**WANJIKU))).payments) == listed
+
+
+async def test_payments_that_wait_for_their_turn(books: Books) -> None:
+    most, order = limits.QUEUED_PAYMENTS_MAX, order_of(books.view, 1, payment(1, amount_minor=0).payment)
+    signed = [(replace(order, payment_id=n, signer_account=n), PIN) for n in range(1, most + 2)]
+    *taken, last = await books.pipeline.decide_all(signed)
+    assert {outcome.status_name for outcome in taken} == {"amount_must_be_positive"}
+    assert isinstance(last, QueueFullError)
