@@ -63,9 +63,13 @@ class SimLog:
         self._disk = disk
         entries, self.base_index, self._base_term, self.term, self.voted_for, self.commit_index, member = disk.stored
         self.member = member.started(disk.syncs)
-        self._entries = list(entries)
+        self._keep(entries)
         self.durable_index = self.last_index
         self._dirty = False
+
+    def _keep(self, entries: Sequence[tuple[int, bytes]]) -> None:
+        self._entries = list(entries)
+        self.bytes_total = sum(len(data) for _, data in entries)
 
     @property
     def syncs(self) -> int:
@@ -87,10 +91,6 @@ class SimLog:
     def last_term(self) -> int:
         return self._entries[-1][0] if self._entries else self._base_term
 
-    @property
-    def bytes_total(self) -> int:
-        return sum(len(data) for _, data in self._entries)
-
     def term_at(self, index: int) -> int | None:
         if index == self.base_index:
             return self._base_term
@@ -109,11 +109,12 @@ class SimLog:
 
     def append(self, term: int, data: bytes) -> int:
         self._entries.append((term, data))
+        self.bytes_total += len(data)
         self._dirty = True
         return self.last_index
 
     def truncate(self, first: int) -> None:
-        del self._entries[first - self.base_index - 1 :]
+        self._keep(self._entries[: first - self.base_index - 1])
         self.durable_index = min(self.durable_index, self.last_index)
         self._dirty = True
 
@@ -136,7 +137,7 @@ class SimLog:
         if self.term_at(position) == term:
             self.compact(position)
         elif position > self.base_index:
-            self._entries.clear()
+            self._keep(())
             self.base_index, self._base_term, self.term = position, term, max(self.term, term)
             self.durable_index = position
             self._dirty = True
@@ -147,7 +148,7 @@ class SimLog:
         index = min(index, self.durable_index)
         if index > self.base_index:
             term = self.term_at(index) or 0
-            del self._entries[: index - self.base_index]
+            self._keep(self._entries[index - self.base_index :])
             self.base_index, self._base_term = index, term
             self._dirty = True
 

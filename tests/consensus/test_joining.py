@@ -139,7 +139,8 @@ def test_vote_comes_back_only_by_a_proof(core_class: type[SafeRaft], split: bool
         if "a" in cluster.engines and cluster.engines["a"].status().role == "leader":
             cluster.propose("a", b"against %d" % number)
         cluster.run(0.05)
-    cluster.finish()
+    if not cluster.violations:  # a split cluster never agrees again
+        cluster.finish()
     assert bool(cluster.violations) == split
 
 

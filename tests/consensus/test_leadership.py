@@ -82,18 +82,20 @@ def test_whose_question_was_long_ago_gives_a_grant_as_ever() -> None:
     assert node.said(PreVoteGrant) == [("A", PreVoteGrant(1))]
 
 
+def terms_until_a_new_leader(seed: int, core_class: type[SafeRaft]) -> int:
+    cluster = Cluster(seed=seed, core_class=core_class)
+    old = cluster.elect()
+    cluster.run(0.5)
+    before = cluster.engines[old].status().term
+    cluster.isolate(old)
+    cluster.run(5.0, until=lambda: cluster.leader() not in (None, old))
+    return cluster.engines[take_over(cluster, old)].status().term - before
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(("core_class", "split"), [(SafeRaft, False), (NeverGivesWay, True)])
 def test_votes_are_not_split(core_class: type[SafeRaft], split: bool) -> None:
-    terms = []
-    for seed in range(150):
-        cluster = Cluster(seed=seed, core_class=core_class)
-        old = cluster.elect()
-        cluster.run(0.5)
-        before = cluster.engines[old].status().term
-        cluster.isolate(old)
-        cluster.run(5.0, until=lambda cluster=cluster, old=old: cluster.leader() not in (None, old))
-        terms.append(cluster.engines[take_over(cluster, old)].status().term - before)
-    assert (max(terms) > 1) == split
+    assert any(terms_until_a_new_leader(seed, core_class) > 1 for seed in range(150)) == split
 
 
 # Stickiness

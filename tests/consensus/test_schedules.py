@@ -101,8 +101,15 @@ def test_random_schedules_keep_every_promise() -> None:
 
 
 @pytest.mark.parametrize(
-    "core_class", [PromisesBeforeSync, ReadsWithoutQuorum, DiscardsAtStepDown, AppliesFromTheStart, VotesAfterDiskLoss]
+    ("core_class", "known_seed"),
+    [
+        (PromisesBeforeSync, 20),
+        (ReadsWithoutQuorum, 57),
+        (DiscardsAtStepDown, 4),
+        (AppliesFromTheStart, 0),
+        (VotesAfterDiskLoss, 14),
+    ],
 )
-def test_random_schedules_catch_a_missing_guard(core_class: type[SafeRaft]) -> None:
-    found = (seed for seed in range(SEEDS) if run_schedule(seed, core_class).violations)
-    assert next(found, None) is not None
+def test_random_schedules_catch_a_missing_guard(core_class: type[SafeRaft], known_seed: int) -> None:
+    """All seeds are searched only if the known one no longer finds it."""
+    assert any(run_schedule(seed, core_class).violations for seed in (known_seed, *range(SEEDS)))

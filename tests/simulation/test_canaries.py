@@ -22,11 +22,11 @@ from tests.simulation.disk import SimDisk
 from tests.simulation.plan import make_plan
 from tests.simulation.run import run_plan
 
-# canary -> profile of the schedules, and the first one that finds it. Where that finds nothing any more, all are
+# canary -> profile of the schedules, and one that finds it. Where that finds nothing any more, all are
 # searched, and the test prints which it was.
 BY_RANDOM_SCHEDULES = {
     "acknowledge_before_sync": ("replication", 3),
-    "sync_after_send": ("replication", 8),
+    "sync_after_send": ("replication", 13),
     "commit_when_appended": ("anything", 2),
     "read_without_quorum": ("reads", 2),
     "read_without_noop": ("reads", 140),

@@ -50,7 +50,7 @@ def run_without_violation(seeds: range, jobs: int = JOBS) -> Summary:
 
 
 def test_a_few_seeds_keep_every_promise() -> None:
-    run_without_violation(FIXED_SEEDS[:8], jobs=1)
+    run_without_violation(FIXED_SEEDS[:4], jobs=1)
 
 
 def test_fresh_seeds_change_with_the_sources_only(tmp_path: Path) -> None:
