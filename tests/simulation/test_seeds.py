@@ -16,7 +16,7 @@ from tests.simulation.profiles import FAULT_KINDS
 from tests.simulation.run import Summary, run_many, run_seed
 
 ROOT = Path(__file__).resolve().parents[2]
-FIXED_SEEDS = range(1, 201)
+FIXED_SEEDS = range(1, 261)  # it takes about 250 to die at three quarters of the crash points
 FRESH_SEEDS_COUNT = 300 - len(FIXED_SEEDS)
 JOBS = 2
 HARM = (  # what faults lead to, counted where it happens
