@@ -103,7 +103,7 @@ def test_random_schedules_keep_every_promise() -> None:
 @pytest.mark.parametrize(
     ("core_class", "known_seed"),
     [
-        (PromisesBeforeSync, 20),
+        (PromisesBeforeSync, 22),
         (ReadsWithoutQuorum, 57),
         (DiscardsAtStepDown, 4),
         (AppliesFromTheStart, 0),
