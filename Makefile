@@ -9,12 +9,14 @@ STAMP := $(VENV)/.kibubu-setup
 BENCH ?= --quick
 CHAOS ?= --kills 5 --seconds 30
 PYTEST ?=
+# Tests start hundreds of processes, and each would compile all sources anew.
+unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup up down test check bench chaos proto lock packages clean
+.PHONY: help setup up down test test-long check bench chaos proto lock packages kernels clean
 
 help:  ## show the commands
-	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
 
 setup: $(STAMP)  ## the virtual environment with every dependency, pinned and hashed
 
@@ -34,16 +36,25 @@ down: setup  ## stop what `up` started
 packages:
 	@$(PY) -m cluster.packages
 
+# Once, so that no test spends its time limit in the compiler.
+kernels: setup
+	@$(PY) -c 'from node.warm_up import warm_up; warm_up()'
+
 # Tests of real clusters measure time and take a machine to themselves: they come after the others, one by one.
-test: setup packages  ## every test (PYTEST="tests/payments" for some)
-ifeq ($(strip $(PYTEST)),)
-	@failed=0; set -x; \
-	$(PY) -m pytest -n logical --dist worksteal -m "not cluster" || failed=1; \
-	$(PY) -m pytest -m cluster || failed=1; \
+run_tests = failed=0; set -x; \
+	$(PY) -m pytest -n logical --dist worksteal -m "$(1) and not cluster" || failed=1; \
+	$(PY) -m pytest -m "$(1) and cluster" || failed=1; \
 	exit $$failed
+
+test: setup packages kernels  ## all tests but the long ones (PYTEST="tests/payments" for some, long or not)
+ifeq ($(strip $(PYTEST)),)
+	@$(call run_tests,not long)
 else
 	$(PY) -m pytest $(PYTEST)
 endif
+
+test-long: setup packages kernels  ## the rest: many seeds, chaos, browsers, training
+	@$(call run_tests,long)
 
 check: setup  ## format, lint, types, import directions, stubs fresh
 	$(VENV)/bin/ruff check .

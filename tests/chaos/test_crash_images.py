@@ -14,6 +14,7 @@ from tests.chaos import install_images
 from tests.chaos.crash_images import judge, record
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.skipif(shutil.which("gcc") is None, reason="the preload shim needs gcc"),
     pytest.mark.timeout(180),
 ]

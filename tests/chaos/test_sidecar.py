@@ -14,7 +14,7 @@ from cluster.chaos.scenarios import Plan, scenarios
 from cluster.layout import Layout
 from node.ledger.statuses import FraudDecision
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
 
 
 def test_every_transfer_is_answered_while_the_sidecar_is_away(tmp_path: Path) -> None:

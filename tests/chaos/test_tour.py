@@ -19,7 +19,7 @@ from cluster.chaos.saved import load
 from cluster.chaos.scenarios import TOUR, Plan, scenarios
 from cluster.layout import Layout
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
 ROOT = Path(__file__).resolve().parents[2]
 
 

@@ -18,6 +18,7 @@ from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.demo import DEMO_PIN
 
 Customer = Callable[..., str]
+_TLS = httpx.create_ssl_context()  # else each request reads all authorities anew, which takes far longer than a screen
 
 
 def dial(layout: Layout, msisdn: str, text: str, session: str = "s1", code: str = SERVICE_CODE) -> str:
@@ -28,7 +29,7 @@ def dial(layout: Layout, msisdn: str, text: str, session: str = "s1", code: str 
         "networkCode": "63902",
         "text": text,
     }
-    answer = httpx.post(f"http://{layout.edge_address}/ussd/africastalking", data=form, timeout=15)
+    answer = httpx.post(f"http://{layout.edge_address}/ussd/africastalking", data=form, timeout=15, verify=_TLS)
     assert answer.status_code == 200, answer.text
     return answer.text
 
@@ -59,5 +60,5 @@ def promql(layout: Layout, query: str) -> float:
     if shutil.which("prometheus") is None:
         pytest.skip("Debian's prometheus is not here and cannot be installed")
     url = f"http://{layout.prometheus_address}/api/v1/query"
-    result = httpx.get(url, params={"query": query}, timeout=10).json()["data"]["result"]
+    result = httpx.get(url, params={"query": query}, timeout=10, verify=_TLS).json()["data"]["result"]
     return float(result[0]["value"][1]) if result else -1.0

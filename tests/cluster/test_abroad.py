@@ -23,7 +23,7 @@ from tests.cluster.test_sms import texts_to
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Wire, replay
 from ussd_edge.menu import texts
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180)]
 NewWire = Callable[..., Wire]
 by_wire = pytest.mark.parametrize("wire", [AfricasTalking, Arkesel, Hubtel], ids=lambda wire: wire.__name__)
 

@@ -19,7 +19,7 @@ from cluster.setup.demo import DEMO_PIN
 from tests.cluster.phone import Customer, balance_minor
 from ussd_edge.gateways import GATEWAYS
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 WAIT_S = 60
 
 

@@ -17,7 +17,7 @@ from tests.cluster.phone import Customer, balance_minor, pay, wait_for
 from tests.cluster.test_browser_phone import WAIT_S, browser
 
 __all__ = ["browser"]
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
 class Desk:

@@ -25,7 +25,7 @@ from tests.cluster.operations.test_rolling import Load
 from tests.cluster.phone import balance_minor, dial, wait_for
 from tests.kibubu_client import released_certificates
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180)]
 
 
 def test_a_person_who_has_left_may_ask_nothing_more(cluster: Layout, operator: Caller) -> None:

@@ -14,7 +14,7 @@ import pytest
 from cluster.layout import free_port_base
 from cluster.operations import lifecycle
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
 def kibubu(home: Path, *arguments: str) -> subprocess.CompletedProcess[str]:

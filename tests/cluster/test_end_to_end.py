@@ -28,7 +28,7 @@ from kibubu_client import pack_transfer
 from tests.cluster.command import kibubu, result_of
 from tests.cluster.phone import Customer, balance_minor, dial, pay, promql, wait_for
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180)]
 
 
 def test_up_a_second_time_changes_nothing(cluster: Layout, operator: Caller) -> None:

@@ -18,7 +18,7 @@ from cluster.vocabulary import CODE_OPERATOR
 from kibubu_client import Client, KibubuError, new_id, pack_transfer
 from node.ledger.entry import decode_entry
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 Customer = Callable[..., str]
 KILLS = 2
 BETWEEN_KILLS = 60  # transfers that the reader has seen

@@ -33,7 +33,7 @@ from kibubu_client.channels import COMMAND_TO_NODE, Shown
 from node.service.calls.auth import STREAMS_PER_CONNECTION_MAX
 from node.service.limits import ENTRIES_IN_FLIGHT_MAX, QUEUED_TRANSFERS_MAX, TRANSFERS_IN_CALL_MAX
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 WAIT_S = 30.0
 LEFT_BYTES = 350 << 20  # between half of the reserve and all of it: no new work, but what the leader sends is taken
 IDS = IdSource()

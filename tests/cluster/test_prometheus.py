@@ -89,6 +89,7 @@ def written(folder: Path, rules: str, name: str = "alerts") -> Path:
         ("histogram_quantile(0.99, sum by (stage", "histogram_quantile(0.9, sum by (stage"),
     ],
 )
+@pytest.mark.long
 def test_a_wrong_rule_is_found(promtool: str, tmp_path: Path, right: str, wrong: str) -> None:
     rules = RULES.read_text(encoding="utf-8")
     assert right in rules

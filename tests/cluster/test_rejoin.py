@@ -21,7 +21,7 @@ from cluster.packed import IdSource, fresh_batch, template
 from cluster.setup import config_files, demo
 from cluster.vocabulary import CODE_OPERATOR
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 SHORT_LOG = """
 [storage]
 scrub_mib_per_s = 64
@@ -47,7 +47,7 @@ def cluster(tmp_path: object, monkeypatch: pytest.MonkeyPatch) -> Iterator[Layou
     monkeypatch.setattr(config_files, "node_config", node_config)
     layout = Layout(home=tmp_path, port_base=free_port_base())  # type: ignore[arg-type]
     try:
-        lifecycle.up(layout, lambda _: None, with_prometheus=False)
+        lifecycle.up(layout, lambda _: None, with_prometheus=False, with_sms=False)
         yield layout
     finally:
         lifecycle.down(layout, lambda _: None)

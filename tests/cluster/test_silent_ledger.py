@@ -21,7 +21,7 @@ from tests.cluster.test_sms import texts_to
 from tests.ussd_edge.wires import LAST_INPUT, WIRES, Hubtel, Shown, Wire, replay
 from ussd_edge.menu import texts
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 
 GATEWAY_PATIENCE_S = 10.0  # Africa's Talking waits so long for a connection and 15 s for an answer; the others no less
 OPENING_MINOR, AMOUNT, COST_MINOR = 1_000_000, "500", 50_700

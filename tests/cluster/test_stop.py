@@ -27,7 +27,7 @@ from tests.cluster.test_sms import texts_to
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Wire, replay
 from ussd_edge.menu import texts
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 SAMPLE = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_text(encoding="utf-8")
 Kibubu = Callable[..., str]
 

@@ -24,7 +24,7 @@ from fraud.model import SHIPPED, ModelError, load_model, sha256_of
 from fraud.reading_apart import load_apart
 from node.ledger import features
 
-pytestmark = pytest.mark.timeout(180)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(180)]
 ROWS = np.array(load_model(SHIPPED).card["golden"]["rows"], dtype="<f4")
 QUESTION = fraud_pb2.ScoreRequest(
     feature_schema=features.FEATURE_SCHEMA, rows=len(ROWS), features=ROWS.tobytes()

@@ -18,6 +18,8 @@ from fraud.simulate import History
 from fraud.train import Split, train
 from node.ledger import features
 
+pytestmark = pytest.mark.long
+
 
 def silent(*_: Any) -> None: ...
 

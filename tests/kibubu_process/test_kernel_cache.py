@@ -77,6 +77,7 @@ def ask(installation: Path, home: Path, *last_resorts: Path, **environment: str)
     return says == "True", int(hits), Path(folder)
 
 
+@pytest.mark.long
 def test_a_new_rule_holds_where_the_installation_cannot_be_written_to(installation: Path, tmp_path: Path) -> None:
     home = tmp_path / "home"
     home.mkdir()
@@ -89,6 +90,7 @@ def test_a_new_rule_holds_where_the_installation_cannot_be_written_to(installati
     assert newer != folder
 
 
+@pytest.mark.long
 def test_an_operator_chooses_the_folder_and_a_user_without_a_home_has_one(installation: Path, tmp_path: Path) -> None:
     homeless, chosen, temporary, data = (tmp_path / name for name in ("homeless", "chosen", "temporary", "data"))
     homeless.mkdir(mode=0o555)

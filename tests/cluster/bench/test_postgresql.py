@@ -19,7 +19,7 @@ from cluster.bench.settings import Setting
 from cluster.packages import ensure_packages
 from tests.cluster.bench.conftest import Make
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180)]
 ACCOUNTS = 50
 
 

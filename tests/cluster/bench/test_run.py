@@ -25,7 +25,7 @@ from cluster.operations.health import find_leader, node_status
 from cluster.setup import config_files
 from tests.cluster.phone import wait_for
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(240)]
 STORED = 8_000
 WANTED = [
     Setting("transfers", 1, 8),

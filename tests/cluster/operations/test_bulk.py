@@ -24,7 +24,7 @@ from cluster.vocabulary import AccountKind
 from tests.cluster.command import environment, kibubu
 from tests.cluster.phone import Customer, balance_minor, wait_for
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 ROWS = 3_000
 FUNDS_MINOR = 100_000_000
 

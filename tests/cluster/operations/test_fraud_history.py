@@ -25,7 +25,7 @@ from node.ledger import features as f
 from tests.cluster.command import result_of
 from tests.cluster.phone import Customer
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(600)]
 ROUNDS, PEOPLE, VICTIMS = 36, 24, 3
 HELD = "held_for_review"
 

@@ -14,7 +14,7 @@ from fraud.model import SHIPPED
 from tests.cluster.command import result_of
 from tests.cluster.phone import Customer, balance_minor, pay
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180)]
 
 
 def fraud(layout: Layout, *arguments: str) -> Result:

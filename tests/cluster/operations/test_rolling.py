@@ -19,7 +19,7 @@ from cluster.operations.health import find_leader
 from cluster.vocabulary import CODE_OPERATOR
 from kibubu_client import Client, KibubuError, new_id, pack_transfer
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 Customer = Callable[..., str]
 WORKERS = 16
 

@@ -12,6 +12,8 @@ from fraud.paysim.history import FEATURE_NAMES
 from node.ledger import features as node
 from tests.fraud.paysim.test_train import HEADER, read
 
+pytestmark = pytest.mark.long
+
 
 def test_the_first_features_are_the_nodes_own() -> None:
     assert FEATURE_NAMES[: node.FEATURE_COUNT] == node.FEATURE_NAMES

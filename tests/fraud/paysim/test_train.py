@@ -23,6 +23,8 @@ from fraud.paysim.reading import Block, blocks, summarise
 from fraud.paysim.train import last_line, train
 from tests.fraud.paysim.habits import write
 
+pytestmark = pytest.mark.long
+
 HEADER = "step,type,amount,nameOrig,oldbalanceOrg,newbalanceOrig,nameDest,oldbalanceDest,newbalanceDest,isFraud"
 LAST_LINE = re.compile(
     r"^AUPRC (\d\.\d{4}) at prevalence \d\.\d+ \([\d,]+ of [\d,]+\), recall \d\.\d+ at 0\.1 % and \d\.\d+ at 1 % "

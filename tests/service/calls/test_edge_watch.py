@@ -144,4 +144,4 @@ def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
         payments_pb2.GetLanguageRequest, payments_pb2.GetLanguagesRequest, payments_pb2.GetPayRequestRequest,
         payments_pb2.LookupPaymentRequest,
     }  # fmt: skip
-    assert asked == {*edge_watch._ASKED, *edge_watch._TRIED, *harmless}
+    assert asked == {*edge_watch._PHONES_OF, *edge_watch._TRIED, *harmless}

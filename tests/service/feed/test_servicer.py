@@ -283,6 +283,7 @@ async def test_a_reader_goes_on_where_a_node_left_it(books: Books) -> None:
         await feed.aclose()
 
 
+@pytest.mark.long
 async def test_a_slow_reader_is_served_at_its_own_rate(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
     """What was not taken is not read: the node holds a page, gRPC its window, and no more."""
     issuance, wanjiku = books.people["issuance"], books.people["wanjiku"]

@@ -54,6 +54,7 @@ def run_and_kill(folder: Path, lines: int) -> tuple[int, int]:
     return int(applied), int(durable)
 
 
+@pytest.mark.long
 def test_a_kill_at_any_moment_leaves_one_whole_checkpoint(tmp_path: Path) -> None:
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}")
