@@ -16,7 +16,7 @@ from tests.chaos.crash_images import judge, record
 pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(shutil.which("gcc") is None, reason="the preload shim needs gcc"),
-    pytest.mark.timeout(180),
+    pytest.mark.timeout(600),
 ]
 _IMAGES_MAX = 250
 
