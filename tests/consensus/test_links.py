@@ -291,7 +291,7 @@ def test_a_restored_node_does_not_stop_for_one_that_knows_of_no_restore(authorit
     pair.a.heard.data_age = data_age  # type: ignore[method-assign]
     pair.a.heard.wait(lambda _: len(asked) > 9)  # b was refused, has called again, and so on
     pair.stop()
-    assert "b is one of before" in next(iter(pair.a.transport._server._logged))
+    assert any("b is one of before" in line for line in list(pair.a.transport._server._logged))
     assert not pair.b.heard.reasons
 
 
@@ -535,7 +535,8 @@ def test_node_of_another_cluster_never_connects(server: Node, authority: Authori
         stranger.heard.wait_for_attempt()  # so the refused one is over
     finally:
         stranger.transport.stop()
-    assert server.transport._server._logged == {"node link refused: cluster 'other' is not this cluster, 'c'"}
+    # The stop may cut an attempt off before its hello, which is logged as well.
+    assert "node link refused: cluster 'other' is not this cluster, 'c'" in server.transport._server._logged
     assert not stranger.heard.connections
 
 
