@@ -22,10 +22,12 @@ from pathlib import Path
 
 from node.storage.books.ledger_db import adopt_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
+from node.storage.disk.checked import DamagedDataError
 from node.storage.disk.damage import DAMAGE, DamagedFolderError, damage_of, mark_damaged, set_aside
 from node.storage.disk.files import sync_path
 from node.storage.disk.kept_away import why_kept_away
 from node.storage.journal.raft_log import RaftLog
+from node.storage.manifest import DATA, has_all_pages
 from node.storage.snapshot_files import Mark, SnapshotError, SnapshotFiles, install_if_marked
 
 NEW_CLUSTER, RESTORING = "new-cluster", "restoring"
@@ -68,6 +70,8 @@ def _open(folder: Path, config: StoreConfig, *, alone: bool) -> DataFolder:
     log = RaftLog(folder / "raft", cluster_id=config.cluster_id, node_id=config.node_id, joins=joins)
 
     def adopt(path: Path, position: int) -> None:
+        if not has_all_pages(path / DATA):  # LMDB would crash the process, at every start
+            raise DamagedDataError("the received snapshot is cut short")
         adopt_copy(path, position, config.cluster_id, config.node_id, config.map_bytes)
 
     with ExitStack() as undo:

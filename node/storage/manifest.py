@@ -70,7 +70,7 @@ def check_backup(folder: Path) -> Manifest:
     promised, size = _read_manifest(folder / MANIFEST), data.stat().st_size
     if promised is not None and size != promised.size:
         raise BackupError(f"{data} has {size:,} bytes of {promised.size:,}: it was not copied whole")
-    if promised is None and not _has_all_pages(data):
+    if promised is None and not has_all_pages(data):
         raise BackupError(f"{data} ends at {size:,} bytes, before its last pages: it was not copied whole")
     digest = digest_of(data)
     if promised is not None and digest != promised.digest:
@@ -95,7 +95,7 @@ def _read_manifest(path: Path) -> Manifest | None:
         raise BackupError(f"{path} cannot be read ({error}): it was not copied whole") from error
 
 
-def _has_all_pages(data: Path) -> bool:
+def has_all_pages(data: Path) -> bool:
     """Judged by LMDB's header. The last pages may be free and never written, so a shorter file is read through in a
     separate process."""
     if data.stat().st_size < _HEADER_BYTES:

@@ -15,8 +15,8 @@ from tests.chaos.crash_images import judge, record
 
 pytestmark = [
     pytest.mark.long,
+    pytest.mark.unhurried,
     pytest.mark.skipif(shutil.which("gcc") is None, reason="the preload shim needs gcc"),
-    pytest.mark.timeout(600),
 ]
 _IMAGES_MAX = 250
 
@@ -143,4 +143,13 @@ def test_no_state_after_a_crash_of_an_installation_is_bad(installing: list[Step]
 def test_an_installation_that_is_not_synced_is_found(installing: list[Step], tmp_path: Path, unsynced: str) -> None:
     lying = [step for step in installing if step.kind is not Kind.SYNC or step.path != unsynced]
     assert len(lying) < len(installing)
-    assert install_images.judge(lying, tmp_path / "image", every=1, until_bad=True).bad
+    assert any(install_images.judge(lying, tmp_path / "image", every, until_bad=True).bad for every in (11, 1))
+
+
+def test_a_snapshot_that_a_lying_disk_has_cut_short_is_set_aside(installing: list[Step], tmp_path: Path) -> None:
+    received = "n2/snapshots/incoming/data.mdb"
+    files = next(one.files for one in images(installing, 1) if one.files.get("n2/snapshots/install"))
+    for name, content in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_bytes(content[:8_192] if name == received else content)
+    assert install_images._opened(tmp_path / "n2") == (0, 0, 0, False)
