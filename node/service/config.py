@@ -76,7 +76,7 @@ def load_config(path: Path) -> NodeConfig:
             scrub_mib_per_s=file.storage.scrub_mib_per_s,
             scrub_pass_s_min=file.storage.scrub_pass_s_min,
             edge_limits=EdgeLimits(**asdict(file.edge_limits)),
-            raft=file.raft,
+            raft=asdict(file.raft),
         )
 
 

@@ -9,6 +9,7 @@ from msgspec import Meta, field
 
 from kibubu_process.config import Table
 from kibubu_process.settings import FilePath, TlsPaths, between, host_and_port, one_of
+from node.consensus.seams import ConsensusConfig
 from node.ledger.scoring import SCORED_CODES_MAX
 from node.ledger.statuses import TransferCode
 from node.service.calls.edge_watch import EdgeLimits
@@ -24,7 +25,9 @@ def _up_to(high: int) -> Meta:
 _AddressOrEmpty = Annotated[str, Meta(title="host:port", extra={"check": lambda text: text and host_and_port(text)})]
 _Count = Annotated[int, Meta(ge=0, title="a whole number from 0")]
 _Limit = Annotated[float, _up_to(10**12)]
+_Number = Annotated[float, Meta(ge=0, title="a number from 0")]
 _EDGE = EdgeLimits()
+_RAFT = ConsensusConfig(node_id="", cluster_id="")
 
 
 class _Lenient(Table, frozen=True):
@@ -103,6 +106,33 @@ class EdgeAllowance(Table, frozen=True, forbid_unknown_fields=True):
     tries_at_once: Annotated[_Limit, "PINs being checked at once; one more for each such phone"] = _EDGE.tries_at_once
 
 
+class Raft(Table, frozen=True, forbid_unknown_fields=True):
+    tls_server_name: Annotated[str, "the name in peers' certificates; empty = that of the role"] = _RAFT.tls_server_name
+    heartbeat_s: Annotated[_Number, "between a leader's signs of life"] = _RAFT.heartbeat_s
+    election_timeout_min_s: Annotated[_Number, "least silence before an election"] = _RAFT.election_timeout_min_s
+    election_timeout_max_s: Annotated[_Number, "most silence before an election"] = _RAFT.election_timeout_max_s
+    quorum_timeout_s: Annotated[_Number, "a leader without a majority for so long steps down"] = _RAFT.quorum_timeout_s
+    unknown_after_s: Annotated[_Number, "a deposed leader's wait for sure outcomes"] = _RAFT.unknown_after_s
+    queue_length_max: Annotated[_Count, "proposals without an outcome"] = _RAFT.queue_length_max
+    queue_bytes_max: Annotated[_Number, "their size"] = _RAFT.queue_bytes_max
+    window_bytes: Annotated[_Count, "sent to a peer and not yet acknowledged"] = _RAFT.window_bytes
+    batch_bytes: Annotated[_Count, "of one message; a larger entry travels alone"] = _RAFT.batch_bytes
+    batch_entries_max: Annotated[_Count, "of one message"] = _RAFT.batch_entries_max
+    send_queue_bytes_max: Annotated[_Number, "waiting to be sent to one peer"] = _RAFT.send_queue_bytes_max
+    apply_bytes_max: Annotated[_Count, "applied between two heartbeats"] = _RAFT.apply_bytes_max
+    log_bytes_max: Annotated[_Number, "with a larger log, no new work is taken"] = _RAFT.log_bytes_max
+    log_trailing_entries: Annotated[_Count, "kept behind the checkpoint"] = _RAFT.log_trailing_entries
+    log_trailing_bytes_max: Annotated[_Count, "their size"] = _RAFT.log_trailing_bytes_max
+    compact_every_s: Annotated[_Number, "how often the log is shortened"] = _RAFT.compact_every_s
+    compact_entries_min: Annotated[_Count, "fewer are not worth removing"] = _RAFT.compact_entries_min
+    log_kept_bytes_max: Annotated[_Number, "kept for a node that is away"] = _RAFT.log_kept_bytes_max
+    snapshot_chunk_bytes: Annotated[_Count, "of one message"] = _RAFT.snapshot_chunk_bytes
+    snapshot_window_bytes: Annotated[_Count, "requested and not yet received"] = _RAFT.snapshot_window_bytes
+    snapshot_bytes_per_s: Annotated[_Number, "so that payments go on beside a transfer"] = _RAFT.snapshot_bytes_per_s
+    snapshot_stalled_s: Annotated[_Number, "without a byte for so long: request again"] = _RAFT.snapshot_stalled_s
+    tick_s: Annotated[_Number, "between two rounds of housekeeping"] = _RAFT.tick_s
+
+
 class NodeFile(Table, frozen=True):
     node_id: Annotated[str, "this node's name"]
     cluster_id: Annotated[str, "the same on all nodes, for ever"]
@@ -119,7 +149,4 @@ class NodeFile(Table, frozen=True):
     ledger: Ledger = Ledger()
     storage: Storage = Storage()
     edge_limits: Annotated[EdgeAllowance, "what one edge's certificate may do in a window of time"] = EdgeAllowance()
-    raft: Annotated[
-        dict[str, Any],
-        "times and sizes of the agreement (`node/consensus/seams.py`); the defaults fit machines in one country",
-    ] = field(default_factory=dict)
+    raft: Annotated[Raft, "times and sizes of the agreement; the defaults fit machines in one country"] = Raft()
