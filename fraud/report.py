@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import html
 import io
 import json
 from pathlib import Path
@@ -12,13 +11,12 @@ from typing import Any
 import matplotlib as mpl
 import matplotlib.figure
 import numpy as np
+from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from fraud.comparison import ALERTS_FOR_TYPOLOGIES, Compared
 
 mpl.use("agg")
-_STYLE = """body{font:15px/1.5 system-ui,sans-serif;max-width:60em;margin:2em auto;padding:0 1em;color:#222}
-table{border-collapse:collapse;margin:1em 0}td,th{padding:.3em .7em;border-bottom:1px solid #ddd;text-align:right}
-td:first-child,th:first-child{text-align:left}img{max-width:100%}"""
+_TEMPLATES = Environment(loader=PackageLoader("fraud", ""), autoescape=True, undefined=StrictUndefined)
 
 
 def write(compared: Compared, source: str, folder: Path) -> tuple[Path, Path]:
@@ -55,7 +53,6 @@ def rows_of(compared: Compared) -> list[list[str]]:
 
 
 def _page(compared: Compared, source: str) -> str:
-    frauds, rows = int(compared.labels.sum()), len(compared.labels)
     prevalences = [["model", *(f"AUPRC, ECE at {cell['prevalence']:g}" for cell in _first(compared)["at_prevalence"])]]
     for name, measure in compared.measures.items():
         cells = (f"{cell['auprc']:.3f}, {cell['calibration_error']:.6f}" for cell in measure["at_prevalence"])
@@ -64,35 +61,27 @@ def _page(compared: Compared, source: str) -> str:
     for name, row in compared.typologies.items():
         unseen = f"{row['recall_unseen']:.3f}" if "recall_unseen" in row else ""
         typologies.append([name.replace("_", " "), f"{row['rows']:.0f}", f"{row['recall']:.3f}", unseen])
-    return "\n".join(
-        [
-            f"<!doctype html><html lang=en><meta charset=utf-8><title>Fraud evaluation</title><style>{_STYLE}</style>",
-            f"<h1>Fraud evaluation</h1><p>{html.escape(source)}. Trained on the earlier days, judged on {rows:,} later "
-            f"payments of which {frauds:,} ({frauds / rows:.3%}) are fraud.</p>",
-            "<h2>The model and its rivals</h2>", _table(rows_of(compared)), _image(_precision_recall(compared)),
-            "<p>The share of stolen value is given for alerts by probability, and for as many alerts by probability "
-            "times amount. <i>Before 2nd</i>: incidents stopped before their second payment, at 0.5 % alerts.</p>",
-            "<h2>If fraud were rarer</h2>", _table(prevalences),
-            f"<h2>By kind of fraud</h2><p>At {ALERTS_FOR_TYPOLOGIES:.1%} alerts.</p>", _table(typologies),
-            "<h2>Do the probabilities hold?</h2>", _image(_reliability(compared)), "</html>",
-        ]
-    )  # fmt: skip
+    return _TEMPLATES.get_template("report.html").render(
+        source=source,
+        payments=len(compared.labels),
+        frauds=int(compared.labels.sum()),
+        models=rows_of(compared),
+        prevalences=prevalences,
+        typologies=typologies,
+        alerts_share=ALERTS_FOR_TYPOLOGIES,
+        precision_recall=_png_base64(_precision_recall(compared)),
+        reliability=_png_base64(_reliability(compared)),
+    )
 
 
 def _first(compared: Compared) -> dict[str, Any]:
     return next(iter(compared.measures.values()))
 
 
-def _table(rows: list[list[str]]) -> str:
-    header, *lines = [[html.escape(cell) for cell in row] for row in rows]
-    body = "".join("<tr>" + "".join(f"<td>{cell}</td>" for cell in line) + "</tr>" for line in lines)
-    return "<table><tr>" + "".join(f"<th>{cell}</th>" for cell in header) + f"</tr>{body}</table>"
-
-
-def _image(figure: Any) -> str:
+def _png_base64(figure: Any) -> str:
     buffer = io.BytesIO()
     figure.savefig(buffer, format="png", dpi=110, bbox_inches="tight")
-    return f'<img alt="plot" src="data:image/png;base64,{base64.b64encode(buffer.getvalue()).decode()}">'
+    return base64.b64encode(buffer.getvalue()).decode()
 
 
 def _axes(x: str, y: str) -> tuple[Any, Any]:
