@@ -182,21 +182,6 @@ def wait_ended(process: psutil.Process, timeout_s: float) -> bool:
         time.sleep(_POLL_S)
 
 
-def cpu_seconds(pid_files: Sequence[Path]) -> float:
-    """User and system time of all these processes and their children, for the cost of a transfer."""
-    total_s = 0.0
-    for path in pid_files:
-        process = find_process(path)
-        if process is None:
-            continue
-        try:
-            times = process.cpu_times()
-        except psutil.NoSuchProcess:
-            continue
-        total_s += times.user + times.system + times.children_user + times.children_system
-    return total_s
-
-
 def log_tail(log_file: Path, lines: int = 15) -> str:
     try:
         return "\n".join(log_file.read_text(encoding="utf-8", errors="replace").splitlines()[-lines:])

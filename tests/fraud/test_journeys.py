@@ -33,7 +33,8 @@ JOURNEYS: dict[str, Journey] = {
     "airtime for the family": [(AIRTIME, 50)] * 3 + [(AIRTIME, 100)] * 3 + [(AIRTIME, 20)],
     "the same friend again and again": [(FRIEND, 150)] * 30,
 }
-HELD_SHARE_MAX = 0.01
+HELD_SHARE_MAX = 0.01  # of payments
+INTERRUPTED_SHARE_MAX = 0.08  # of journeys, by a hold or a question: what the shipped model reaches
 
 
 def town(born_ns: int, opening_minor: int) -> np.ndarray:
@@ -86,6 +87,8 @@ def test_an_honest_hurry_is_let_through(model: Model, name: str) -> None:
     rows = np.concatenate([rows_of(JOURNEYS[name], **how) for how in circumstances()])
     held = model.score(rows).decisions != FraudDecision.ALLOW
     assert held.mean() <= HELD_SHARE_MAX, f"{held.sum()} of {len(held)}"
+    interrupted = (held | model.score(rows).challenges).reshape(-1, len(JOURNEYS[name])).any(axis=1)
+    assert interrupted.mean() <= INTERRUPTED_SHARE_MAX, f"{interrupted.sum()} of {len(interrupted)}"
 
 
 def test_a_bill_after_another_payment_on_a_fresh_account_is_never_held(model: Model) -> None:

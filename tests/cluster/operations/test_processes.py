@@ -140,12 +140,3 @@ def test_the_log_is_appended_to_and_its_end_is_shown(pid_file: Path, tmp_path: P
     tail = processes.log_tail(log, 3).splitlines()
     assert tail == ["line 98", "line 99", "up"]
     assert processes.log_tail(tmp_path / "none") == "(no log)"
-
-
-def test_cpu_is_counted_and_the_dead_cost_nothing(pid_file: Path, tmp_path: Path) -> None:
-    start(
-        pid_file, [sys.executable, "-c", "sum(range(3_000_000)); print('up', flush=True); import time; time.sleep(600)"]
-    )
-    assert processes.cpu_seconds([pid_file, tmp_path / "none.json"]) > 0
-    processes.kill(pid_file)
-    assert processes.cpu_seconds([pid_file]) == 0
