@@ -1,7 +1,7 @@
 # Kibubu's few commands. `make up` and `make test` set up all they need; the second time is quick.
-# Python 3.11: the first of python3.11 and python3 that is one.
-PYTHON ?= $(shell for p in python3.11 python3; do \
-	"$$p" -c 'import sys; sys.exit(sys.version_info[:2] != (3, 11))' 2>/dev/null && { echo "$$p"; break; }; done)
+# Python 3.11, the system's first: distributions build it with profile-guided optimisation, pyenv by default does not.
+PYTHON ?= $(shell for p in /usr/bin/python3.11 python3.11 python3; do \
+	"$$p" -c 'import ensurepip, sys; sys.exit(sys.version_info[:2] != (3, 11))' 2>/dev/null && { echo "$$p"; break; }; done)
 VENV := .venv
 PY := $(VENV)/bin/python
 KIBUBU := $(VENV)/bin/kibubu
@@ -21,9 +21,9 @@ help:  ## show the commands
 setup: $(STAMP)  ## the virtual environment with every dependency, pinned and hashed
 
 $(STAMP): requirements.lock pyproject.toml
-	@test -n "$(PYTHON)" || { echo "Kibubu needs Python 3.11; name it: make PYTHON=/path/to/python3.11"; exit 1; }
+	@test -n "$(PYTHON)" || { echo "Kibubu needs Python 3.11 with venv; name it: make PYTHON=/path/to/python3.11"; exit 1; }
 	test -x $(PY) || $(PYTHON) -m venv $(VENV)
-	$(PY) -m pip install --quiet --disable-pip-version-check --no-deps --require-hashes -r requirements.lock
+	$(PY) -m pip install --quiet --disable-pip-version-check --no-deps --no-compile --use-pep517 --require-hashes -r requirements.lock
 	$(PY) -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation -e .
 	@touch $@
 
@@ -34,27 +34,21 @@ down: setup  ## stop what `up` started
 	$(KIBUBU) down
 
 packages:
-	@$(PY) -m cluster.packages
+	@$(PYTHON) -m cluster.packages
 
 # Once, so that no test spends its time limit in the compiler.
 kernels: setup
 	@$(PY) -c 'from node.warm_up import warm_up; warm_up()'
 
-# Tests of real clusters measure time and take a machine to themselves: they come after the others, one by one.
-run_tests = failed=0; set -x; \
-	$(PY) -m pytest -n logical --dist worksteal -m "$(1) and not cluster" || failed=1; \
-	$(PY) -m pytest -m "$(1) and cluster" || failed=1; \
-	exit $$failed
-
 test: setup packages kernels  ## all tests but the long ones (PYTEST="tests/payments" for some, long or not)
 ifeq ($(strip $(PYTEST)),)
-	@$(call run_tests,not long)
+	tests/run $(PY) "not long"
 else
 	$(PY) -m pytest $(PYTEST)
 endif
 
 test-long: setup packages kernels  ## the rest: many seeds, chaos, browsers, training
-	@$(call run_tests,long)
+	tests/run $(PY) long
 
 check: setup  ## format, lint, types, import directions, stubs fresh
 	$(VENV)/bin/ruff check .

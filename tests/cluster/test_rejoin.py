@@ -34,8 +34,8 @@ log_kept_bytes_max = 1
 """
 
 
-@pytest.fixture
-def cluster(tmp_path: object, monkeypatch: pytest.MonkeyPatch) -> Iterator[Layout]:
+@pytest.fixture(scope="module")
+def short_log(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Layout]:
     """A cluster of its own whose log is so short that who was away for a moment needs a snapshot."""
     plain = config_files.node_config
 
@@ -44,13 +44,25 @@ def cluster(tmp_path: object, monkeypatch: pytest.MonkeyPatch) -> Iterator[Layou
         head, peers = text.split("\n[[peers]]", 1)
         return f"{head}{SHORT_LOG}\n[[peers]]{peers}"
 
-    monkeypatch.setattr(config_files, "node_config", node_config)
-    layout = Layout(home=tmp_path, port_base=free_port_base())  # type: ignore[arg-type]
-    try:
-        lifecycle.up(layout, lambda _: None, with_prometheus=False, with_sms=False)
-        yield layout
-    finally:
-        lifecycle.down(layout, lambda _: None)
+    layout = Layout(home=tmp_path_factory.mktemp("rejoin"), port_base=free_port_base())
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(config_files, "node_config", node_config)
+        try:
+            yield layout
+        finally:
+            lifecycle.down(layout, lambda _: None)
+
+
+@pytest.fixture
+def cluster(short_log: Layout) -> Layout:
+    """Whole again after the test before, with empty log files."""
+    lifecycle.up(short_log, lambda _: None, with_prometheus=False, with_sms=False)
+    with operator_caller(short_log, deadline_s=20) as caller:
+        wait_for(lambda: all(is_caught_up(short_log, caller, node_id) for node_id in NODE_IDS))
+    for node_id in NODE_IDS:
+        short_log.log_file(node_id).write_bytes(b"")
+    shutil.rmtree(short_log.home / "copy", ignore_errors=True)
+    return short_log
 
 
 @pytest.fixture
@@ -220,5 +232,6 @@ def test_data_folder_of_another_cluster_or_node_is_refused(
     path.write_text(text.replace(change[0], change[1], 1), encoding="utf-8")
     lifecycle.start_service(cluster, "n3")
     wait_for(lambda: processes.find_process(cluster.pid_file("n3")) is None)
+    path.write_text(text, encoding="utf-8")
     assert reason in processes.log_tail(cluster.log_file("n3"))
     assert "Traceback" not in processes.log_tail(cluster.log_file("n3"))

@@ -93,6 +93,7 @@ def terms_until_a_new_leader(seed: int, core_class: type[SafeRaft]) -> int:
 
 
 @pytest.mark.long
+@pytest.mark.unhurried
 @pytest.mark.parametrize(("core_class", "split"), [(SafeRaft, False), (NeverGivesWay, True)])
 def test_votes_are_not_split(core_class: type[SafeRaft], split: bool) -> None:
     assert any(terms_until_a_new_leader(seed, core_class) > 1 for seed in range(150)) == split

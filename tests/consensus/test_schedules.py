@@ -85,6 +85,7 @@ def test_a_few_schedules_keep_every_promise(seed: int) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.unhurried
 def test_random_schedules_keep_every_promise() -> None:
     outcomes: Counter[ProposalStatus] = Counter()
     installs = 0

@@ -18,7 +18,7 @@ from fraud.simulate import History
 from fraud.train import Split, train
 from node.ledger import features
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.unhurried]
 
 
 def silent(*_: Any) -> None: ...

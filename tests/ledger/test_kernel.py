@@ -235,6 +235,7 @@ def random_batch(chance: random.Random, sent: list[Records], ids_total: int) -> 
 
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.long
+@pytest.mark.unhurried
 def test_long_random_histories(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
     game = Play(tmp_path, checkpoint_transfers_max=700)

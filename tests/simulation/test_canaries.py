@@ -93,6 +93,7 @@ def violations_without_a_bug(seed: int, profile: str) -> list[str]:
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize("name", BY_RANDOM_SCHEDULES)
 @pytest.mark.long
+@pytest.mark.unhurried
 def test_random_schedules_find_it(name: str) -> None:
     profile, known = BY_RANDOM_SCHEDULES[name]
     for seed in (known, *range(1, SEARCHED_MAX + 1)):

@@ -65,7 +65,7 @@ def test_fresh_seeds_change_with_the_sources_only(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(3_600)
+@pytest.mark.unhurried
 def test_fresh_seeds_keep_every_promise(capsys: pytest.CaptureFixture[str]) -> None:
     seeds = fresh_seeds(ROOT / "node")
     with capsys.disabled():
@@ -74,7 +74,7 @@ def test_fresh_seeds_keep_every_promise(capsys: pytest.CaptureFixture[str]) -> N
 
 
 @pytest.mark.long
-@pytest.mark.timeout(3_600)  # a few minutes of CPU, however long that takes on a machine that others use, too
+@pytest.mark.unhurried
 def test_fixed_seeds_meet_every_fault_and_keep_every_promise() -> None:
     summary = run_without_violation(FIXED_SEEDS)
     assert [kind for kind in (*FAULT_KINDS, *HARM) if not summary.faults[kind]] == []
@@ -104,7 +104,7 @@ def test_other_seeds_have_other_traces() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1_800)
+@pytest.mark.unhurried
 def test_failing_seed_is_shrunk_and_can_be_repeated() -> None:
     found = simulate("--seeds", "20", "--jobs", "1", "--canary", "commit_when_appended")
     assert found.returncode == 1

@@ -13,7 +13,7 @@ from tests.swindler.acts import parse, text_of
 from tests.swindler.canaries import CANARIES
 from tests.swindler.search import Played, Search
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]  # a busy machine compiles the kernels for minutes, once
+pytestmark = [pytest.mark.long, pytest.mark.unhurried]
 SECONDS, CANARY_SECONDS = 12, 30  # the canaries need one to ten of them
 SEEDS = (1, 2, 3)
 

@@ -12,7 +12,7 @@ from fraud.paysim.history import FEATURE_NAMES
 from node.ledger import features as node
 from tests.fraud.paysim.test_train import HEADER, read
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.unhurried]
 
 
 def test_the_first_features_are_the_nodes_own() -> None:

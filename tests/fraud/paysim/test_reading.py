@@ -20,7 +20,7 @@ from fraud.paysim.train import train
 from tests.fraud.paysim.test_train import GOOD, HEADER, read, silent
 from tests.fraud.paysim.worlds import make
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.unhurried]
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ from fraud.paysim.reading import Block, blocks, summarise
 from fraud.paysim.train import last_line, train
 from tests.fraud.paysim.habits import write
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.unhurried]
 
 HEADER = "step,type,amount,nameOrig,oldbalanceOrg,newbalanceOrig,nameDest,oldbalanceDest,newbalanceDest,isFraud"
 LAST_LINE = re.compile(
@@ -58,7 +58,6 @@ def changed(path: Path, target: Path, change: object) -> Path:
 # --- what is learned --------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.timeout(300)
 def test_fraud_that_follows_behaviour_is_learned(takeover: Path, tmp_path: Path) -> None:
     card = train(takeover, tmp_path / "a", 3, QUICK, silent)
     report = card["report"]
@@ -72,7 +71,6 @@ def test_fraud_that_follows_behaviour_is_learned(takeover: Path, tmp_path: Path)
     assert again == card
 
 
-@pytest.mark.timeout(300)
 def test_the_command_ends_with_the_area(takeover: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fraud.commands.Budget", lambda: QUICK)
     arguments = ["fraud", "train", "--data", str(takeover), "--format", "paysim", "--output", str(tmp_path)]
@@ -229,7 +227,6 @@ def test_no_file_and_no_data_option(tmp_path: Path) -> None:
     assert "--format paysim needs --data FILE" in result.output
 
 
-@pytest.mark.timeout(300)
 def test_data_that_gives_itself_away_is_refused_by_name(tmp_path: Path) -> None:
     path = tmp_path / "classic.csv"
     write(path, "classic", 1_500, 15, 2)

@@ -134,6 +134,7 @@ def test_good_books_are_proven(books: Path) -> None:
 
 @pytest.mark.parametrize("name", CONTENT)
 @pytest.mark.long
+@pytest.mark.unhurried
 def test_a_flipped_bit_is_found(books: Path, tmp_path: Path, name: str) -> None:
     chance = random.Random(name)
     for key, stored in items_of(books, name):
