@@ -1,4 +1,4 @@
-"""The menu's languages: gettext catalogues, compiled, and which one a phone is spoken to in.
+"""The languages of screens and SMS: gettext catalogues, compiled, and which one a phone is spoken to in.
 
 A customer's choice is in the ledger, so that screens and SMS agree; the session store remembers it for a while. That
 of a number without an account is only in the store.
@@ -25,26 +25,38 @@ from ussd_edge.limits import (
     LANGUAGE_UNKNOWN_S_MAX,
 )
 from ussd_edge.menu.texts import ENGLISH, LANGUAGES, Sentences, Words
+from ussd_edge.septets import without_marks
 from ussd_edge.sessions import store_key
 from ussd_edge.store import SessionStore, StoreDownError
 
 FOLDER = Path(__file__).resolve().parent / "locale"
-DOMAIN = "kibubu"
+MENU_DOMAIN, SMS_DOMAIN = "kibubu", "sms"
 SOURCE_LANGUAGE = "en"  # the code's own
+# GSM has Yoruba's low tones but few of its high ones and none of its dots. Half of the marks mislead, so all are left
+# out, as people do when they write an SMS.
+_WRITTEN_WITHOUT_MARKS = frozenset({"yo"})
 
 
 def load_words(currency: Currency) -> Mapping[str, Words]:
-    return MappingProxyType({language: Words(currency, one) for language, one in load_sentences().items()})
+    """The screens in every language. Raises OSError when a compiled catalogue is not there."""
+    return MappingProxyType({language: Words(currency, _load(MENU_DOMAIN, language)) for language in LANGUAGES})
 
 
 def load_sentences() -> Mapping[str, Sentences]:
-    """Every language of the menu. Raises OSError when a compiled catalogue is not there."""
-    sentences = {SOURCE_LANGUAGE: ENGLISH}
-    for language in LANGUAGES:
-        if language != SOURCE_LANGUAGE:
-            catalogue = gettext.translation(DOMAIN, FOLDER, [language])
-            sentences[language] = Sentences(catalogue.gettext, catalogue.ngettext)
-    return MappingProxyType(sentences)
+    """The SMS in every language. Raises OSError when a compiled catalogue is not there."""
+    return MappingProxyType({language: _load(SMS_DOMAIN, language) for language in LANGUAGES})
+
+
+def _load(domain: str, language: str) -> Sentences:
+    if language == SOURCE_LANGUAGE:
+        return ENGLISH
+    catalogue = gettext.translation(domain, FOLDER, [language])
+    if language not in _WRITTEN_WITHOUT_MARKS:
+        return Sentences(catalogue.gettext, catalogue.ngettext)
+    return Sentences(
+        lambda text: without_marks(catalogue.gettext(text)),
+        lambda one, many, count: without_marks(catalogue.ngettext(one, many, count)),
+    )
 
 
 class Languages(Protocol):

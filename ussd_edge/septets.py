@@ -54,8 +54,13 @@ def _nearest(character: str) -> str:
         return _OTHERWISE[character]
     if unicodedata.combining(character):
         return ""  # an accent that stands alone: no single character has it and its letter
-    plain = "".join(c for c in unicodedata.normalize("NFKD", character) if not unicodedata.combining(c))
+    plain = without_marks(character)
     return plain if plain and all(c in BASIC for c in plain) else "?"
+
+
+def without_marks(text: str) -> str:
+    """Without accents, tones and dots, also those that GSM has."""
+    return "".join(c for c in unicodedata.normalize("NFKD", text) if not unicodedata.combining(c))
 
 
 def shortened(text: str, septets_max: int) -> str:

@@ -13,34 +13,35 @@ from babel.messages.mofile import write_mo
 from babel.messages.pofile import read_po, write_po
 
 from ussd_edge import menu, sms
-from ussd_edge.catalogues import DOMAIN, FOLDER, SOURCE_LANGUAGE
+from ussd_edge.catalogues import FOLDER, MENU_DOMAIN, SMS_DOMAIN, SOURCE_LANGUAGE
 from ussd_edge.menu.texts import LANGUAGES
 
 _EPOCH = datetime(2026, 11, 24, tzinfo=UTC)  # the history is in the repository
 KEYWORDS = {"N_": None, "plural": (1, 2)}
 TRANSLATED = [language for language in LANGUAGES if language != SOURCE_LANGUAGE]
+PACKAGES = {MENU_DOMAIN: Path(menu.__file__).parent, SMS_DOMAIN: Path(sms.__file__).parent}
+CATALOGUES = [(language, domain) for language in TRANSLATED for domain in PACKAGES]
 
 
-def po_file(language: str) -> Path:
-    return FOLDER / language / "LC_MESSAGES" / f"{DOMAIN}.po"
+def po_file(language: str, domain: str = MENU_DOMAIN) -> Path:
+    return FOLDER / language / "LC_MESSAGES" / f"{domain}.po"
 
 
-def extracted(language: str) -> Catalog:
+def extracted(language: str, domain: str = MENU_DOMAIN) -> Catalog:
     """What there is to translate, as the code has it."""
     catalogue = Catalog(
-        locale=language, domain=DOMAIN, header_comment=f"# Kibubu's USSD menu: {LANGUAGES[language]}.",
+        locale=language, domain=domain,
         project="Kibubu", version="1", msgid_bugs_address="none", last_translator="none", language_team="none",
         creation_date=_EPOCH, revision_date=_EPOCH, fuzzy=False,
     )  # fmt: skip
-    for package in (menu, sms):
-        for _, _, message, comments, context in extract_from_dir(Path(package.__file__).parent, keywords=KEYWORDS):
-            catalogue.add(message, auto_comments=comments, context=context)
+    for _, _, message, comments, context in extract_from_dir(PACKAGES[domain], keywords=KEYWORDS):
+        catalogue.add(message, auto_comments=comments, context=context)
     return catalogue
 
 
-def stored(language: str) -> Catalog:
-    with po_file(language).open("rb") as file:
-        return read_po(file, locale=language, domain=DOMAIN)
+def stored(language: str, domain: str = MENU_DOMAIN) -> Catalog:
+    with po_file(language, domain).open("rb") as file:
+        return read_po(file, locale=language, domain=domain)
 
 
 def compiled(catalogue: Catalog) -> bytes:
@@ -50,14 +51,14 @@ def compiled(catalogue: Catalog) -> bytes:
 
 
 def main() -> None:
-    for language in TRANSLATED:
-        catalogue = stored(language)
-        catalogue.update(extracted(language), no_fuzzy_matching=True, update_header_comment=False)
+    for language, domain in CATALOGUES:
+        catalogue = stored(language, domain)
+        catalogue.update(extracted(language, domain), no_fuzzy_matching=True, update_header_comment=False)
         catalogue.obsolete.clear()
-        with po_file(language).open("wb") as file:
+        with po_file(language, domain).open("wb") as file:
             write_po(file, catalogue, width=120, sort_output=True, no_location=True)
-        po_file(language).with_suffix(".mo").write_bytes(compiled(stored(language)))
-        print(f"written {po_file(language)}")
+        po_file(language, domain).with_suffix(".mo").write_bytes(compiled(stored(language, domain)))
+        print(f"written {po_file(language, domain)}")
 
 
 if __name__ == "__main__":

@@ -10,11 +10,11 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.ussd_edge.catalogue_sources import TRANSLATED, compiled, extracted, po_file, stored
+from tests.ussd_edge.catalogue_sources import CATALOGUES, TRANSLATED, compiled, extracted, po_file, stored
 from tests.ussd_edge.edge import PIN, Node, running_edge, running_node
 from tests.ussd_edge.phone import ENGLISH, HOME, KES, SmallLedger, screen
 from tests.ussd_edge.wires import WIRES, AfricasTalking, Arkesel, Hubtel
-from ussd_edge.catalogues import load_words
+from ussd_edge.catalogues import MENU_DOMAIN, load_sentences, load_words
 from ussd_edge.menu.asks import Answer, AskQuote, Kind, Order
 from ussd_edge.menu.journeys import HOME as MENU
 from ussd_edge.menu.journeys import Menu
@@ -33,11 +33,12 @@ def texts_of(one: str | tuple[str, ...] | list[str]) -> list[str]:
     return [one] if isinstance(one, str) else list(one)
 
 
-@pytest.mark.parametrize("language", TRANSLATED)
-def test_a_catalogue_is_complete_and_fresh(language: str) -> None:
-    catalogue, source = stored(language), extracted(language)
+@pytest.mark.parametrize(("language", "domain"), CATALOGUES)
+def test_a_catalogue_is_complete_and_fresh(language: str, domain: str) -> None:
+    catalogue, source = stored(language, domain), extracted(language, domain)
     assert {str(message.id) for message in catalogue} == {str(message.id) for message in source}
-    assert {"Back", "Home", "Exit", "More", "Fee {fee}."} <= {str(message.id) for message in catalogue}
+    some = {"Back", "Home", "Exit", "More", "Fee {fee}."} if domain == MENU_DOMAIN else {"To pay, dial {code}."}
+    assert some <= {str(message.id) for message in catalogue}
     assert not catalogue.obsolete
     for message in catalogue:
         assert not message.fuzzy
@@ -45,7 +46,7 @@ def test_a_catalogue_is_complete_and_fresh(language: str) -> None:
             assert all(texts_of(message.string)), message.id
             for text in texts_of(message.string):
                 assert fields(text) == fields(texts_of(message.id)[0]), message.id
-    mo = po_file(language).with_suffix(".mo").read_bytes()
+    mo = po_file(language, domain).with_suffix(".mo").read_bytes()
     assert mo == compiled(catalogue), "`python -m tests.ussd_edge.catalogue_sources` compiles it anew"
 
 
@@ -57,14 +58,22 @@ def test_a_sentence_that_is_not_translated_or_not_compiled_is_found() -> None:
     assert compiled(catalogue) != po_file("sw").with_suffix(".mo").read_bytes()
 
 
-@pytest.mark.parametrize("language", TRANSLATED)
-def test_every_sentence_fits_and_loses_no_letter(language: str) -> None:
+@pytest.mark.parametrize(("language", "domain"), CATALOGUES)
+def test_every_sentence_fits_and_loses_no_letter(language: str, domain: str) -> None:
     """An accent that phones do not have is left out; a letter never becomes a question mark."""
-    for message in stored(language):
+    for message in stored(language, domain):
         for text in texts_of(message.string) if message.id else []:
             plain = to_gsm(text)
             assert fits(plain), text
             assert plain.count("?") == text.count("?"), text
+
+
+def test_yoruba_reaches_the_phone_without_any_marks_and_french_with_those_that_gsm_has() -> None:
+    for domain, words_of in ((MENU_DOMAIN, WORDS_OF), ("sms", load_sentences())):
+        sentences = [message.id for message in stored("yo", domain) if message.id and isinstance(message.id, str)]
+        assert all(words_of["yo"](sentence).isascii() for sentence in sentences)
+        assert any("é" in words_of["fr"](sentence) for sentence in sentences)
+    assert WORDS_OF["yo"].wrong_pin(2).isascii()
 
 
 MOST = 99_999_999_999
