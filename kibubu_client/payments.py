@@ -86,9 +86,9 @@ class PaymentCalls(Calls):
         response: payments_pb2.ListStoppableResponse = await self._payment("ListStoppable", request)
         return response.payments
 
-    async def returnable(self, msisdn: str, currency: str) -> Sequence[payments_pb2.Returnable]:
+    async def returnable(self, msisdn: str, currency: str, as_of_ns: int = 0) -> Sequence[payments_pb2.Returnable]:
         """What a phone may give back or ask back, newest first."""
-        request = payments_pb2.ListReturnableRequest(msisdn=msisdn, currency=currency)
+        request = payments_pb2.ListReturnableRequest(msisdn=msisdn, currency=currency, as_of_ns=as_of_ns)
         response: payments_pb2.ListReturnableResponse = await self._payment("ListReturnable", request)
         return response.payments
 

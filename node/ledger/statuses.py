@@ -208,6 +208,8 @@ class PaymentStatus(IntEnum):
     PAYEE_IS_NO_CUSTOMER = 104  # people and shops are paid so; into an agent's float leads cash-out, and another agent
     OPERATOR_HAS_NOT_THE_MONEY = 105  # the payer has it; an account of the operator that pays a part of it has not
     PRICE_HAS_CHANGED = 106  # it would cost more than the fee that the payer was told: quote it again
+    SAME_PAYMENT_WAS_JUST_MADE = 107  # same payer, payee and amount within minutes: say `again`, under a new id
+    PAYEE_IS_ABROAD = 108  # only agents at home pay a voucher out: send a remittance
 
 
 class PaymentKind(IntEnum):

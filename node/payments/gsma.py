@@ -123,6 +123,8 @@ GSMA: dict[P, GsmaError] = {
     P.CANNOT_BE_STOPPED: _STATE,
     P.ORIGINAL_MAY_STILL_BE_STOPPED: _STATE,
     P.PAYEE_IS_NO_CUSTOMER: _TYPE,
+    P.SAME_PAYMENT_WAS_JUST_MADE: GsmaError("businessRule", "duplicateRequest"),
+    P.PAYEE_IS_ABROAD: _TYPE,
     P.OPERATOR_HAS_NOT_THE_MONEY: _INTERNAL,
     P.PRICE_HAS_CHANGED: GsmaError("businessRule", "quoteHasExpired"),
     P.AMOUNT_TOO_SMALL_TO_CONVERT: GsmaError("businessRule", "lessThanTransactionMinValue"),

@@ -167,6 +167,7 @@ class Event(_message.Message):
     TRANSFER_FIELD_NUMBER: _builtins.int
     PAY_REQUEST_FIELD_NUMBER: _builtins.int
     ACCOUNT_FIELD_NUMBER: _builtins.int
+    DISPUTE_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     offset: _builtins.int
     """within the position: payments first, then transfers, ended reservations, notices"""
@@ -185,6 +186,10 @@ class Event(_message.Message):
     def account(self) -> Global___AccountEvent:
         """a notice"""
 
+    @_builtins.property
+    def dispute(self) -> Global___PaymentEvent:
+        """a notice: the payer of this reserved reversal has said "No, it is mine" """
+
     def __init__(
         self,
         *,
@@ -195,12 +200,13 @@ class Event(_message.Message):
         transfer: _ledger_pb2.StoredTransfer | None = ...,
         pay_request: Global___PayRequestEvent | None = ...,
         account: Global___AccountEvent | None = ...,
+        dispute: Global___PaymentEvent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "dispute", b"dispute", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "dispute", b"dispute", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "dispute"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -282,6 +288,8 @@ class PaymentEvent(_message.Message):
     PAYEE_CURRENCY_FIELD_NUMBER: _builtins.int
     RETURN_NUMBER_FIELD_NUMBER: _builtins.int
     PAYER_LEFT_TODAY_MINOR_FIELD_NUMBER: _builtins.int
+    DECIDE_BY_TIME_NS_FIELD_NUMBER: _builtins.int
+    PAYER_CAN_SEND_TODAY_MINOR_FIELD_NUMBER: _builtins.int
     state: Global___PaymentState.ValueType
     payer_account: _builtins.int
     payee_account: _builtins.int
@@ -303,6 +311,12 @@ class PaymentEvent(_message.Message):
     """as ListReturnable tells it: what the receiver of a reserved reversal agrees to"""
     payer_left_today_minor: _builtins.int
     """refused by a limit of the payer's tier: what could be paid on that day"""
+    decide_by_time_ns: _builtins.int
+    """of a reversal that reserved money: undecided, the money is free again then"""
+    payer_can_send_today_minor: _builtins.int
+    """Done, held or released: what the payer's tier still allowed that day after this event. Unset = it has no such limit,
+    or the event is read so late that the account no longer tells.
+    """
     @_builtins.property
     def payment(self) -> _payments_pb2.Payment: ...
     @_builtins.property
@@ -328,11 +342,15 @@ class PaymentEvent(_message.Message):
         payee_currency: _builtins.str = ...,
         return_number: _builtins.int = ...,
         payer_left_today_minor: _builtins.int = ...,
+        decide_by_time_ns: _builtins.int = ...,
+        payer_can_send_today_minor: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["outcome", b"outcome", "payment", b"payment"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "outcome", b"outcome", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payment", b"payment"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["outcome", b"outcome", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_available_minor", b"payee_available_minor", "payee_balance_minor", b"payee_balance_minor", "payee_currency", b"payee_currency", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_language", b"payer_language", "payer_left_today_minor", b"payer_left_today_minor", "payer_name", b"payer_name", "payment", b"payment", "return_number", b"return_number", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "decide_by_time_ns", b"decide_by_time_ns", "outcome", b"outcome", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_available_minor", b"payee_available_minor", "payee_balance_minor", b"payee_balance_minor", "payee_currency", b"payee_currency", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payer_language", b"payer_language", "payer_left_today_minor", b"payer_left_today_minor", "payer_name", b"payer_name", "payment", b"payment", "return_number", b"return_number", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__payer_can_send_today_minor: _TypeAlias = _typing.Literal["payer_can_send_today_minor"]  # noqa: Y015
+    _WhichOneofArgType__payer_can_send_today_minor: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__payer_can_send_today_minor) -> _WhichOneofReturnType__payer_can_send_today_minor | None: ...
 
 Global___PaymentEvent: _TypeAlias = PaymentEvent  # noqa: Y015

@@ -167,6 +167,29 @@ PAY_REQUEST_STATE_HELD: PayRequestState.ValueType  # 5
 """the customer has paid, and an analyst decides first"""
 Global___PayRequestState: _TypeAlias = PayRequestState  # noqa: Y015
 
+class _PinState:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _PinStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PinState.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    PIN_STATE_UNSPECIFIED: _PinState.ValueType  # 0
+    """no account"""
+    PIN_STATE_CHOSEN: _PinState.ValueType  # 1
+    PIN_STATE_NOT_SET: _PinState.ValueType  # 2
+    PIN_STATE_TEMPORARY: _PinState.ValueType  # 3
+    PIN_STATE_LOCKED: _PinState.ValueType  # 4
+
+class PinState(_PinState, metaclass=_PinStateEnumTypeWrapper): ...
+
+PIN_STATE_UNSPECIFIED: PinState.ValueType  # 0
+"""no account"""
+PIN_STATE_CHOSEN: PinState.ValueType  # 1
+PIN_STATE_NOT_SET: PinState.ValueType  # 2
+PIN_STATE_TEMPORARY: PinState.ValueType  # 3
+PIN_STATE_LOCKED: PinState.ValueType  # 4
+Global___PinState: _TypeAlias = PinState  # noqa: Y015
+
 @_typing.final
 class Payment(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
@@ -186,6 +209,10 @@ class Payment(_message.Message):
     PAYEE_CURRENCY_FIELD_NUMBER: _builtins.int
     PAY_REQUEST_NUMBER_FIELD_NUMBER: _builtins.int
     QUOTED_FEE_MINOR_FIELD_NUMBER: _builtins.int
+    REFUSE_REPEAT_FIELD_NUMBER: _builtins.int
+    AGAIN_FIELD_NUMBER: _builtins.int
+    AS_OF_NS_FIELD_NUMBER: _builtins.int
+    SAVE_BILLER_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     """16 bytes, big-endian: the idempotency key"""
     kind: Global___PaymentKind.ValueType
@@ -218,6 +245,16 @@ class Payment(_message.Message):
     """The fee that the payer was told, as QuotePayment gave it. Where it would be more by now, nothing is paid and the status
     is price_has_changed. Unset = whatever it costs.
     """
+    refuse_repeat: _builtins.bool
+    """Refuse it as same_payment_was_just_made if the payer paid the same within five minutes. A payer's rule
+    (SetRepeatRule) does so unasked.
+    """
+    again: _builtins.bool
+    """"yes, again": the payer knows of the earlier payment. After a refusal it needs a new id"""
+    as_of_ns: _builtins.int
+    """When the payer's session began; 0 = now. A quote tells only of a payment up to then, and `again` excuses no later one."""
+    save_biller: _builtins.bool
+    """of a bill: keep paybill and account number on the payer's list (GetHabits)"""
     def __init__(
         self,
         *,
@@ -236,10 +273,14 @@ class Payment(_message.Message):
         payee_currency: _builtins.str = ...,
         pay_request_number: _builtins.int = ...,
         quoted_fee_minor: _builtins.int | None = ...,
+        refuse_repeat: _builtins.bool = ...,
+        again: _builtins.bool = ...,
+        as_of_ns: _builtins.int = ...,
+        save_biller: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "quoted_fee_minor", b"quoted_fee_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "amount_minor", b"amount_minor", "currency", b"currency", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "currency", b"currency", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__quoted_fee_minor: _TypeAlias = _typing.Literal["quoted_fee_minor"]  # noqa: Y015
     _WhichOneofArgType__quoted_fee_minor: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor"]  # noqa: Y015
@@ -282,6 +323,8 @@ class Outcome(_message.Message):
     STOP_UNTIL_NS_FIELD_NUMBER: _builtins.int
     PAYER_LEFT_TODAY_MINOR_FIELD_NUMBER: _builtins.int
     PAYER_LIMIT_MINOR_FIELD_NUMBER: _builtins.int
+    EARLIER_FIELD_NUMBER: _builtins.int
+    PAYER_HAS_MINOR_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     """PaymentStatus"""
     status_name: _builtins.str
@@ -329,6 +372,12 @@ class Outcome(_message.Message):
     payer_left_today_minor: _builtins.int
     """Refused by a limit of the payer's tier: what could still be paid on that day, and the limit itself."""
     payer_limit_minor: _builtins.int
+    payer_has_minor: _builtins.int
+    """Status insufficient_funds, with the right PIN: what can be spent now. It would cost amount_minor + fee_minor."""
+    @_builtins.property
+    def earlier(self) -> Global___EarlierPayment:
+        """status same_payment_was_just_made"""
+
     def __init__(
         self,
         *,
@@ -363,21 +412,55 @@ class Outcome(_message.Message):
         stop_until_ns: _builtins.int = ...,
         payer_left_today_minor: _builtins.int | None = ...,
         payer_limit_minor: _builtins.int | None = ...,
+        earlier: Global___EarlierPayment | None = ...,
+        payer_has_minor: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__payer_has_minor: _TypeAlias = _typing.Literal["payer_has_minor"]  # noqa: Y015
+    _WhichOneofArgType__payer_has_minor: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor"]  # noqa: Y015
     _WhichOneofReturnType__payer_left_today_minor: _TypeAlias = _typing.Literal["payer_left_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_left_today_minor: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor"]  # noqa: Y015
     _WhichOneofReturnType__payer_limit_minor: _TypeAlias = _typing.Literal["payer_limit_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_limit_minor: _TypeAlias = _typing.Literal["_payer_limit_minor", b"_payer_limit_minor"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__payer_has_minor) -> _WhichOneofReturnType__payer_has_minor | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__payer_left_today_minor) -> _WhichOneofReturnType__payer_left_today_minor | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__payer_limit_minor) -> _WhichOneofReturnType__payer_limit_minor | None: ...
 
 Global___Outcome: _TypeAlias = Outcome  # noqa: Y015
+
+@_typing.final
+class EarlierPayment(_message.Message):
+    """The newest payment of the last minutes with the same payer, payee and amount; of a bill, the same account number."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RECEIPT_FIELD_NUMBER: _builtins.int
+    PAY_TIME_NS_FIELD_NUMBER: _builtins.int
+    WAITS_FIELD_NUMBER: _builtins.int
+    receipt: _builtins.str
+    pay_time_ns: _builtins.int
+    waits: _builtins.bool
+    """its money is still reserved"""
+    def __init__(
+        self,
+        *,
+        receipt: _builtins.str = ...,
+        pay_time_ns: _builtins.int = ...,
+        waits: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["pay_time_ns", b"pay_time_ns", "receipt", b"receipt", "waits", b"waits"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EarlierPayment: _TypeAlias = EarlierPayment  # noqa: Y015
 
 @_typing.final
 class QuotePaymentRequest(_message.Message):
@@ -424,6 +507,9 @@ class QuotePaymentResponse(_message.Message):
     RATE_FIELD_NUMBER: _builtins.int
     PAYER_LEFT_TODAY_MINOR_FIELD_NUMBER: _builtins.int
     PAYER_LIMIT_MINOR_FIELD_NUMBER: _builtins.int
+    EARLIER_FIELD_NUMBER: _builtins.int
+    PAYEE_NUMBER_FIELD_NUMBER: _builtins.int
+    ASKED_NUMBER_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     status_name: _builtins.str
     payee_name: _builtins.str
@@ -453,6 +539,12 @@ class QuotePaymentResponse(_message.Message):
     """as in Outcome"""
     payer_limit_minor: _builtins.int
     """or the least or most that has a price; or an agent's float"""
+    payee_number: _builtins.str
+    """beside payee_name: a phone's E.164 digits, or a till, paybill or agent number"""
+    asked_number: _builtins.str
+    """beside asked_name"""
+    @_builtins.property
+    def earlier(self) -> Global___EarlierPayment: ...
     def __init__(
         self,
         *,
@@ -477,10 +569,13 @@ class QuotePaymentResponse(_message.Message):
         rate: _builtins.str = ...,
         payer_left_today_minor: _builtins.int | None = ...,
         payer_limit_minor: _builtins.int | None = ...,
+        earlier: Global___EarlierPayment | None = ...,
+        payee_number: _builtins.str = ...,
+        asked_number: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "commission_minor", b"commission_minor", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_left_today_minor: _TypeAlias = _typing.Literal["payer_left_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_left_today_minor: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor"]  # noqa: Y015
@@ -881,17 +976,21 @@ class ListReturnableRequest(_message.Message):
 
     MSISDN_FIELD_NUMBER: _builtins.int
     CURRENCY_FIELD_NUMBER: _builtins.int
+    AS_OF_NS_FIELD_NUMBER: _builtins.int
     msisdn: _builtins.str
     currency: _builtins.str
+    as_of_ns: _builtins.int
+    """leave out what is newer; 0 = nothing"""
     def __init__(
         self,
         *,
         msisdn: _builtins.str = ...,
         currency: _builtins.str = ...,
+        as_of_ns: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "msisdn", b"msisdn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "currency", b"currency", "msisdn", b"msisdn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -926,6 +1025,9 @@ class Returnable(_message.Message):
     AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
     IS_ASKED_FIELD_NUMBER: _builtins.int
     PAY_TIME_NS_FIELD_NUMBER: _builtins.int
+    OTHER_NUMBER_FIELD_NUMBER: _builtins.int
+    EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
+    IS_DISPUTED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """three digits, for a phone"""
     other_name: _builtins.str
@@ -934,6 +1036,11 @@ class Returnable(_message.Message):
     is_asked: _builtins.bool
     """the other wants it back, and it is reserved; else it was sent to the other"""
     pay_time_ns: _builtins.int
+    other_number: _builtins.str
+    expire_time_ns: _builtins.int
+    """is_asked: it is decided by then"""
+    is_disputed: _builtins.bool
+    """is_asked: this phone has said "No, it is mine" """
     def __init__(
         self,
         *,
@@ -942,10 +1049,13 @@ class Returnable(_message.Message):
         amount_minor: _builtins.int = ...,
         is_asked: _builtins.bool = ...,
         pay_time_ns: _builtins.int = ...,
+        other_number: _builtins.str = ...,
+        expire_time_ns: _builtins.int = ...,
+        is_disputed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "is_asked", b"is_asked", "number", b"number", "other_name", b"other_name", "pay_time_ns", b"pay_time_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "expire_time_ns", b"expire_time_ns", "is_asked", b"is_asked", "is_disputed", b"is_disputed", "number", b"number", "other_name", b"other_name", "other_number", b"other_number", "pay_time_ns", b"pay_time_ns"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -960,6 +1070,8 @@ class CheckBalanceRequest(_message.Message):
     CURRENCY_FIELD_NUMBER: _builtins.int
     PIN_FIELD_NUMBER: _builtins.int
     RECENT_MAX_FIELD_NUMBER: _builtins.int
+    WITH_RESERVED_FIELD_NUMBER: _builtins.int
+    WITH_VOUCHERS_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
     """16 bytes: a retry of the same step is not a second PIN try"""
     msisdn: _builtins.str
@@ -967,6 +1079,10 @@ class CheckBalanceRequest(_message.Message):
     pin: _builtins.str
     recent_max: _builtins.int
     """tell so many of the last payments, too: at most 10"""
+    with_reserved: _builtins.bool
+    """... with those whose money is reserved, so that the list fits available_minor"""
+    with_vouchers: _builtins.bool
+    """tell the vouchers that wait, with their secrets"""
     def __init__(
         self,
         *,
@@ -975,10 +1091,12 @@ class CheckBalanceRequest(_message.Message):
         currency: _builtins.str = ...,
         pin: _builtins.str = ...,
         recent_max: _builtins.int = ...,
+        with_reserved: _builtins.bool = ...,
+        with_vouchers: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "msisdn", b"msisdn", "pin", b"pin", "recent_max", b"recent_max", "request_id", b"request_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "msisdn", b"msisdn", "pin", b"pin", "recent_max", b"recent_max", "request_id", b"request_id", "with_reserved", b"with_reserved", "with_vouchers", b"with_vouchers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -991,24 +1109,71 @@ class RecentPayment(_message.Message):
     TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
     AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
     OTHER_NAME_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    OTHER_NUMBER_FIELD_NUMBER: _builtins.int
+    WAITS_FIELD_NUMBER: _builtins.int
+    COMMISSION_MINOR_FIELD_NUMBER: _builtins.int
     timestamp_ns: _builtins.int
     amount_minor: _builtins.int
-    """what came in, or, below zero, went out with its fee"""
+    """what came in, or, below zero, went out with its fee; without a commission"""
     other_name: _builtins.str
+    """for airtime and vouchers the number; empty = the operator"""
+    kind: Global___PaymentKind.ValueType
+    """unspecified = a transfer by the operator"""
+    other_number: _builtins.str
+    waits: _builtins.bool
+    """reserved"""
+    commission_minor: _builtins.int
+    """what an agent earned by it; below zero, gave back"""
     def __init__(
         self,
         *,
         timestamp_ns: _builtins.int = ...,
         amount_minor: _builtins.int = ...,
         other_name: _builtins.str = ...,
+        kind: Global___PaymentKind.ValueType = ...,
+        other_number: _builtins.str = ...,
+        waits: _builtins.bool = ...,
+        commission_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "other_name", b"other_name", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "commission_minor", b"commission_minor", "kind", b"kind", "other_name", b"other_name", "other_number", b"other_number", "timestamp_ns", b"timestamp_ns", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RecentPayment: _TypeAlias = RecentPayment  # noqa: Y015
+
+@_typing.final
+class WaitingVoucher(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RECEIPT_FIELD_NUMBER: _builtins.int
+    PAYEE_MSISDN_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    SECRET_FIELD_NUMBER: _builtins.int
+    EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
+    receipt: _builtins.str
+    payee_msisdn: _builtins.str
+    amount_minor: _builtins.int
+    secret: _builtins.str
+    expire_time_ns: _builtins.int
+    def __init__(
+        self,
+        *,
+        receipt: _builtins.str = ...,
+        payee_msisdn: _builtins.str = ...,
+        amount_minor: _builtins.int = ...,
+        secret: _builtins.str = ...,
+        expire_time_ns: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "expire_time_ns", b"expire_time_ns", "payee_msisdn", b"payee_msisdn", "receipt", b"receipt", "secret", b"secret"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WaitingVoucher: _TypeAlias = WaitingVoucher  # noqa: Y015
 
 @_typing.final
 class CheckBalanceResponse(_message.Message):
@@ -1022,6 +1187,7 @@ class CheckBalanceResponse(_message.Message):
     AS_OF_POSITION_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
     RECENT_FIELD_NUMBER: _builtins.int
+    VOUCHERS_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     """PaymentStatus"""
     status_name: _builtins.str
@@ -1034,6 +1200,10 @@ class CheckBalanceResponse(_message.Message):
     def recent(self) -> _containers.RepeatedCompositeFieldContainer[Global___RecentPayment]:
         """newest first"""
 
+    @_builtins.property
+    def vouchers(self) -> _containers.RepeatedCompositeFieldContainer[Global___WaitingVoucher]:
+        """newest first, at most 10"""
+
     def __init__(
         self,
         *,
@@ -1045,10 +1215,11 @@ class CheckBalanceResponse(_message.Message):
         as_of_position: _builtins.int = ...,
         name: _builtins.str = ...,
         recent: _abc.Iterable[Global___RecentPayment] | None = ...,
+        vouchers: _abc.Iterable[Global___WaitingVoucher] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_position", b"as_of_position", "available_minor", b"available_minor", "balance_minor", b"balance_minor", "name", b"name", "pin_tries_left", b"pin_tries_left", "recent", b"recent", "status", b"status", "status_name", b"status_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_position", b"as_of_position", "available_minor", b"available_minor", "balance_minor", b"balance_minor", "name", b"name", "pin_tries_left", b"pin_tries_left", "recent", b"recent", "status", b"status", "status_name", b"status_name", "vouchers", b"vouchers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1578,3 +1749,526 @@ class OwnAccountResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___OwnAccountResponse: _TypeAlias = OwnAccountResponse  # noqa: Y015
+
+@_typing.final
+class Phone(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MSISDN_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    msisdn: _builtins.str
+    currency: _builtins.str
+    def __init__(
+        self,
+        *,
+        msisdn: _builtins.str = ...,
+        currency: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "msisdn", b"msisdn"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Phone: _TypeAlias = Phone  # noqa: Y015
+
+@_typing.final
+class GetProfilesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PHONES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def phones(self) -> _containers.RepeatedCompositeFieldContainer[Global___Phone]: ...
+    def __init__(
+        self,
+        *,
+        phones: _abc.Iterable[Global___Phone] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["phones", b"phones"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetProfilesRequest: _TypeAlias = GetProfilesRequest  # noqa: Y015
+
+@_typing.final
+class GetProfilesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROFILES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def profiles(self) -> _containers.RepeatedCompositeFieldContainer[Global___Profile]: ...
+    def __init__(
+        self,
+        *,
+        profiles: _abc.Iterable[Global___Profile] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["profiles", b"profiles"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetProfilesResponse: _TypeAlias = GetProfilesResponse  # noqa: Y015
+
+@_typing.final
+class Profile(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HAS_ACCOUNT_FIELD_NUMBER: _builtins.int
+    IS_AGENT_FIELD_NUMBER: _builtins.int
+    IS_BUSINESS_FIELD_NUMBER: _builtins.int
+    LANGUAGE_FIELD_NUMBER: _builtins.int
+    PIN_STATE_FIELD_NUMBER: _builtins.int
+    HAS_RESERVED_FIELD_NUMBER: _builtins.int
+    LAST_PAY_TIME_NS_FIELD_NUMBER: _builtins.int
+    AS_OF_NS_FIELD_NUMBER: _builtins.int
+    REPEAT_WINDOW_S_FIELD_NUMBER: _builtins.int
+    has_account: _builtins.bool
+    is_agent: _builtins.bool
+    is_business: _builtins.bool
+    language: _builtins.str
+    """empty = none chosen"""
+    pin_state: Global___PinState.ValueType
+    has_reserved: _builtins.bool
+    """false = there is nothing to stop, and nobody asks money back"""
+    last_pay_time_ns: _builtins.int
+    """0 = it has never paid, so it has no habits"""
+    as_of_ns: _builtins.int
+    """of the ledger's newest entry: for the as_of_ns of this session's other calls"""
+    repeat_window_s: _builtins.int
+    """of its rule (SetRepeatRule), 0 = it has none"""
+    def __init__(
+        self,
+        *,
+        has_account: _builtins.bool = ...,
+        is_agent: _builtins.bool = ...,
+        is_business: _builtins.bool = ...,
+        language: _builtins.str = ...,
+        pin_state: Global___PinState.ValueType = ...,
+        has_reserved: _builtins.bool = ...,
+        last_pay_time_ns: _builtins.int = ...,
+        as_of_ns: _builtins.int = ...,
+        repeat_window_s: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "has_account", b"has_account", "has_reserved", b"has_reserved", "is_agent", b"is_agent", "is_business", b"is_business", "language", b"language", "last_pay_time_ns", b"last_pay_time_ns", "pin_state", b"pin_state", "repeat_window_s", b"repeat_window_s"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Profile: _TypeAlias = Profile  # noqa: Y015
+
+@_typing.final
+class HabitsQuery(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MSISDN_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    AS_OF_NS_FIELD_NUMBER: _builtins.int
+    msisdn: _builtins.str
+    currency: _builtins.str
+    as_of_ns: _builtins.int
+    """the lists as they were then, so that a key means the same throughout a session; 0 = now"""
+    def __init__(
+        self,
+        *,
+        msisdn: _builtins.str = ...,
+        currency: _builtins.str = ...,
+        as_of_ns: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "currency", b"currency", "msisdn", b"msisdn"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HabitsQuery: _TypeAlias = HabitsQuery  # noqa: Y015
+
+@_typing.final
+class GetHabitsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUERIES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def queries(self) -> _containers.RepeatedCompositeFieldContainer[Global___HabitsQuery]: ...
+    def __init__(
+        self,
+        *,
+        queries: _abc.Iterable[Global___HabitsQuery] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["queries", b"queries"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetHabitsRequest: _TypeAlias = GetHabitsRequest  # noqa: Y015
+
+@_typing.final
+class GetHabitsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HABITS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def habits(self) -> _containers.RepeatedCompositeFieldContainer[Global___Habits]: ...
+    def __init__(
+        self,
+        *,
+        habits: _abc.Iterable[Global___Habits] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["habits", b"habits"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetHabitsResponse: _TypeAlias = GetHabitsResponse  # noqa: Y015
+
+@_typing.final
+class Habits(_message.Message):
+    """Without payments that were stopped or asked back, and numbers that have gone to somebody else."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAYEES_FIELD_NUMBER: _builtins.int
+    BILLERS_FIELD_NUMBER: _builtins.int
+    LAST_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def payees(self) -> _containers.RepeatedCompositeFieldContainer[Global___PastPayment]:
+        """the last three people that money was sent to, newest first"""
+
+    @_builtins.property
+    def billers(self) -> _containers.RepeatedCompositeFieldContainer[Global___PastPayment]:
+        """saved ones, newest first, at most 8: each the payment that saved it"""
+
+    @_builtins.property
+    def last(self) -> Global___PastPayment:
+        """the last send, till, bill or airtime"""
+
+    def __init__(
+        self,
+        *,
+        payees: _abc.Iterable[Global___PastPayment] | None = ...,
+        billers: _abc.Iterable[Global___PastPayment] | None = ...,
+        last: Global___PastPayment | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["last", b"last"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["billers", b"billers", "last", b"last", "payees", b"payees"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Habits: _TypeAlias = Habits  # noqa: Y015
+
+@_typing.final
+class PastPayment(_message.Message):
+    """Kind, payee, reference and amount are as Payment takes them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    PAYEE_FIELD_NUMBER: _builtins.int
+    PAYEE_NAME_FIELD_NUMBER: _builtins.int
+    REFERENCE_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    PAY_TIME_NS_FIELD_NUMBER: _builtins.int
+    kind: Global___PaymentKind.ValueType
+    payee: _builtins.str
+    payee_name: _builtins.str
+    reference: _builtins.str
+    amount_minor: _builtins.int
+    pay_time_ns: _builtins.int
+    def __init__(
+        self,
+        *,
+        kind: Global___PaymentKind.ValueType = ...,
+        payee: _builtins.str = ...,
+        payee_name: _builtins.str = ...,
+        reference: _builtins.str = ...,
+        amount_minor: _builtins.int = ...,
+        pay_time_ns: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "kind", b"kind", "pay_time_ns", b"pay_time_ns", "payee", b"payee", "payee_name", b"payee_name", "reference", b"reference"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PastPayment: _TypeAlias = PastPayment  # noqa: Y015
+
+@_typing.final
+class SavedBillers(_message.Message):
+    """How the node keeps a customer's billers, newest first."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Biller(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+        REFERENCE_FIELD_NUMBER: _builtins.int
+        PAYMENT_ID_FIELD_NUMBER: _builtins.int
+        account_number: _builtins.int
+        reference: _builtins.str
+        payment_id: _builtins.bytes
+        def __init__(
+            self,
+            *,
+            account_number: _builtins.int = ...,
+            reference: _builtins.str = ...,
+            payment_id: _builtins.bytes = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "payment_id", b"payment_id", "reference", b"reference"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    BILLERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def billers(self) -> _containers.RepeatedCompositeFieldContainer[Global___SavedBillers.Biller]: ...
+    def __init__(
+        self,
+        *,
+        billers: _abc.Iterable[Global___SavedBillers.Biller] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["billers", b"billers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SavedBillers: _TypeAlias = SavedBillers  # noqa: Y015
+
+@_typing.final
+class ForgetBillerRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MSISDN_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    PAYBILL_FIELD_NUMBER: _builtins.int
+    REFERENCE_FIELD_NUMBER: _builtins.int
+    msisdn: _builtins.str
+    currency: _builtins.str
+    paybill: _builtins.str
+    reference: _builtins.str
+    def __init__(
+        self,
+        *,
+        msisdn: _builtins.str = ...,
+        currency: _builtins.str = ...,
+        paybill: _builtins.str = ...,
+        reference: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "msisdn", b"msisdn", "paybill", b"paybill", "reference", b"reference"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ForgetBillerRequest: _TypeAlias = ForgetBillerRequest  # noqa: Y015
+
+@_typing.final
+class TypedNumber(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NUMBER_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    number: _builtins.str
+    """in any form"""
+    currency: _builtins.str
+    """the payer's"""
+    def __init__(
+        self,
+        *,
+        number: _builtins.str = ...,
+        currency: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "number", b"number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TypedNumber: _TypeAlias = TypedNumber  # noqa: Y015
+
+@_typing.final
+class IdentifyNumbersRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NUMBERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def numbers(self) -> _containers.RepeatedCompositeFieldContainer[Global___TypedNumber]: ...
+    def __init__(
+        self,
+        *,
+        numbers: _abc.Iterable[Global___TypedNumber] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["numbers", b"numbers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___IdentifyNumbersRequest: _TypeAlias = IdentifyNumbersRequest  # noqa: Y015
+
+@_typing.final
+class IdentifyNumbersResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    IDENTITIES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def identities(self) -> _containers.RepeatedCompositeFieldContainer[Global___NumberIdentity]: ...
+    def __init__(
+        self,
+        *,
+        identities: _abc.Iterable[Global___NumberIdentity] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["identities", b"identities"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___IdentifyNumbersResponse: _TypeAlias = IdentifyNumbersResponse  # noqa: Y015
+
+@_typing.final
+class NumberIdentity(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MSISDN_FIELD_NUMBER: _builtins.int
+    HAS_ACCOUNT_FIELD_NUMBER: _builtins.int
+    IS_ABROAD_FIELD_NUMBER: _builtins.int
+    PAYEE_CURRENCY_FIELD_NUMBER: _builtins.int
+    TILL_FIELD_NUMBER: _builtins.int
+    PAYBILL_FIELD_NUMBER: _builtins.int
+    AGENT_FIELD_NUMBER: _builtins.int
+    msisdn: _builtins.str
+    """E.164 digits; empty = it is no mobile number"""
+    has_account: _builtins.bool
+    """the phone has one: in the payer's currency, or, where it is abroad, in payee_currency"""
+    is_abroad: _builtins.bool
+    """of another country, and without an account in the payer's currency"""
+    payee_currency: _builtins.str
+    """is_abroad: that country's; empty = no books are kept in it"""
+    till: _builtins.str
+    """Each is the number itself where it is such a one, or that of the phone's owner; else empty."""
+    paybill: _builtins.str
+    agent: _builtins.str
+    def __init__(
+        self,
+        *,
+        msisdn: _builtins.str = ...,
+        has_account: _builtins.bool = ...,
+        is_abroad: _builtins.bool = ...,
+        payee_currency: _builtins.str = ...,
+        till: _builtins.str = ...,
+        paybill: _builtins.str = ...,
+        agent: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "has_account", b"has_account", "is_abroad", b"is_abroad", "msisdn", b"msisdn", "paybill", b"paybill", "payee_currency", b"payee_currency", "till", b"till"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___NumberIdentity: _TypeAlias = NumberIdentity  # noqa: Y015
+
+@_typing.final
+class DisputeReversalRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MSISDN_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    PAYMENT_ID_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    msisdn: _builtins.str
+    currency: _builtins.str
+    payment_id: _builtins.bytes
+    """of the reversal"""
+    number: _builtins.int
+    """instead of the id: as ListReturnable tells it"""
+    def __init__(
+        self,
+        *,
+        msisdn: _builtins.str = ...,
+        currency: _builtins.str = ...,
+        payment_id: _builtins.bytes = ...,
+        number: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "msisdn", b"msisdn", "number", b"number", "payment_id", b"payment_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DisputeReversalRequest: _TypeAlias = DisputeReversalRequest  # noqa: Y015
+
+@_typing.final
+class DisputeReversalResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATUS_FIELD_NUMBER: _builtins.int
+    STATUS_NAME_FIELD_NUMBER: _builtins.int
+    REVERSAL_FIELD_NUMBER: _builtins.int
+    status: _builtins.int
+    """PaymentStatus; original_is_not_reversible = it is decided already"""
+    status_name: _builtins.str
+    @_builtins.property
+    def reversal(self) -> Global___Returnable: ...
+    def __init__(
+        self,
+        *,
+        status: _builtins.int = ...,
+        status_name: _builtins.str = ...,
+        reversal: Global___Returnable | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["reversal", b"reversal"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reversal", b"reversal", "status", b"status", "status_name", b"status_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DisputeReversalResponse: _TypeAlias = DisputeReversalResponse  # noqa: Y015
+
+@_typing.final
+class SetRepeatRuleRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    BUSINESS_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    WINDOW_S_FIELD_NUMBER: _builtins.int
+    PIN_FIELD_NUMBER: _builtins.int
+    HANDLE_KEY_FIELD_NUMBER: _builtins.int
+    request_id: _builtins.bytes
+    """16 bytes: the idempotency key"""
+    business: _builtins.str
+    """till, paybill or agent number"""
+    currency: _builtins.str
+    window_s: _builtins.int
+    """at most 3,600; 0 = no rule"""
+    pin: _builtins.str
+    """the business's; only operators' certificates need none. Wrong tries count"""
+    handle_key: _builtins.str
+    """till, paybill or agent: needed where two of them have this number"""
+    def __init__(
+        self,
+        *,
+        request_id: _builtins.bytes = ...,
+        business: _builtins.str = ...,
+        currency: _builtins.str = ...,
+        window_s: _builtins.int = ...,
+        pin: _builtins.str = ...,
+        handle_key: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["business", b"business", "currency", b"currency", "handle_key", b"handle_key", "pin", b"pin", "request_id", b"request_id", "window_s", b"window_s"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetRepeatRuleRequest: _TypeAlias = SetRepeatRuleRequest  # noqa: Y015

@@ -105,6 +105,36 @@ class PaymentsServiceStub:
                 request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetLanguagesRequest.SerializeToString,
                 response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetLanguagesResponse.FromString,
                 _registered_method=True)
+        self.GetProfiles = channel.unary_unary(
+                '/kibubu.payments.v1.PaymentsService/GetProfiles',
+                request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetProfilesRequest.SerializeToString,
+                response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetProfilesResponse.FromString,
+                _registered_method=True)
+        self.GetHabits = channel.unary_unary(
+                '/kibubu.payments.v1.PaymentsService/GetHabits',
+                request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetHabitsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetHabitsResponse.FromString,
+                _registered_method=True)
+        self.ForgetBiller = channel.unary_unary(
+                '/kibubu.payments.v1.PaymentsService/ForgetBiller',
+                request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.ForgetBillerRequest.SerializeToString,
+                response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.OwnAccountResponse.FromString,
+                _registered_method=True)
+        self.IdentifyNumbers = channel.unary_unary(
+                '/kibubu.payments.v1.PaymentsService/IdentifyNumbers',
+                request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.IdentifyNumbersRequest.SerializeToString,
+                response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.IdentifyNumbersResponse.FromString,
+                _registered_method=True)
+        self.DisputeReversal = channel.unary_unary(
+                '/kibubu.payments.v1.PaymentsService/DisputeReversal',
+                request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.DisputeReversalRequest.SerializeToString,
+                response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.DisputeReversalResponse.FromString,
+                _registered_method=True)
+        self.SetRepeatRule = channel.unary_unary(
+                '/kibubu.payments.v1.PaymentsService/SetRepeatRule',
+                request_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.SetRepeatRuleRequest.SerializeToString,
+                response_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.OwnAccountResponse.FromString,
+                _registered_method=True)
 
 
 class PaymentsServiceServicer:
@@ -208,6 +238,48 @@ class PaymentsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetProfiles(self, request, context):
+        """What a first screen needs, of many phones, in order. Like a language, it may be a moment old.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetHabits(self, request, context):
+        """Whom phones pay often, in order. Needs no PIN: the same phone has it all by SMS.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ForgetBiller(self, request, context):
+        """Takes a biller's account number off a phone's list. Idempotent.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def IdentifyNumbers(self, request, context):
+        """What the numbers are that people have typed, in order, before there is an amount to quote.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DisputeReversal(self, request, context):
+        """"No, it is mine", by whose money a reversal has reserved. Nothing moves, so it needs no PIN. Idempotent.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SetRepeatRule(self, request, context):
+        """A business or an agent has its own payments refused where they repeat one of the last minutes.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_PaymentsServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -280,6 +352,36 @@ def add_PaymentsServiceServicer_to_server(servicer, server):
                     servicer.GetLanguages,
                     request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetLanguagesRequest.FromString,
                     response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetLanguagesResponse.SerializeToString,
+            ),
+            'GetProfiles': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetProfiles,
+                    request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetProfilesRequest.FromString,
+                    response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetProfilesResponse.SerializeToString,
+            ),
+            'GetHabits': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetHabits,
+                    request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetHabitsRequest.FromString,
+                    response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.GetHabitsResponse.SerializeToString,
+            ),
+            'ForgetBiller': grpc.unary_unary_rpc_method_handler(
+                    servicer.ForgetBiller,
+                    request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.ForgetBillerRequest.FromString,
+                    response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.OwnAccountResponse.SerializeToString,
+            ),
+            'IdentifyNumbers': grpc.unary_unary_rpc_method_handler(
+                    servicer.IdentifyNumbers,
+                    request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.IdentifyNumbersRequest.FromString,
+                    response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.IdentifyNumbersResponse.SerializeToString,
+            ),
+            'DisputeReversal': grpc.unary_unary_rpc_method_handler(
+                    servicer.DisputeReversal,
+                    request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.DisputeReversalRequest.FromString,
+                    response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.DisputeReversalResponse.SerializeToString,
+            ),
+            'SetRepeatRule': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetRepeatRule,
+                    request_deserializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.SetRepeatRuleRequest.FromString,
+                    response_serializer=kibubu_dot_payments_dot_v1_dot_payments__pb2.OwnAccountResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -661,6 +763,168 @@ class PaymentsService:
             '/kibubu.payments.v1.PaymentsService/GetLanguages',
             kibubu_dot_payments_dot_v1_dot_payments__pb2.GetLanguagesRequest.SerializeToString,
             kibubu_dot_payments_dot_v1_dot_payments__pb2.GetLanguagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetProfiles(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.payments.v1.PaymentsService/GetProfiles',
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.GetProfilesRequest.SerializeToString,
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.GetProfilesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetHabits(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.payments.v1.PaymentsService/GetHabits',
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.GetHabitsRequest.SerializeToString,
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.GetHabitsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ForgetBiller(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.payments.v1.PaymentsService/ForgetBiller',
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.ForgetBillerRequest.SerializeToString,
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.OwnAccountResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def IdentifyNumbers(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.payments.v1.PaymentsService/IdentifyNumbers',
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.IdentifyNumbersRequest.SerializeToString,
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.IdentifyNumbersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DisputeReversal(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.payments.v1.PaymentsService/DisputeReversal',
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.DisputeReversalRequest.SerializeToString,
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.DisputeReversalResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetRepeatRule(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.payments.v1.PaymentsService/SetRepeatRule',
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.SetRepeatRuleRequest.SerializeToString,
+            kibubu_dot_payments_dot_v1_dot_payments__pb2.OwnAccountResponse.FromString,
             options,
             channel_credentials,
             insecure,

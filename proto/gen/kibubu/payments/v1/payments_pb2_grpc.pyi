@@ -61,6 +61,18 @@ class PaymentsServiceStub:
     GetLanguage: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetLanguageRequest, _payments_pb2.GetLanguageResponse]
     GetLanguages: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetLanguagesRequest, _payments_pb2.GetLanguagesResponse]
     """of many customers, in order"""
+    GetProfiles: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetProfilesRequest, _payments_pb2.GetProfilesResponse]
+    """What a first screen needs, of many phones, in order. Like a language, it may be a moment old."""
+    GetHabits: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetHabitsRequest, _payments_pb2.GetHabitsResponse]
+    """Whom phones pay often, in order. Needs no PIN: the same phone has it all by SMS."""
+    ForgetBiller: _grpc.UnaryUnaryMultiCallable[_payments_pb2.ForgetBillerRequest, _payments_pb2.OwnAccountResponse]
+    """Takes a biller's account number off a phone's list. Idempotent."""
+    IdentifyNumbers: _grpc.UnaryUnaryMultiCallable[_payments_pb2.IdentifyNumbersRequest, _payments_pb2.IdentifyNumbersResponse]
+    """What the numbers are that people have typed, in order, before there is an amount to quote."""
+    DisputeReversal: _grpc.UnaryUnaryMultiCallable[_payments_pb2.DisputeReversalRequest, _payments_pb2.DisputeReversalResponse]
+    """"No, it is mine", by whose money a reversal has reserved. Nothing moves, so it needs no PIN. Idempotent."""
+    SetRepeatRule: _grpc.UnaryUnaryMultiCallable[_payments_pb2.SetRepeatRuleRequest, _payments_pb2.OwnAccountResponse]
+    """A business or an agent has its own payments refused where they repeat one of the last minutes."""
 
 @_typing.type_check_only
 class PaymentsServiceAsyncStub(PaymentsServiceStub):
@@ -95,6 +107,18 @@ class PaymentsServiceAsyncStub(PaymentsServiceStub):
     GetLanguage: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetLanguageRequest, _payments_pb2.GetLanguageResponse]  # type: ignore[assignment]
     GetLanguages: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetLanguagesRequest, _payments_pb2.GetLanguagesResponse]  # type: ignore[assignment]
     """of many customers, in order"""
+    GetProfiles: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetProfilesRequest, _payments_pb2.GetProfilesResponse]  # type: ignore[assignment]
+    """What a first screen needs, of many phones, in order. Like a language, it may be a moment old."""
+    GetHabits: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetHabitsRequest, _payments_pb2.GetHabitsResponse]  # type: ignore[assignment]
+    """Whom phones pay often, in order. Needs no PIN: the same phone has it all by SMS."""
+    ForgetBiller: _aio.UnaryUnaryMultiCallable[_payments_pb2.ForgetBillerRequest, _payments_pb2.OwnAccountResponse]  # type: ignore[assignment]
+    """Takes a biller's account number off a phone's list. Idempotent."""
+    IdentifyNumbers: _aio.UnaryUnaryMultiCallable[_payments_pb2.IdentifyNumbersRequest, _payments_pb2.IdentifyNumbersResponse]  # type: ignore[assignment]
+    """What the numbers are that people have typed, in order, before there is an amount to quote."""
+    DisputeReversal: _aio.UnaryUnaryMultiCallable[_payments_pb2.DisputeReversalRequest, _payments_pb2.DisputeReversalResponse]  # type: ignore[assignment]
+    """"No, it is mine", by whose money a reversal has reserved. Nothing moves, so it needs no PIN. Idempotent."""
+    SetRepeatRule: _aio.UnaryUnaryMultiCallable[_payments_pb2.SetRepeatRuleRequest, _payments_pb2.OwnAccountResponse]  # type: ignore[assignment]
+    """A business or an agent has its own payments refused where they repeat one of the last minutes."""
 
 class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
     """What a person does. A payment becomes linked transfers: principal, fee, excise duty; all or none."""
@@ -210,6 +234,54 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.GetLanguagesResponse, _abc.Awaitable[_payments_pb2.GetLanguagesResponse]]:
         """of many customers, in order"""
+
+    @_abc_1.abstractmethod
+    def GetProfiles(
+        self,
+        request: _payments_pb2.GetProfilesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_payments_pb2.GetProfilesResponse, _abc.Awaitable[_payments_pb2.GetProfilesResponse]]:
+        """What a first screen needs, of many phones, in order. Like a language, it may be a moment old."""
+
+    @_abc_1.abstractmethod
+    def GetHabits(
+        self,
+        request: _payments_pb2.GetHabitsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_payments_pb2.GetHabitsResponse, _abc.Awaitable[_payments_pb2.GetHabitsResponse]]:
+        """Whom phones pay often, in order. Needs no PIN: the same phone has it all by SMS."""
+
+    @_abc_1.abstractmethod
+    def ForgetBiller(
+        self,
+        request: _payments_pb2.ForgetBillerRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_payments_pb2.OwnAccountResponse, _abc.Awaitable[_payments_pb2.OwnAccountResponse]]:
+        """Takes a biller's account number off a phone's list. Idempotent."""
+
+    @_abc_1.abstractmethod
+    def IdentifyNumbers(
+        self,
+        request: _payments_pb2.IdentifyNumbersRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_payments_pb2.IdentifyNumbersResponse, _abc.Awaitable[_payments_pb2.IdentifyNumbersResponse]]:
+        """What the numbers are that people have typed, in order, before there is an amount to quote."""
+
+    @_abc_1.abstractmethod
+    def DisputeReversal(
+        self,
+        request: _payments_pb2.DisputeReversalRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_payments_pb2.DisputeReversalResponse, _abc.Awaitable[_payments_pb2.DisputeReversalResponse]]:
+        """"No, it is mine", by whose money a reversal has reserved. Nothing moves, so it needs no PIN. Idempotent."""
+
+    @_abc_1.abstractmethod
+    def SetRepeatRule(
+        self,
+        request: _payments_pb2.SetRepeatRuleRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_payments_pb2.OwnAccountResponse, _abc.Awaitable[_payments_pb2.OwnAccountResponse]]:
+        """A business or an agent has its own payments refused where they repeat one of the last minutes."""
 
 def add_PaymentsServiceServicer_to_server(servicer: PaymentsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 

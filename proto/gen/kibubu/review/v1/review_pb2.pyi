@@ -584,6 +584,8 @@ class Reversal(_message.Message):
     ASKED_TIME_NS_FIELD_NUMBER: _builtins.int
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
     MAKER_FIELD_NUMBER: _builtins.int
+    DISPUTE_TIME_NS_FIELD_NUMBER: _builtins.int
+    FEE_MINOR_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     """of the reversal"""
     original_payment_id: _builtins.bytes
@@ -593,6 +595,10 @@ class Reversal(_message.Message):
     expire_time_ns: _builtins.int
     maker: _builtins.str
     """the operator who proposed it; empty = the payer asked"""
+    dispute_time_ns: _builtins.int
+    """when the receiver said "No, it is mine"; 0 = has not"""
+    fee_minor: _builtins.int
+    """what the payer gets back of the fee, beside the amount"""
     @_builtins.property
     def receiver(self) -> Global___Party:
         """whose money is reserved"""
@@ -613,10 +619,12 @@ class Reversal(_message.Message):
         asked_time_ns: _builtins.int = ...,
         expire_time_ns: _builtins.int = ...,
         maker: _builtins.str = ...,
+        dispute_time_ns: _builtins.int = ...,
+        fee_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["payer", b"payer", "receiver", b"receiver"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "asked_time_ns", b"asked_time_ns", "currency", b"currency", "expire_time_ns", b"expire_time_ns", "maker", b"maker", "original_payment_id", b"original_payment_id", "payer", b"payer", "payment_id", b"payment_id", "receiver", b"receiver"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "asked_time_ns", b"asked_time_ns", "currency", b"currency", "dispute_time_ns", b"dispute_time_ns", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "maker", b"maker", "original_payment_id", b"original_payment_id", "payer", b"payer", "payment_id", b"payment_id", "receiver", b"receiver"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -727,7 +735,7 @@ class DecideReversalRequest(_message.Message):
     VERDICT_FIELD_NUMBER: _builtins.int
     APPROVER_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
-    """of the reversal"""
+    """of the reversal; or of the original, unless several reversals of it wait"""
     verdict: Global___Verdict.ValueType
     """release = the payer gets the money back; refuse = it stays with the receiver"""
     approver: _builtins.str

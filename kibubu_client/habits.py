@@ -1,0 +1,66 @@
+"""What a menu asks around a payment: who dials, whom they pay often, what a typed number is."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+
+from kibubu.payments.v1 import payments_pb2 as p
+
+from kibubu_client.batching import DueBatcher
+from kibubu_client.calls import Calls
+from kibubu_client.channels import TlsFiles
+from kibubu_client.payments import PAYMENTS_IN_CALL_MAX, READ_CALLS_IN_FLIGHT_MAX
+
+HABITS_IN_CALL_MAX = 64
+
+
+class HabitCalls(Calls):
+    """Reads share their call with others. A node of an earlier release knows none of these: InvalidRequestError."""
+
+    def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
+        super().__init__(addresses, tls, deadline_s=deadline_s)
+        self._profiles = DueBatcher[p.Phone, p.Profile](
+            self._send_profiles, weight_max=PAYMENTS_IN_CALL_MAX, in_flight_max=READ_CALLS_IN_FLIGHT_MAX
+        )
+        self._habits = DueBatcher[p.HabitsQuery, p.Habits](
+            self._send_habits, weight_max=HABITS_IN_CALL_MAX, in_flight_max=READ_CALLS_IN_FLIGHT_MAX
+        )
+        self._numbers = DueBatcher[p.TypedNumber, p.NumberIdentity](
+            self._send_numbers, weight_max=PAYMENTS_IN_CALL_MAX, in_flight_max=READ_CALLS_IN_FLIGHT_MAX
+        )
+        self._batchers += [self._profiles, self._habits, self._numbers]
+
+    async def profile(self, msisdn: str, currency: str, *, deadline_s: float | None = None) -> p.Profile:
+        end_s = time.monotonic() + (self._deadline_s if deadline_s is None else deadline_s)
+        return await self._profiles.submit(p.Phone(msisdn=msisdn, currency=currency), end_s)
+
+    async def _send_profiles(self, phones: list[p.Phone], left_s: float) -> list[p.Profile]:
+        return list((await self._payment("GetProfiles", p.GetProfilesRequest(phones=phones), left_s)).profiles)
+
+    async def habits(self, msisdn: str, currency: str, as_of_ns: int = 0) -> p.Habits:
+        query = p.HabitsQuery(msisdn=msisdn, currency=currency, as_of_ns=as_of_ns)
+        return await self._habits.submit(query, time.monotonic() + self._deadline_s)
+
+    async def _send_habits(self, queries: list[p.HabitsQuery], left_s: float) -> list[p.Habits]:
+        return list((await self._payment("GetHabits", p.GetHabitsRequest(queries=queries), left_s)).habits)
+
+    async def identify(self, number: str, currency: str) -> p.NumberIdentity:
+        typed = p.TypedNumber(number=number, currency=currency)
+        return await self._numbers.submit(typed, time.monotonic() + self._deadline_s)
+
+    async def _send_numbers(self, numbers: list[p.TypedNumber], left_s: float) -> list[p.NumberIdentity]:
+        response = await self._payment("IdentifyNumbers", p.IdentifyNumbersRequest(numbers=numbers), left_s)
+        return list(response.identities)
+
+    async def forget_biller(self, request: p.ForgetBillerRequest) -> p.OwnAccountResponse:
+        response: p.OwnAccountResponse = await self._payment("ForgetBiller", request)
+        return response
+
+    async def dispute_reversal(self, request: p.DisputeReversalRequest) -> p.DisputeReversalResponse:
+        response: p.DisputeReversalResponse = await self._payment("DisputeReversal", request)
+        return response
+
+    async def set_repeat_rule(self, request: p.SetRepeatRuleRequest) -> p.OwnAccountResponse:
+        response: p.OwnAccountResponse = await self._payment("SetRepeatRule", request)
+        return response
