@@ -33,6 +33,13 @@ class _AccountChangeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Account
     """by an operator, to a temporary one"""
     ACCOUNT_CHANGE_BLOCKED: _AccountChange.ValueType  # 3
     """with the PIN, from whatever phone"""
+    ACCOUNT_CHANGE_REGISTERED: _AccountChange.ValueType  # 10
+    """by an agent; there is no account until this phone has chosen a PIN"""
+    ACCOUNT_CHANGE_OPENED: _AccountChange.ValueType  # 11
+    """with its first PIN"""
+    ACCOUNT_CHANGE_PIN_RESET_ASKED: _AccountChange.ValueType  # 12
+    """by ID number; until the new PIN is chosen it can be cancelled"""
+    ACCOUNT_CHANGE_PIN_RESET_CANCELLED: _AccountChange.ValueType  # 13
 
 class AccountChange(_AccountChange, metaclass=_AccountChangeEnumTypeWrapper): ...
 
@@ -42,6 +49,13 @@ ACCOUNT_CHANGE_PIN_RESET: AccountChange.ValueType  # 2
 """by an operator, to a temporary one"""
 ACCOUNT_CHANGE_BLOCKED: AccountChange.ValueType  # 3
 """with the PIN, from whatever phone"""
+ACCOUNT_CHANGE_REGISTERED: AccountChange.ValueType  # 10
+"""by an agent; there is no account until this phone has chosen a PIN"""
+ACCOUNT_CHANGE_OPENED: AccountChange.ValueType  # 11
+"""with its first PIN"""
+ACCOUNT_CHANGE_PIN_RESET_ASKED: AccountChange.ValueType  # 12
+"""by ID number; until the new PIN is chosen it can be cancelled"""
+ACCOUNT_CHANGE_PIN_RESET_CANCELLED: AccountChange.ValueType  # 13
 Global___AccountChange: _TypeAlias = AccountChange  # noqa: Y015
 
 class _PaymentState:
@@ -220,12 +234,18 @@ class AccountEvent(_message.Message):
     CHANGE_FIELD_NUMBER: _builtins.int
     MSISDN_FIELD_NUMBER: _builtins.int
     LANGUAGE_FIELD_NUMBER: _builtins.int
+    DUE_TIME_NS_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
     account_number: _builtins.int
     change: Global___AccountChange.ValueType
     msisdn: _builtins.str
     """empty = it has no phone"""
     language: _builtins.str
     """empty = none chosen"""
+    due_time_ns: _builtins.int
+    """when a registration expires, or the wait for a new PIN ends"""
+    currency: _builtins.str
+    """with due_time_ns: it says whose clock to tell it by"""
     def __init__(
         self,
         *,
@@ -233,10 +253,12 @@ class AccountEvent(_message.Message):
         change: Global___AccountChange.ValueType = ...,
         msisdn: _builtins.str = ...,
         language: _builtins.str = ...,
+        due_time_ns: _builtins.int = ...,
+        currency: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "change", b"change", "language", b"language", "msisdn", b"msisdn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "change", b"change", "currency", b"currency", "due_time_ns", b"due_time_ns", "language", b"language", "msisdn", b"msisdn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
