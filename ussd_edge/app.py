@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -48,6 +48,7 @@ class GatewaySettings:
     access: Access = field(default_factory=Access)
     steps_per_second_max: int = GATEWAY_STEPS_PER_SECOND_MAX
     answer_ms_max: int = ANSWER_MS_MAX  # the gateway's own patience, less what the network takes
+    screen_septets_max: int = 0  # 0 = the provider's own
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +86,12 @@ class UssdApp:
         self._phone = phone if settings.browser_phone else None
         self._open: tuple[Client, SessionStore, Steps] | None = None
         self._readiness: Readiness | None = None
+        self._gateways = {
+            name: replace(
+                GATEWAYS[name], screen_septets_max=one.screen_septets_max or GATEWAYS[name].screen_septets_max
+            )
+            for name, one in settings.gateways.items()
+        }
         self._gateway_rates = {
             name: RateLimit(one.steps_per_second_max, 1.0, keys_max=1) for name, one in settings.gateways.items()
         }
@@ -130,7 +137,7 @@ class UssdApp:
     async def _serve(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         method, path = scope["method"], scope["path"]
         name, slash, rest = path.removeprefix(PREFIX).partition("/")
-        gateway = GATEWAYS.get(name) if path.startswith(PREFIX) and name in self._settings.gateways else None
+        gateway = self._gateways.get(name) if path.startswith(PREFIX) else None
         if path == "/livez" and method == "GET":
             await _respond(send, 200, b"ok")
         elif path == "/healthz" and method == "GET":

@@ -37,8 +37,10 @@ from ussd_edge.limits import (
     ANSWER_MS_MOST,
     GATEWAY_STEPS_PER_SECOND_MAX,
     HANDSET_STEPS_PER_MINUTE_MAX,
+    SCREEN_SEPTETS_MIN,
 )
 from ussd_edge.menu.texts import LANGUAGES
+from ussd_edge.septets import SCREEN_SEPTETS_MAX
 from ussd_edge.sessions import SessionKeyError, load_key
 
 _Rate = Annotated[int, between(1, 1_000_000)]
@@ -66,6 +68,9 @@ class Gateway(Table, frozen=True, forbid_unknown_fields=True):
     answer_ms_max: Annotated[
         int, between(ANSWER_MS_LEAST, ANSWER_MS_MOST), "how long this gateway waits for an answer"
     ] = ANSWER_MS_MAX
+    screen_septets_max: Annotated[
+        int, between(SCREEN_SEPTETS_MIN, SCREEN_SEPTETS_MAX), "characters on a screen; without it, the provider's own"
+    ] = 0
 
 
 class Development(Table, frozen=True):
@@ -166,4 +171,4 @@ def _gateway(name: str, gateway: Gateway) -> GatewaySettings:
     is_open, is_guarded = gateway.open is True, access != Access()
     if is_open == is_guarded:
         raise ConfigError(f"{key}: needs secret_file, hmac_key_file or allow, or open = true and none of them")
-    return GatewaySettings(access, gateway.steps_per_second_max, gateway.answer_ms_max)
+    return GatewaySettings(access, gateway.steps_per_second_max, gateway.answer_ms_max, gateway.screen_septets_max)

@@ -9,6 +9,7 @@ FIELDS_MAX = 40
 SESSION_ID_CHARACTERS_MAX = 128
 TEXT_CHARACTERS_MAX = 2_000  # of what a person typed; more becomes one input that the menu finds too long
 TOKEN_CHARACTERS_MAX = 8_192  # of a gateway's ClientState
+SCREEN_SEPTETS_MIN = 120  # the smallest screen that the menu is made for
 
 # What a session may hold.
 INPUTS_MAX = 40

@@ -41,7 +41,7 @@ from ussd_edge.places import Place, chosen
 from ussd_edge.promises import Promises
 from ussd_edge.sessions import EVER_MS, Dropped, Kept, Origin, Sealer, store_key
 from ussd_edge.step_ids import StepIds
-from ussd_edge.store import SessionStore, StoreDownError
+from ussd_edge.store import Found, SessionStore, StoreDownError
 
 _OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, "error"})  # the session stays resumable, to learn the real outcome
 
@@ -128,12 +128,17 @@ class Steps:
             return await self._whole(gateway, step)
         if step.phase is Phase.BEGIN:
             return await self._begun(gateway, step)
-        kept = self._carried(gateway, step) if gateway.carries_token else await self._stored(gateway, step)
+        context = _context(gateway, step)
+        found = Found(step.token) if gateway.carries_token else await self._store.get_session(store_key(*context))
+        kept = self._opened(found.value, context, SESSION_S_MAX)
         if step.tail is not None and (kept is None or kept.ended or not (kept.inputs or kept.offered)):
             return await self._begun(gateway, step)  # a gateway that does not say which request is the first
+        if found.may_be_stale and (kept is None or kept.ended):
+            return await self._begun(gateway, step)  # a fail-over may have lost this session's first screen
         if kept is None:
             return None
-        typed = () if self._is_replay(kept, step.inputs[0]) else step.inputs
+        # After a fail-over the phone may be answering a later screen than the one kept, so that one is shown again.
+        typed = () if found.may_be_stale or self._is_replay(kept, step.inputs[0]) else step.inputs
         return Place(kept.origin, kept.inputs + typed, kept.offered)
 
     async def _whole(self, gateway: Gateway, step: Step) -> Place:
@@ -275,16 +280,14 @@ class Steps:
             return None  # too late to stop it, and nothing else is left to do
         return Dropped(kept.origin, kept.inputs, kept.at_ms if kept.tried else 0)
 
-    def _carried(self, gateway: Gateway, step: Step) -> Kept | None:
-        return self._opened(step.token, _context(gateway, step), SESSION_S_MAX)
-
     async def _stored(self, gateway: Gateway, step: Step) -> Kept | None:
         context = _context(gateway, step)
         return self._opened(await self._store.get(store_key(*context)), context, SESSION_S_MAX)
 
     async def _store_session(self, gateway: Gateway, step: Step, kept: Kept) -> None:
         context = _context(gateway, step)
-        await self._store.put(store_key(*context), self._sealer.seal(kept, *context), SESSION_S_MAX)
+        put = self._store.put if step.phase is Phase.PATH or kept.ended else self._store.put_session
+        await put(store_key(*context), self._sealer.seal(kept, *context), SESSION_S_MAX)
 
     def _opened(self, sealed: str | None, context: tuple[str, ...], seconds_max: int) -> Kept | None:
         if not sealed:

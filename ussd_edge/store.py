@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from collections import OrderedDict
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from redis.asyncio import BlockingConnectionPool, Redis
 from redis.exceptions import RedisError
@@ -15,6 +15,11 @@ from ussd_edge.limits import SESSIONS_MAX, STORE_CONNECTIONS_MAX, STORE_TIMEOUT_
 
 class StoreDownError(Exception):
     """The store does not answer; nothing is known of the session."""
+
+
+class Found(NamedTuple):
+    value: str | None
+    may_be_stale: bool = False  # another server has taken over since, and may have missed the last writes
 
 
 class SessionStore(Protocol):
@@ -31,6 +36,12 @@ class SessionStore(Protocol):
         ...
 
     async def drop(self, key: str) -> None: ...
+
+    async def get_session(self, key: str) -> Found:
+        """For what a step cannot do without: this and `put_session` wait for a fail-over, until they are cancelled."""
+        ...
+
+    async def put_session(self, key: str, value: str, seconds_max: int) -> None: ...
 
     async def close(self) -> None: ...
 
@@ -62,6 +73,12 @@ class EmbeddedStore:
 
     async def drop(self, key: str) -> None:
         self._kept.pop(key, None)
+
+    async def get_session(self, key: str) -> Found:
+        return Found(await self.get(key))
+
+    async def put_session(self, key: str, value: str, seconds_max: int) -> None:
+        await self.put(key, value, seconds_max)
 
     async def close(self) -> None:
         self._kept.clear()
@@ -103,6 +120,12 @@ class RedisStore:
             await self._redis.delete(key)
         except (RedisError, OSError) as error:
             raise StoreDownError(type(error).__name__) from error
+
+    async def get_session(self, key: str) -> Found:
+        return Found(await self.get(key))
+
+    async def put_session(self, key: str, value: str, seconds_max: int) -> None:
+        await self.put(key, value, seconds_max)
 
     async def close(self) -> None:
         await self._redis.aclose()

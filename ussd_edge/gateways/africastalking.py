@@ -39,5 +39,10 @@ def render(step: Step, showing: Showing) -> Reply:
 
 
 GATEWAY = Gateway(
-    NAME, frozenset({"POST"}), parse, render, is_unique=lambda session_id: _UNIQUE.fullmatch(session_id) is not None
-)  # fmt: skip
+    NAME,
+    frozenset({"POST"}),
+    parse,
+    render,
+    is_unique=lambda session_id: _UNIQUE.fullmatch(session_id) is not None,
+    screen_septets_max=160,  # on Safaricom's network, the least of those that it serves
+)

@@ -26,4 +26,4 @@ def render(step: Step, showing: Showing) -> Reply:
     return json_reply({"message": showing.text, "ussdServiceOp": _END if showing.ends else _ASK})
 
 
-GATEWAY = Gateway(NAME, frozenset({"POST"}), parse, render)
+GATEWAY = Gateway(NAME, frozenset({"POST"}), parse, render, screen_septets_max=160)

@@ -29,4 +29,4 @@ def render(step: Step, showing: Showing) -> Reply:
     return json_reply({**step.echo, "USERDATA": "", "MSGTYPE": not showing.ends, "MSG": showing.text})
 
 
-GATEWAY = Gateway(NAME, frozenset({"POST"}), parse, render)
+GATEWAY = Gateway(NAME, frozenset({"POST"}), parse, render, screen_septets_max=120)

@@ -10,6 +10,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
+from ussd_edge.septets import SCREEN_SEPTETS_MAX
+
 SECRET_HEADER = b"x-kibubu-gateway-secret"
 
 
@@ -86,3 +88,4 @@ class Gateway:
     carries_token: bool = False
     is_unique: Callable[[str], bool] = lambda session_id: False
     numbers_come_again: bool = False
+    screen_septets_max: int = SCREEN_SEPTETS_MAX  # some providers carry less than the network does
