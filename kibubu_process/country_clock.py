@@ -7,10 +7,11 @@ on every midnight. None of these countries has summer time. Nothing here reads a
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
 
 OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX = -720, 840
 _NS, _DAY_S = 1_000_000_000, 86_400
+_EPOCH = date(1970, 1, 1).toordinal()
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -34,18 +35,21 @@ class Clock:
         return datetime.fromtimestamp(timestamp_ns // _NS, self.zone)
 
     def date_of(self, timestamp_ns: int) -> date:
-        return self.local(timestamp_ns).date()
+        return date.fromordinal(_EPOCH + self.day_number(timestamp_ns))
 
     def day_number(self, timestamp_ns: int) -> int:
         """Days since 1 January 1970."""
         return (timestamp_ns // _NS + self.offset_s) // _DAY_S
 
+    def day_start_ns(self, day_number: int) -> int:
+        return (day_number * _DAY_S - self.offset_s) * _NS
+
     def midnight_ns(self, timestamp_ns: int, days_later: int = 0) -> int:
         """The beginning of that moment's day, or of a later one."""
-        return ((self.day_number(timestamp_ns) + days_later) * _DAY_S - self.offset_s) * _NS
+        return self.day_start_ns(self.day_number(timestamp_ns) + days_later)
 
     def start_ns(self, day: date) -> int:
-        return self.timestamp_ns(datetime.combine(day, time()))
+        return self.day_start_ns(day.toordinal() - _EPOCH)
 
     def end_ns(self, day: date) -> int:
         """The first moment that is no longer of that day."""

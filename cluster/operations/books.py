@@ -9,10 +9,11 @@ from datetime import UTC, date, datetime, timedelta
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
-from node.ledger.currencies import HOME_OFFSET_MINUTES, utc_offset_s
+from kibubu_process.country_clock import HOME
+from node.ledger.currencies import clock_of_ledger
 
 PAGE_SIZE = 500
-LOCAL = timedelta(minutes=HOME_OFFSET_MINUTES)  # of the operator; an account's days are those of its currency's country
+LOCAL = timedelta(minutes=HOME.offset_minutes)  # of the operator; an account's days are those of its currency's country
 _NS = 1_000_000_000
 _PENDING, _POST, _VOID = 2, 4, 8
 
@@ -49,7 +50,7 @@ class TrialRow:
 
 
 def offset_of(ledger: int) -> timedelta:
-    return timedelta(seconds=utc_offset_s(ledger))
+    return timedelta(seconds=clock_of_ledger(ledger).offset_s)
 
 
 def day_start_ns(day: date, offset: timedelta = LOCAL) -> int:

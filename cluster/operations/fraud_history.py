@@ -85,7 +85,12 @@ class ClusterLog:
             for one in answer.accounts:
                 if one.account_number:
                     yield AccountFacts(
-                        one.account_number, one.kind, one.flags, one.overdraft_limit_minor, one.create_time_ns
+                        one.account_number,
+                        one.kind,
+                        one.flags,
+                        one.overdraft_limit_minor,
+                        one.create_time_ns,
+                        one.ledger,
                     )
 
     def labels(self) -> dict[bytes, bool]:

@@ -55,6 +55,7 @@ class AccountFacts:
     flags: int
     overdraft_limit_minor: int
     created_ns: int
+    ledger: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +98,12 @@ class Replay:
                 rows.append(features)
             self.position, self.timestamp_ns = one.position, one.timestamp_ns
         return np.concatenate(paid), np.concatenate(rows)
+
+    def learn_currencies(self) -> None:
+        """Of accounts that release 0.1.0 has met, which did not note them."""
+        unknown = np.flatnonzero((self.columns[:, f.CREATED] != 0) & (self.columns[:, f.LEDGER] == 0))
+        for facts in self.facts_of(unknown.tolist()) if len(unknown) else ():
+            self.columns[facts.number, f.LEDGER] = facts.ledger
 
     def _entry(self, one: LogEntry) -> tuple[Records, npt.NDArray[np.float32]]:
         opened = decode_entry(one.entry)
@@ -188,7 +195,7 @@ class Replay:
             self._reserve(facts.number)
             row = self.columns[facts.number]
             row[f.KIND], row[f.FLAGS], row[f.OVERDRAFT] = facts.kind, facts.flags, facts.overdraft_limit_minor
-            row[f.CREATED] = facts.created_ns
+            row[f.CREATED], row[f.LEDGER] = facts.created_ns, facts.ledger
             if facts.created_ns in self.born_with_pin and not row[f.PIN_SET]:
                 row[f.PIN_SET] = facts.created_ns
 

@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from fraud.compiled import njit
 from fraud.ledger.replay import PAID, FactsOf, LogEntry, Replay
 from fraud.paysim.errors import DataError
 from fraud.simulate.replay import History
@@ -23,6 +24,7 @@ PART_ROWS = 200_000
 PAYMENTS_MAX = 4_000_000  # that a training looks at: the newest; older ones still count in the features
 STATE, ARRAYS = "state.json", "state-{}.npz"
 DAY_NS = 86_400_000_000_000
+_HOUR = f.FEATURE_NAMES.index("hour_of_day")
 _SCHEMA = pa.schema(
     [(name, pa.from_numpy_dtype(PAID[name])) for name in PAID.names or ()]
     + [("f_" + name, pa.float32()) for name in f.FEATURE_NAMES]
@@ -54,6 +56,7 @@ class HistoryFolder:
         self.replay.position, self.replay.timestamp_ns = state["position"], state["timestamp_ns"]
         self.replay.columns, self.replay.born_with_pin = columns, set(pins.tolist())
         self.replay.pending = {row[0]: (row[1], row[2], row[3]) for row in pending.tolist()}
+        self.replay.learn_currencies()
 
     def follow(self, pages: Iterable[list[LogEntry]]) -> int:
         """Take the log's pages in, from `replay.position` + 1 on; returns how many payments were new."""
@@ -111,6 +114,7 @@ class HistoryFolder:
         fraud = np.array([one is True for one in known_labels])
         kept = np.flatnonzero((paid["held"] == 0) | np.array([one is not None for one in known_labels]))
         paid, rows, fraud = paid[kept], rows[kept], fraud[kept]
+        _set_local_hours(rows, self.replay.columns[paid["payer"], f.LEDGER], paid["time_ns"].copy())
         return History(
             features=rows,
             typology=np.where(fraud, int(Typology.FOUND), 0).astype(np.int8),
@@ -134,3 +138,10 @@ class HistoryFolder:
             if count >= PAYMENTS_MAX:
                 break
         return np.concatenate(paid)[-PAYMENTS_MAX:], np.concatenate(rows)[-PAYMENTS_MAX:]
+
+
+@njit
+def _set_local_hours(rows: Any, ledgers: Any, times_ns: Any) -> None:
+    """Parts that release 0.1.0 wrote have Nairobi's hour in every currency."""
+    for i in range(len(rows)):
+        rows[i, _HOUR] = f.local_hour(ledgers[i], times_ns[i])

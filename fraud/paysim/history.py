@@ -6,6 +6,7 @@ One step is one hour; the rows of a step share its time-stamp and come in an ord
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import date
 from typing import Any
 
 import numpy as np
@@ -15,11 +16,12 @@ from fraud.compiled import njit
 from fraud.paysim import features as extra
 from fraud.paysim.memory import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, WAYS, find, peek
 from fraud.paysim.reading import CASH_IN, TRANSFER, Block
+from kibubu_process.country_clock import HOME
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind, Column
 from node.ledger.statuses import TransferCode
 
-START_NS = 1_767_225_600_000_000_000 - f.UTC_OFFSET_H * f.HOUR_NS  # so that step 0 is midnight to the node's code
+START_NS = HOME.start_ns(date(2026, 1, 1))  # so that step 0 is midnight to the node's code
 FEATURE_NAMES = f.FEATURE_NAMES + extra.NAMES
 FEATURE_COUNT = len(FEATURE_NAMES)
 CUSTOMER, TILL, PRINCIPAL = int(AccountKind.CUSTOMER), int(AccountKind.TILL), int(TransferCode.PRINCIPAL)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from kibubu.review.v1 import review_pb2
@@ -11,8 +10,8 @@ from kibubu.review.v1 import review_pb2
 from fraud.review_page import pictures
 from fraud.review_page.logins import Login
 from fraud.words import ANSWERS, WORDS, words_of_question
+from kibubu_process.country_clock import clock_of
 from node.ledger.currencies import CURRENCIES
-from node.ledger.features import UTC_OFFSET_H
 
 COMMENT_BYTES_MAX = 500
 ROWS_MAX = 12  # of an account's payments; the picture shows all that came
@@ -51,10 +50,9 @@ def _amount(amount_minor: int, currency: str) -> str:
     return known.text(amount_minor) if known is not None else f"{amount_minor:,} minor units"
 
 
-def _time(timestamp_ns: int) -> str:
-    """Local, as in texts and statements, and as the model takes the hour."""
-    local = datetime.fromtimestamp(timestamp_ns // 1_000_000_000, UTC) + timedelta(hours=UTC_OFFSET_H)
-    return f"{local:%Y-%m-%d %H:%M:%S}"
+def _time(timestamp_ns: int, currency: str) -> str:
+    """In the currency's country, as in texts and statements, and as the model takes the hour."""
+    return f"{clock_of(currency).local(timestamp_ns):%Y-%m-%d %H:%M:%S}"
 
 
 _TEMPLATES = Environment(

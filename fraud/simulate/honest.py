@@ -15,6 +15,7 @@ from fraud.simulate.town import (
     AIRTIME,
     BILL,
     DAY_NS,
+    FIRST_MIDNIGHT_NS,
     FUNDING,
     HOUR_NS,
     MINUTE_NS,
@@ -29,7 +30,6 @@ from fraud.simulate.town import (
     Town,
     rounded,
 )  # fmt: skip
-from node.ledger import features as f
 
 PAYMENTS_PER_DAY = 17.5 / 30  # an account (GSMA 2024)
 ONE_BY_ONE, TRIPS = 0.76, 0.04  # of these: so many alone, and so many trips of several payments each
@@ -58,7 +58,7 @@ def _occasions(town: Town, per_day: float, spread: float = 0.8) -> tuple[Ints, I
     who = np.repeat(everybody, counts)
     day = np.floor(rng.random(len(who)) * days[who - 1]).astype(np.int64)
     hour = (town.hours[town.profile[who]] < rng.random(len(who))[:, None]).sum(axis=1)
-    midnight = (start_ns[who - 1] - START_NS) // DAY_NS * DAY_NS + START_NS - f.UTC_OFFSET_H * HOUR_NS
+    midnight = (start_ns[who - 1] - START_NS) // DAY_NS * DAY_NS + FIRST_MIDNIGHT_NS
     at_ns = midnight + day * DAY_NS + hour * HOUR_NS + rng.integers(0, HOUR_NS, len(who))
     lives = at_ns > start_ns[who - 1]
     return who[lives], at_ns[lives]

@@ -14,7 +14,7 @@ import numpy.typing as npt
 
 from fraud.compiled import njit
 from fraud.simulate import crimes, honest
-from fraud.simulate.town import AIRTIME, FUNDING, OF_LAST_IN, PIN_RESET, SHARE, Ints, Town, found
+from fraud.simulate.town import AIRTIME, CURRENCY, FUNDING, OF_LAST_IN, PIN_RESET, SHARE, Ints, Town, found
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
 from node.ledger.statuses import TransferCode
@@ -83,7 +83,7 @@ def simulate_in_parts(customers: int, days: int, seed: int, on_progress: OnProgr
 
 def accounts_of(town: Town) -> Ints:
     columns = np.zeros((town.issuer + 1, COLUMN_COUNT), dtype=np.int64)
-    columns[:, f.LEDGER] = 404
+    columns[:, f.LEDGER] = CURRENCY.number
     columns[:, CREATED] = town.joined_ns
     columns[1 : town.customers + 1, KIND] = CUSTOMER
     columns[1 : town.customers + 1, PIN_SET] = town.joined_ns[1 : town.customers + 1]

@@ -14,10 +14,13 @@ import numpy as np
 import numpy.typing as npt
 
 from node.ledger import features as f
+from node.ledger.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind
 
+CURRENCY = CURRENCIES["KES"]
 START_NS = 1_767_225_600_000_000_000  # 2026-01-01 00:00 UTC
 HOUR_NS, DAY_NS, MINUTE_NS, SECOND_NS = f.HOUR_NS, 24 * f.HOUR_NS, 60_000_000_000, 1_000_000_000
+FIRST_MIDNIGHT_NS = CURRENCY.clock.midnight_ns(START_NS)
 CUSTOMERS_MIN, DAYS_MIN = 200, 10
 # Share of payments by hour of the day, local time (PaySim's aggregates of a real operator).
 HOUR_SHARE = np.array(
@@ -101,13 +104,13 @@ class Town:
     def moment(self, first_day: float = 3.0) -> int:
         """Any moment from a day on, at the hours of the town."""
         day = int(self.rng.uniform(first_day, self.days))
-        hour = int(self.rng.choice(24, p=HOUR_SHARE)) - f.UTC_OFFSET_H
-        return START_NS + day * DAY_NS + hour * HOUR_NS + int(self.rng.integers(0, HOUR_NS))
+        hour = int(self.rng.choice(24, p=HOUR_SHARE))
+        return FIRST_MIDNIGHT_NS + day * DAY_NS + hour * HOUR_NS + int(self.rng.integers(0, HOUR_NS))
 
     @staticmethod
     def local_ns(day: Any, hour: Any) -> Any:
         """The moment at which this hour of this day (from 0) begins on the town's clocks."""
-        return START_NS + (np.asarray(day, np.int64) * 24 + hour - f.UTC_OFFSET_H) * HOUR_NS
+        return FIRST_MIDNIGHT_NS + (np.asarray(day, np.int64) * 24 + hour) * HOUR_NS
 
     def customer(self) -> int:
         return int(self.rng.integers(1, self.customers + 1))

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from kibubu_process import country_clock
 from kibubu_process.kernel_cache import KernelCache, importers
 
 _LEDGER = Path(__file__).parent
-SOURCES = sorted({*_LEDGER.glob("*.py"), *importers(_LEDGER.parent, __name__)})
+SOURCES = [*sorted({*_LEDGER.glob("*.py"), *importers(_LEDGER.parent, __name__)}), Path(country_clock.__file__)]
 """Every file that has a kernel, or something that is compiled into one."""
 
 cache = KernelCache(SOURCES)

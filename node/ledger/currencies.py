@@ -1,12 +1,12 @@
 """The currencies that Kibubu keeps books in: ISO 4217 letters, number and exponent. The number is the ledger. With each
-goes the time of its country, by which the days of its books end."""
+goes the clock of its country, by which the days of its books end."""
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
 
-HOME_OFFSET_MINUTES = 180  # East Africa, ahead of UTC; also for money of no country here
+from kibubu_process.country_clock import HOME, Clock, clock_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,7 +14,10 @@ class Currency:
     letters: str
     number: int
     exponent: int  # decimals of the unit: a shilling of Uganda has no cents
-    utc_offset_minutes: int = HOME_OFFSET_MINUTES  # never changed: stored days (closings.py) ended by it
+
+    @property
+    def clock(self) -> Clock:
+        return clock_of(self.letters)
 
     @property
     def minor_per_unit(self) -> int:
@@ -47,22 +50,22 @@ CURRENCIES = {
         Currency("KES", 404, 2),
         Currency("UGX", 800, 0),
         Currency("TZS", 834, 2),
-        Currency("NGN", 566, 2, 60),
-        Currency("ZAR", 710, 2, 120),
+        Currency("NGN", 566, 2),
+        Currency("ZAR", 710, 2),
         Currency("USD", 840, 2),
-        Currency("GHS", 936, 2, 0),
-        Currency("RWF", 646, 0, 120),
-        Currency("ZMW", 967, 2, 120),
-        Currency("MWK", 454, 2, 120),
-        Currency("MZN", 943, 2, 120),
-        Currency("LSL", 426, 2, 120),
-        Currency("SZL", 748, 2, 120),
+        Currency("GHS", 936, 2),
+        Currency("RWF", 646, 0),
+        Currency("ZMW", 967, 2),
+        Currency("MWK", 454, 2),
+        Currency("MZN", 943, 2),
+        Currency("LSL", 426, 2),
+        Currency("SZL", 748, 2),
         Currency("EUR", 978, 2),
     )
 }
 BY_NUMBER = {one.number: one for one in CURRENCIES.values()}
 
 
-def utc_offset_s(ledger: int) -> int:
+def clock_of_ledger(ledger: int) -> Clock:
     currency = BY_NUMBER.get(ledger)
-    return 60 * (currency.utc_offset_minutes if currency is not None else HOME_OFFSET_MINUTES)
+    return currency.clock if currency is not None else HOME

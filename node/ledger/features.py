@@ -16,6 +16,7 @@ import numpy as np
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.compiled import inlined, njit
+from node.ledger.currencies import BY_NUMBER, clock_of_ledger
 from node.ledger.statuses import TransferCode
 
 FEATURE_NAMES: tuple[str, ...] = (
@@ -85,7 +86,8 @@ AMOUNT_MAX = 1 << 40  # larger amounts count as this, so that no sum can overflo
 _KEEP = (65_536, 55_109, 46_341, 38_968)  # 2^16 * 2^(-k/4)
 KEEP = np.array(_KEEP, dtype=np.int64)
 HOUR_NS = 3_600_000_000_000
-UTC_OFFSET_H = 3  # of the hour features only
+_OFFSETS_MINUTES = np.array([clock_of_ledger(n).offset_minutes for n in range(max(BY_NUMBER) + 1)], dtype=np.int16)
+_MIDNIGHT_UTC_SLOT = 3  # a part of the stored rows' form
 FEE, EXCISE, COMMISSION = int(TransferCode.FEE), int(TransferCode.EXCISE_DUTY), int(TransferCode.COMMISSION)
 PAYEE_FEE, REVERSAL = int(TransferCode.PAYEE_FEE), int(TransferCode.REVERSAL)
 FEE_BACK, EXCISE_BACK = int(TransferCode.FEE_RETURNED), int(TransferCode.EXCISE_RETURNED)
@@ -152,8 +154,16 @@ def _meet(row: Any, ring: int, account: int) -> bool:
 
 
 @njit
-def _hour(now_ns: int) -> int:
-    return (now_ns // HOUR_NS + UTC_OFFSET_H) % 24
+def _hour_slot(now_ns: int) -> int:
+    """Which of the 24 counters in HOURS. They are a ring in which only neighbours matter, so it needs no country."""
+    return (now_ns // HOUR_NS + _MIDNIGHT_UTC_SLOT) % 24
+
+
+@njit
+def local_hour(ledger: int, now_ns: int) -> int:
+    """On the clock of the currency's country."""
+    offset_minutes = _OFFSETS_MINUTES[ledger] if 0 <= ledger < len(_OFFSETS_MINUTES) else _OFFSETS_MINUTES[0]
+    return (now_ns + offset_minutes * (HOUR_NS // 60)) // HOUR_NS % 24
 
 
 @inlined
@@ -196,7 +206,7 @@ def note_payer(payer: Any, credit_row: int, amount_minor: int, code: int, timest
         payer[NEW_PAYEES] = _sum(payer[NEW_PAYEES], ONE)
     if code == AIRTIME:
         payer[AIRTIME_SUM] = _sum(payer[AIRTIME_SUM], amount)
-    shift = 2 * _hour(timestamp_ns)
+    shift = 2 * _hour_slot(timestamp_ns)
     if (payer[HOURS] >> shift) & 3 != 3:
         payer[HOURS] += 1 << shift
 
@@ -228,9 +238,9 @@ def _ratio(a: float, b: float) -> float:
 
 
 @njit
-def _usual(hours: int, hour: int) -> float:
+def _usual(hours: int, slot: int) -> float:
     total = 0
-    for near in (hour - 1, hour, hour + 1):
+    for near in (slot - 1, slot, slot + 1):
         total += (hours >> (2 * (near % 24))) & 3
     return float(total)
 
@@ -255,7 +265,6 @@ def extract_one(
     payer: Any, payee: Any, payer_number: int, payee_number: int, amount_minor: int, kind: int, now_ns: int, out: Any
 ) -> None:
     amount = float(amount_minor)
-    hour = _hour(now_ns)
     available = _available(payer)
     out_1h = _now(payer, OUT, SUM_1H, now_ns, QUARTER_1H)
     out_1d = _now(payer, OUT, SUM_1D, now_ns, QUARTER_1D)
@@ -268,8 +277,8 @@ def extract_one(
     payee_new_payers_1d = float(faded(payee[NEW_PAYERS], _quarters(payee[IN + T], now_ns, QUARTER_1D))) / ONE
     out[0] = amount
     out[1] = kind
-    out[2] = hour
-    out[3] = _usual(payer[HOURS], hour)
+    out[2] = local_hour(payer[LEDGER], now_ns)
+    out[3] = _usual(payer[HOURS], _hour_slot(now_ns))
     out[4] = _since_s(payer[CREATED], now_ns) / 3_600.0
     out[5] = _since_s(payee[CREATED], now_ns) / 3_600.0
     out[6] = payee[KIND]

@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from kibubu_process.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
 from node.ledger import usage
 from node.ledger.currencies import CURRENCIES
 from node.ledger.history import Int64s
@@ -37,7 +38,7 @@ class Tier:
     number: int
     name: str
     ledger: int
-    utc_offset_s: int
+    clock: Clock  # as the document says, so that a replay counts the same days
     payment_minimum_minor: int
     payment_maximum_minor: int
     day_minor: int
@@ -66,8 +67,8 @@ class Tiers:
         rows[0, usage.RULES] = self.rules
         until_ns = (timestamp_ns // (DAY_S * NS) + 1) * DAY_S * NS
         for number, tier in self.by_number.items():
-            today = (timestamp_ns // NS + tier.utc_offset_s) // DAY_S
-            until_ns = min(until_ns, ((today + 1) * DAY_S - tier.utc_offset_s) * NS)
+            today = tier.clock.day_number(timestamp_ns)
+            until_ns = min(until_ns, tier.clock.midnight_ns(timestamp_ns, days_later=1))
             rows[number] = (
                 tier.payment_minimum_minor, tier.payment_maximum_minor, tier.day_minor, tier.week_minor,
                 tier.month_minor, tier.balance_maximum_minor, today, today - (today + 3) % 7, _month_start(today),
@@ -133,7 +134,7 @@ def _tier(table: Any, at: str) -> Tier:
         number=_whole(table, "number", at, 1, usage.TIERS_MAX - 1),
         name=name,
         ledger=currency.number,
-        utc_offset_s=60 * _whole(table, "utc_offset_minutes", at, -720, 840),
+        clock=Clock(_whole(table, "utc_offset_minutes", at, OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX)),
         payment_minimum_minor=minor["payment_minimum"],
         payment_maximum_minor=minor["payment_maximum"],
         day_minor=minor["day"],

@@ -61,7 +61,7 @@ def circle_text(tariff: Tariff) -> str:
 
 
 def _compare_settings(changes: Changes, before: Tariff, after: Tariff) -> None:
-    for name in ("excise_percent", "utc_offset"):
+    for name in ("excise_percent", "clock"):
         old, new = getattr(before, name), getattr(after, name)
         if old != new:
             changes.add(f"{name}: {old} -> {new}")

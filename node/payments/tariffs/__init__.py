@@ -10,10 +10,11 @@ import tomllib
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, datetime
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
+from kibubu_process.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
 from node.ledger.currencies import CURRENCIES, Currency
 from node.ledger.statuses import PaymentKind
 
@@ -73,7 +74,7 @@ class Tariff:
     currency: str
     ledger: int
     effective: date
-    utc_offset: timedelta
+    clock: Clock
     excise_percent: int
     tables: dict[PaymentKind, Table]
     commissions: dict[PaymentKind, Table]
@@ -146,10 +147,7 @@ class DatedTariffs:
 
     def in_force(self, ledger: int, timestamp_ns: int) -> Tariff | None:
         for tariff in self.dated:
-            if tariff.ledger != ledger:
-                continue
-            local = datetime.fromtimestamp(timestamp_ns // 1_000_000_000, UTC) + tariff.utc_offset
-            if tariff.effective <= local.date():
+            if tariff.ledger == ledger and tariff.effective <= tariff.clock.date_of(timestamp_ns):
                 return tariff
         return None
 
@@ -231,7 +229,7 @@ def parse_tariff(raw: dict[str, Any], name: str) -> Tariff:
         currency=currency.letters,
         ledger=currency.number,
         effective=effective,
-        utc_offset=timedelta(minutes=whole("utc_offset_minutes", -720, 840)),
+        clock=Clock(whole("utc_offset_minutes", OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX)),
         excise_percent=whole("excise_percent", 0, 100),
         tables=tables,
         commissions=commissions,

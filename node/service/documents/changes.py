@@ -180,8 +180,7 @@ class DocumentChanges:
 
 
 def _begins_ns(tariff: Tariff) -> int:
-    day = datetime(tariff.effective.year, tariff.effective.month, tariff.effective.day, tzinfo=UTC)
-    return (int(day.timestamp()) - int(tariff.utc_offset.total_seconds())) * 1_000_000_000
+    return tariff.clock.start_ns(tariff.effective)
 
 
 def _compare(changes: Changes, before: Mapping[str, Any], after: Mapping[str, Any]) -> None:

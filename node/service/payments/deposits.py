@@ -8,10 +8,7 @@ given back.
 
 from __future__ import annotations
 
-from datetime import timedelta
-
 from node.ledger.statuses import TransferCode
-from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_IN
 from node.payments.tariffs import Fee, Tariff
 from node.service.payments.order import Order
@@ -23,7 +20,7 @@ WALK_MAX = 200  # of the receiver's transfers of the day: each takes the leader 
 
 def paid_as_one(view: LedgerView, order: Order, fee: Fee, tariff: Tariff, now_ns: int) -> Fee:
     """The fee with the commission that is left for this piece."""
-    largest_minor = _largest_since(view, order, _midnight_ns(now_ns, tariff.utc_offset))
+    largest_minor = _largest_since(view, order, tariff.clock.midnight_ns(now_ns))
     earned_minor = tariff.commission_minor(order.terms.kind, largest_minor) if largest_minor else 0
     return fee._replace(commission_minor=max(fee.commission_minor - earned_minor, 0))
 
@@ -44,8 +41,3 @@ def _largest_since(view: LedgerView, order: Order, since_ns: int) -> int:
         if is_piece and minor > largest_minor and view.past.returned_minor(payment_id_of(transfer)) < minor:
             largest_minor = minor
     return min(largest_minor, order.amount_minor)
-
-
-def _midnight_ns(now_ns: int, utc_offset: timedelta) -> int:
-    offset_s = int(utc_offset.total_seconds())
-    return ((now_ns // NS + offset_s) // DAY_S * DAY_S - offset_s) * NS

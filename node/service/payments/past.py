@@ -15,7 +15,6 @@ from typing import Any
 from node.ledger import layout
 from node.ledger.records import Records, TransferFlag, asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
-from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import TIER, TIER_MASK
 from node.payments.limits import available_minor
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
@@ -199,4 +198,4 @@ class PaymentPast:
         has no tier."""
         number = int(self._store.columns[int(stored.record["payer_account"]), TIER]) & TIER_MASK
         tier = self._store.tiers.by_number.get(number)
-        return (stored.timestamp_ns // NS + tier.utc_offset_s) // DAY_S + 1 if tier is not None else 0
+        return tier.clock.day_number(stored.timestamp_ns) + 1 if tier is not None else 0

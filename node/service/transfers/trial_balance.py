@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
 
-from node.ledger.currencies import utc_offset_s
+from node.ledger.currencies import clock_of_ledger
 from node.ledger.history import Int64s
 from node.storage.books.closings import is_of
 from node.storage.books.ledger_store import LedgerStore
@@ -75,7 +75,7 @@ def first_page(
     end = store.stored_up_to(store.position_at(to_ns) - 1) if to_ns else position
     start = store.stored_up_to(store.position_at(from_ns) - 1) if from_ns else -1
     balance, span, parts = [_NOTHING], [_NOTHING], []
-    for offset_s in sorted({utc_offset_s(ledger) for ledger in now[:, 0].tolist()}):
+    for offset_s in sorted({clock_of_ledger(ledger).offset_s for ledger in now[:, 0].tolist()}):
         known = [(position, now[is_of(now[:, 0], offset_s)]), *_known_days(store, offset_s, ledgers)]
         at, sums = _nearest(known, end)
         balance.append(sums)

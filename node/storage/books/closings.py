@@ -20,7 +20,8 @@ from typing import Any
 
 import numpy as np
 
-from node.ledger.currencies import CURRENCIES, HOME_OFFSET_MINUTES, utc_offset_s
+from kibubu_process.country_clock import HOME, Clock
+from node.ledger.currencies import CURRENCIES, clock_of_ledger
 from node.ledger.entry import HEADER
 from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.records import reference_of
@@ -41,12 +42,13 @@ from node.storage.disk.checked import unseal
 
 NAME = "days"
 ROWS_IN_VALUE = 681  # four pages of LMDB, nearly full
-OFFSETS_S = sorted({60 * one.utc_offset_minutes for one in CURRENCIES.values()})
+_CLOCKS = sorted({one.clock for one in CURRENCIES.values()})
+OFFSETS_S = [clock.offset_s for clock in _CLOCKS]
 _OFFSETS: Int64s = np.array(
-    [(0, 60 * HOME_OFFSET_MINUTES), *((one.number, 60 * one.utc_offset_minutes) for one in CURRENCIES.values())],
+    [(0, HOME.offset_s), *((one.number, one.clock.offset_s) for one in CURRENCIES.values())],
     dtype=np.int64,
 )
-_NS, _DAY_S, _DAYS_MAX = 1_000_000_000, 86_400, 0xFFFF_FFFF
+_DAYS_MAX = 0xFFFF_FFFF
 _KEY, _ENTRIES = struct.Struct(">HIQ"), struct.Struct("<QQ")
 _KINDS_MIN = 64
 _NEVER = (1 << 63) - 1
@@ -64,12 +66,12 @@ class Closing:
 
 
 def day_of(timestamp_ns: int, offset_s: int) -> int:
-    return (timestamp_ns // _NS + offset_s) // _DAY_S
+    return Clock(offset_s // 60).day_number(timestamp_ns)
 
 
 def next_end_ns(timestamp_ns: int) -> int:
     """The next local midnight in any country."""
-    return min((day_of(timestamp_ns, one) + 1) * _DAY_S - one for one in OFFSETS_S) * _NS
+    return min(clock.midnight_ns(timestamp_ns, days_later=1) for clock in _CLOCKS)
 
 
 def ended_between(before_ns: int, after_ns: int) -> Iterator[tuple[int, int]]:
@@ -81,7 +83,7 @@ def ended_between(before_ns: int, after_ns: int) -> Iterator[tuple[int, int]]:
 
 
 def day_start_ns(day: int, offset_s: int) -> int:
-    return (day * _DAY_S - offset_s) * _NS
+    return Clock(offset_s // 60).day_start_ns(day)
 
 
 def timestamp_in(data: bytes) -> int:
@@ -132,7 +134,7 @@ def _key(offset_s: int, day: int, account: int) -> bytes:
 
 def is_of(ledgers: Int64s, offset_s: int) -> Any:
     """Which of these ledgers have this offset from UTC."""
-    return np.isin(ledgers, [one for one in np.unique(ledgers).tolist() if utc_offset_s(one) == offset_s])
+    return np.isin(ledgers, [one for one in np.unique(ledgers).tolist() if clock_of_ledger(one).offset_s == offset_s])
 
 
 # As a read transaction sees them

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 import numpy as np
 
 from node.ledger.columns import Column
-from node.ledger.currencies import utc_offset_s
+from node.ledger.currencies import clock_of_ledger
 from node.ledger.history import AppliedBatch, Int64s
 from node.storage.books.closings import OFFSETS_S, Closing, day_of, is_of, items
 from node.storage.books.ledger_store import LedgerStore
@@ -38,7 +38,7 @@ class DayMaker:
     def _pass(self) -> Iterator[int]:
         ledgers = np.unique(self._store.posted_now()[1][:, SUM_LEDGER]).tolist()
         for offset_s in OFFSETS_S:
-            if not any(utc_offset_s(ledger) == offset_s for ledger in ledgers):
+            if not any(clock_of_ledger(ledger).offset_s == offset_s for ledger in ledgers):
                 continue  # nobody will ask; and once there is an account, the next pass makes them
             while self._has_room() and (missing := self._first_missing(offset_s)) is not None:
                 yield from self._make(offset_s, *missing)

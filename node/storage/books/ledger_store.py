@@ -19,7 +19,7 @@ import numpy as np
 from node.ledger import generation, layout, ruleset, tiers
 from node.ledger.columns import Column
 from node.ledger.counting import by_kind_and_outcome
-from node.ledger.currencies import utc_offset_s
+from node.ledger.currencies import clock_of_ledger
 from node.ledger.history import BrokenHistoryError, CommandOutcome, Int64s
 from node.ledger.records import Records, reference_of
 from node.ledger.state import STATE_HASH_EVERY, LedgerState
@@ -234,7 +234,7 @@ class LedgerStore(LedgerReader):
         """How far ahead of UTC the days of all accounts end. Only new ones are looked at."""
         first, self._accounts_noted = self._accounts_noted + 1, self._state.accounts_total
         ledgers = np.unique(self._state.columns[first : self._accounts_noted + 1, Column.LEDGER])
-        self._day_offsets_s.update(utc_offset_s(ledger) for ledger in ledgers.tolist())
+        self._day_offsets_s.update(clock_of_ledger(ledger).offset_s for ledger in ledgers.tolist())
 
     def _share_full(self) -> float:
         active, config = self._active, self._config

@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from node.ledger.columns import Column
-from node.ledger.currencies import utc_offset_s
+from node.ledger.currencies import clock_of_ledger
 from node.ledger.records import OFFSET_BITS
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.postings import moves_of
@@ -55,7 +55,7 @@ def _by_days(store: LedgerStore, account: int, last: int) -> Move | None:
     """By the days that are closed. `silent_from`: since then the account has surely not moved, up to `last`."""
     found, silent_from = None, last + 1
     with store.database.snapshot() as snapshot:
-        for closing in snapshot.closed_days(utc_offset_s(int(store.columns[account, Column.LEDGER]))):
+        for closing in snapshot.closed_days(clock_of_ledger(int(store.columns[account, Column.LEDGER])).offset_s):
             if store.stored_from(closing.last_position + 1) < silent_from:
                 return found  # days between are not made yet
             row = snapshot.row_of_day(closing, account)
