@@ -43,7 +43,7 @@ def register(msisdn: str, name: str, tier: int, currency: str) -> None:
     """An account for the phone number MSISDN (254712000001). Its PIN comes with `kibubu account reset-pin`."""
     ledger = CURRENCIES[currency].number
     with caller_as(OPERATOR, AccountNameError) as caller:
-        number = handle_of(msisdn).value
+        number = handle_of(msisdn, currency).value
         new = ledger_pb2.NewAccount(
             request_id=fixed_id(f"account {currency} msisdn:{number}"),
             ledger=ledger,
@@ -126,7 +126,7 @@ def free_number(account: str) -> None:
     """The phone number of ACCOUNT belongs to somebody else now: it may be registered anew."""
     with caller_as(OPERATOR, AccountNameError) as caller:
         found = find_account(caller, account)
-        named = "" if account.startswith("#") else handle_of(account).value
+        named = "" if account.startswith("#") else handle_of(account, currency_of(found.ledger).letters).value
         numbers = [handle for handle in found.handles if handle.key == "msisdn" and named in ("", handle.value)]
         if len(numbers) != 1:
             raise AccountNameError(f"{account}: name it by the one phone number that is to be free")

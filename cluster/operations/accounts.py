@@ -3,12 +3,15 @@ for number 12."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from contextlib import suppress
+
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
 from node.ledger.currencies import CURRENCIES
 
-LEDGER_KES, HOME = 404, "KE"
+LEDGER_KES, HOME_CURRENCY = 404, "KES"
 HANDLE_KEYS = ("msisdn", "till", "paybill", "agent", "walletid", "system")
 
 
@@ -16,29 +19,27 @@ class AccountNameError(Exception):
     """No account has this name, or it is not the form of a name."""
 
 
-def handle_of(name: str) -> ledger_pb2.Handle:
+def handle_of(name: str, currency: str = HOME_CURRENCY) -> ledger_pb2.Handle:
+    """A phone number in its national form is of the currency's country."""
     key, colon, value = name.partition(":")
-    if not colon:
-        key, value = "msisdn", _in_full(name)
+    key, value = (key.strip().lower(), value.strip()) if colon else ("msisdn", name)
     if key not in HANDLE_KEYS:
         raise AccountNameError(f"{name}: {key!r} is no kind of handle; there are {', '.join(HANDLE_KEYS)}")
-    if key == "msisdn" and not (value.isascii() and value.isdecimal() and 7 <= len(value) <= 15):
-        raise AccountNameError(f"{name}: write a phone number (0712000001) or key:value (till:123456)")
-    return ledger_pb2.Handle(key=key, value=value)
+    return ledger_pb2.Handle(key=key, value=_in_full(value, currency) if key == "msisdn" else value)
 
 
-def _in_full(number: str) -> str:
-    """0712 000 001 as 254712000001."""
-    digits = number.replace(" ", "").replace("-", "").removeprefix("+")
-    if not (digits.startswith("0") and digits.isascii() and digits.isdecimal()):
-        return digits
-    import phonenumbers  # slow to import, and most commands never get here
+def _in_full(number: str, currency: str) -> str:
+    from kibubu_client.phones import MsisdnError, read_phone  # slow to import, and most commands never get here
 
     try:
-        parsed = phonenumbers.parse(digits, HOME)
-    except phonenumbers.NumberParseException:
-        return digits
-    return f"{parsed.country_code}{phonenumbers.national_significant_number(parsed)}"
+        return read_phone(number, currency)
+    except MsisdnError as error:
+        digits = number.replace(" ", "").replace("-", "").removeprefix("+")
+        if digits.isascii() and digits.isdecimal() and 7 <= len(digits) <= 15:
+            return digits  # an account stays within reach when its number's range is withdrawn
+        raise AccountNameError(
+            f"{number}: write a phone number (0712000001) or key:value (till:123456); {error}"
+        ) from error
 
 
 def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
@@ -47,13 +48,36 @@ def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
     if name.startswith("#"):
         if not (name[1:].isascii() and name[1:].isdecimal()):
             raise AccountNameError(f"{name}: an account number is digits after the #")
-        request = ledger_pb2.LookupAccountsRequest(account_numbers=[int(name[1:])])
+        found = _looked_up(caller, ledger_pb2.LookupAccountsRequest(account_numbers=[int(name[1:])]))
     else:
-        handle = handle_of(name)
-        handles = [ledger_pb2.Handle(key=handle.key, value=handle.value, ledger=c.number) for c in CURRENCIES.values()]
-        request = ledger_pb2.LookupAccountsRequest(handles=handles)
-    answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
-    found = next((account for account in answer.accounts if account.account_number), None)
-    if found is None:
+        at_home = handle_of(name)
+        found = _having(caller, dict.fromkeys(CURRENCIES, at_home)) or _abroad(caller, name, at_home)
+    if not found:
         raise AccountNameError(f"there is no account {name}")
+    return found[0]
+
+
+def _abroad(caller: Caller, name: str, at_home: ledger_pb2.Handle) -> list[ledger_pb2.Account]:
+    """A national form that is nobody's at home is somebody's in one other country, or else it must be said which."""
+    readings = {}
+    for letters in CURRENCIES:
+        with suppress(AccountNameError):
+            readings[letters] = handle_of(name, letters)
+    others = {letters: handle for letters, handle in readings.items() if handle != at_home}
+    found = _having(caller, others) if others else []
+    if len(found) > 1:
+        raise AccountNameError(f"{name} has an account in {len(found)} countries: write it with its country's code")
     return found
+
+
+def _having(caller: Caller, by_currency: Mapping[str, ledger_pb2.Handle]) -> list[ledger_pb2.Account]:
+    handles = [
+        ledger_pb2.Handle(key=handle.key, value=handle.value, ledger=CURRENCIES[letters].number)
+        for letters, handle in by_currency.items()
+    ]
+    return _looked_up(caller, ledger_pb2.LookupAccountsRequest(handles=handles))
+
+
+def _looked_up(caller: Caller, request: ledger_pb2.LookupAccountsRequest) -> list[ledger_pb2.Account]:
+    answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
+    return [account for account in answer.accounts if account.account_number]

@@ -23,6 +23,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
+from kibubu_client.phones import normalised
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.history import Document
 from node.ledger.records import REFERENCE_BYTES_MAX
@@ -35,7 +36,6 @@ from node.service.limits import (
 )
 from node.service.payments.kinds import plain
 from node.service.payments.order import Order, Posting, Request
-from node.service.payments.parties import normalised
 from node.service.payments.past import payment_id_of
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
@@ -66,7 +66,7 @@ def problems_of(request: bulk_pb2.SubmitBatchRequest) -> list[bulk_pb2.Problem]:
             break
         if row.row != number:
             found.append(bulk_pb2.Problem(row=number, field="row", rule=f"must be {number}, is {row.row}"))
-        if not normalised(row.payee):
+        if not normalised(row.payee, request.currency):
             rule = f"must be a mobile number, is {row.payee[:20]!r}"
             found.append(bulk_pb2.Problem(row=number, field="payee", rule=rule))
         if not 0 < row.amount_minor <= AMOUNT_MINOR_MAX:
@@ -100,7 +100,7 @@ def _digest(*parts: str) -> bytes:
 
 def commands_of(request: bulk_pb2.SubmitBatchRequest, maker: str) -> list[raft_pb2.Command]:
     """The parts in order, the header last. The same request by the same maker gives the same commands."""
-    rows = [(normalised(row.payee), row.amount_minor, row.reference) for row in request.rows]
+    rows = [(normalised(row.payee, request.currency), row.amount_minor, row.reference) for row in request.rows]
     digest = hashlib.sha256(json.dumps([request.payer, request.currency, rows]).encode()).hexdigest()
     parts: list[bytes] = []
     part: list[bytes] = []

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 
 from kibubu.payments.v1 import payments_pb2
 
+from kibubu_client.phones import normalised
 from node.ledger.columns import Column
 from node.ledger.history import Profile
 from node.payments import billers
 from node.payments.kinds import KindTerms
-from node.payments.msisdn import MsisdnError, normalise
 from node.payments.tariffs import Tariffs
 from node.service.fraud.rules import Listed
 from node.service.limits import HANDLES_REMEMBERED_MAX, NAMES_REMEMBERED_MAX
@@ -51,13 +51,13 @@ class PaymentParties:
 
     def customer(self, currency: str, msisdn: str) -> int:
         """The account of a phone number in any of its forms, 0 = none."""
-        return self.account(self._tariffs.ledger_of(currency), "msisdn", normalised(msisdn))
+        return self.account(self._tariffs.ledger_of(currency), "msisdn", normalised(msisdn, currency))
 
     def caller(self, ledger: int, keys: Sequence[str], payment: payments_pb2.Payment) -> tuple[str, int]:
         """Who makes the payment, by a handle of one of these keys or by phone: the handle, and the account."""
         if keys and payment.payer:
             return payment.payer, self.by_keys(ledger, keys, payment.payer)
-        msisdn = normalised(payment.payer_msisdn)
+        msisdn = normalised(payment.payer_msisdn, payment.currency)
         return msisdn, self.account(ledger, "msisdn", msisdn)
 
     def system(self, ledger: int, name: str) -> int:
@@ -138,11 +138,3 @@ class PaymentParties:
         profile = self.profile_of(account)
         handles = profile.handles if profile is not None else ()
         return next((value for name, value in handles if name in keys), "")
-
-
-def normalised(msisdn: str) -> str:
-    """ "" = no mobile number."""
-    try:
-        return normalise(msisdn)
-    except MsisdnError:
-        return ""

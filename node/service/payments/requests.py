@@ -11,6 +11,7 @@ from __future__ import annotations
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.phones import normalised
 from node.ledger import layout
 from node.ledger.columns import AccountKind
 from node.ledger.history import Document
@@ -18,7 +19,6 @@ from node.ledger.records import REFERENCE_BYTES_MAX, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import MERCHANT_KEYS, PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL, KindTerms
 from node.payments.plan import content_hash, derived_id
-from node.service.payments.parties import normalised
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
@@ -49,7 +49,7 @@ class PayRequests:
             return PaymentStatus.AMOUNT_MUST_BE_POSITIVE
         if len(request.reference.encode()) > REFERENCE_BYTES_MAX or not request.reference.isprintable():
             return PaymentStatus.REFERENCE_MALFORMED
-        customer = normalised(request.payer_msisdn)
+        customer = normalised(request.payer_msisdn, request.currency)
         payer = self._parties.account(ledger, "msisdn", customer)
         if not payer:
             return PaymentStatus.PAYER_NOT_FOUND
@@ -90,7 +90,7 @@ class PayRequests:
 
     def _merchant_of(self, ledger: int, msisdn: str) -> str:
         """The till or paybill number of a merchant's phone, "" = it is none's."""
-        account = self._parties.account(ledger, "msisdn", normalised(msisdn))
+        account = self._parties.customer(self._tariffs.currency_of(ledger), msisdn)
         return self._parties.handle_of(account, *MERCHANT_KEYS)
 
     def numbered(self, account: int, number: int) -> bytes:

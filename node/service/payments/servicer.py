@@ -9,6 +9,7 @@ from typing import Any
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.phones import normalised
 from node.ledger.columns import Column
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments import pin as pin_rules
@@ -22,7 +23,6 @@ from node.service.calls.reads import ReadBarrier
 from node.service.limits import PAYMENTS_IN_CALL_MAX, RECENT_PAYMENTS_MAX
 from node.service.payments.kinds import own_account
 from node.service.payments.order import Order
-from node.service.payments.parties import normalised
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.quotes import quote_of
 from node.service.payments.recent import recent_payments
@@ -162,7 +162,8 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
             return found
         payment = found.payment
         currencies = {payment.currency, payment.payee_currency or payment.currency}
-        own = {self._view.parties.customer(currency, msisdn) for currency in currencies}
+        phone = normalised(msisdn, payment.currency)  # once: a national form is another person in each country
+        own = {self._view.parties.customer(currency, phone) for currency in currencies}
         payer, payee = self._stored.parties_of(payment.payment_id)
         if payer not in own:
             if payee not in own or not payee:
@@ -311,7 +312,8 @@ _OF_COMMAND = {
 
 
 def _is_from_another(request: payments_pb2.BlockAccountRequest) -> bool:
-    return bool(request.from_msisdn) and normalised(request.from_msisdn) != normalised(request.msisdn)
+    caller, owner = (normalised(number, request.currency) for number in (request.from_msisdn, request.msisdn))
+    return bool(request.from_msisdn) and caller != owner
 
 
 def _check_count(field: str, count: int) -> None:

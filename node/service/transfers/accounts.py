@@ -6,10 +6,10 @@ from __future__ import annotations
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.phones import MsisdnError, normalise
 from node.ledger.columns import AccountFlag
 from node.ledger.ruleset import RETURNS_AND_NUMBERS
 from node.payments import pin as pin_rules
-from node.payments.msisdn import MsisdnError, normalise
 from node.service.calls.codec import id_from_bytes
 from node.service.calls.errors import InvalidRequestError
 from node.service.limits import NAME_BYTES_MAX

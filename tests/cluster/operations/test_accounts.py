@@ -11,7 +11,8 @@ from cluster.operations.accounts import AccountNameError, handle_of
     ("name", "key", "value"),
     [
         ("254712000001", "msisdn", "254712000001"), ("+254712000001", "msisdn", "254712000001"),
-        ("0712 000-001", "msisdn", "254712000001"),
+        ("0712 000-001", "msisdn", "254712000001"), ("712000001", "msisdn", "254712000001"),
+        ("msisdn:0712000001", "msisdn", "254712000001"), ("Till: 123456", "till", "123456"),
         ("till:123456", "till", "123456"), ("system:KES/fees", "system", "KES/fees"), ("agent:7:8", "agent", "7:8"),
     ],
 )  # fmt: skip

@@ -7,6 +7,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
+from kibubu_client.phones import normalised
 from node.ledger.commands import content_of
 from node.ledger.statuses import PaymentStatus
 from node.ledger.tiers import DAY_S, NS
@@ -15,7 +16,6 @@ from node.payments.kinds import CHECK_BALANCE, OF_OWN_ACCOUNT, PIN_ALONE
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.plan import content_hash, derived_id
 from node.service.payments.order import OK, Order, Signing
-from node.service.payments.parties import normalised
 from node.service.payments.requests import PayRequests
 from node.service.payments.view import LedgerView
 
@@ -26,7 +26,7 @@ def check_balance(view: LedgerView, request_id: int, msisdn: str, currency: str)
     ledger = view.tariffs.ledger_of(currency)
     if not ledger:
         return PaymentStatus.CURRENCY_DIFFERS
-    payer = normalised(msisdn)
+    payer = normalised(msisdn, currency)
     account = view.parties.account(ledger, "msisdn", payer)
     if not account:
         return PaymentStatus.PAYER_NOT_FOUND
@@ -67,7 +67,7 @@ def change(
     used = view.store.remembered(command.request_id)
     if used is not None and used.content_hash != content_of(command.SerializeToString()):
         return PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT
-    content = content_hash(OF_OWN_ACCOUNT.kind, normalised(msisdn), "", 0, currency, purpose)
+    content = content_hash(OF_OWN_ACCOUNT.kind, normalised(msisdn, currency), "", 0, currency, purpose)
     signing = Signing(refusal, if_right=command if refusal is OK else None)
     return replace(order, terms=OF_OWN_ACCOUNT, content_hash=content, signing=signing)
 

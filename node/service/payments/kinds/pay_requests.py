@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
 from node.service.payments.order import OK, Order, Posting, Request
-from node.service.payments.parties import normalised
 from node.service.payments.requests import PayRequests, payment_hash, problem_of
 from node.service.payments.view import LedgerView
 
 
 def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
     payment, requests = request.payment, PayRequests(view)
-    ledger, payer = view.tariffs.ledger_of(payment.currency), normalised(payment.payer_msisdn)
+    ledger, payer = view.tariffs.ledger_of(payment.currency), normalised(payment.payer_msisdn, payment.currency)
     account = view.parties.account(ledger, "msisdn", payer)
     pay_request = requests.find(payment.original_payment_id or requests.numbered(account, payment.pay_request_number))
     if pay_request is None:

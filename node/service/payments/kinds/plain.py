@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from kibubu_client.phones import normalised
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import KindTerms
 from node.payments.plan import content_hash
 from node.service.payments.order import OK, Order, Request
-from node.service.payments.parties import normalised
 from node.service.payments.view import LedgerView
 
 
@@ -20,7 +20,7 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
     payer, payer_account = parties.caller(ledger, terms.payer_keys, payment)
     if not payer_account:
         return PaymentStatus.PAYER_NOT_FOUND
-    payee = normalised(payment.payee) if terms.payee_is_number else payment.payee
+    payee = normalised(payment.payee, currency) if terms.payee_is_number else payment.payee
     payee_account = parties.payee(ledger, terms, payee)
     refusal = OK
     if amount_minor <= 0:

@@ -12,6 +12,7 @@ import tomllib
 from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
+from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.currencies import CURRENCIES
 from node.ledger.statuses import PaymentStatus, TransferCode
@@ -19,7 +20,6 @@ from node.payments.kinds import REMITTANCE
 from node.payments.plan import Leg, content_hash
 from node.payments.rates import Quote, Rate, converted_minor, opened, parse_rate
 from node.service.payments.order import NOT_PRICED, Order, Posting, Promise, Request
-from node.service.payments.parties import normalised
 from node.service.payments.view import LedgerView
 
 RATES = "rates"  # the kind of document
@@ -30,11 +30,11 @@ def send(view: LedgerView, request: Request) -> Order | PaymentStatus:
     ledger, target = view.tariffs.ledger_of(payment.currency), CURRENCIES.get(payment.payee_currency)
     if not ledger or payment.currency not in CURRENCIES or target is None or target.number == ledger:
         return PaymentStatus.CURRENCY_DIFFERS
-    payer = normalised(payment.payer_msisdn)
+    payer = normalised(payment.payer_msisdn, payment.currency)
     payer_account = view.parties.account(ledger, "msisdn", payer)
     if not payer_account:
         return PaymentStatus.PAYER_NOT_FOUND
-    payee = normalised(payment.payee)
+    payee = normalised(payment.payee, payment.payee_currency)
     receiver = view.parties.account(target.number, "msisdn", payee)
     what = f"{payment.payee_currency} {payment.quote.hex()}"
     order = Order(

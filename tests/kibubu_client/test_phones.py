@@ -5,14 +5,16 @@ from __future__ import annotations
 import random
 import re
 
+import phonenumbers
 import pytest
 
-from node.payments import msisdn
-from node.payments.msisdn import MsisdnError, normalise
+from kibubu_client import phones
+from kibubu_client.phones import REGION_OF, MsisdnError, normalise, read_phone
 
 KENYAN = [
     "0712345678", "0712 345 678", "0712-345-678", "712345678", "254712345678", "+254712345678", "+254 712 345 678",
-    "+254-712-345678",
+    "+254-712-345678", "(0712) 345.678", "+254 (0)712 345678", "00254712345678", "000254712345678", "254712345678.0",
+    "712345678,00", "\u202a+254\u00a0712\u2011345678\u202c",
 ]  # fmt: skip
 
 
@@ -24,7 +26,7 @@ def test_the_quick_reading_says_what_the_library_says(monkeypatch: pytest.Monkey
         for prefix in range(1_000) for form in ("", "0", "254", "+254", "00254", "+0") for length in (5, 6, 7)
     ]  # fmt: skip
     quick = [said(text) for text in texts]
-    monkeypatch.setattr(msisdn, "_OWN_MOBILE", re.compile("(never)"))
+    monkeypatch.setattr(phones, "_numbering", lambda _: (re.compile("(never)"), ""))
     normalise.cache_clear()
     assert quick == [said(text) for text in texts]
     assert len(set(quick)) > 500
@@ -101,3 +103,28 @@ def test_national_forms_follow_the_operators_country(text: str, region: str, exp
 def test_what_is_no_mobile_number(text: str) -> None:
     with pytest.raises(MsisdnError):
         normalise(text)
+
+
+@pytest.mark.parametrize("text", ["2.54712E+11", "2,54712E+11", "7.12e8"])
+def test_a_number_that_a_spreadsheet_rounded_is_refused_with_the_reason(text: str) -> None:
+    with pytest.raises(MsisdnError, match="a spreadsheet has rounded"):
+        normalise(text)
+
+
+def test_a_decimal_zero_never_completes_a_number_that_is_too_short() -> None:
+    assert said("25471234567.0") == "no such mobile number"
+
+
+def test_the_longest_spelling() -> None:
+    assert said("0712345678".ljust(phones.PHONE_CHARACTERS_MAX)) == "254712345678"
+    assert "at most 40" in said("0712345678".ljust(phones.PHONE_CHARACTERS_MAX + 1))
+
+
+@pytest.mark.parametrize("currency", REGION_OF)
+def test_a_national_form_is_of_the_currencys_country_and_a_stored_number_is_itself_in_all(currency: str) -> None:
+    example = phonenumbers.example_number_for_type(REGION_OF[currency], phonenumbers.PhoneNumberType.MOBILE)
+    assert example is not None
+    stored = f"{example.country_code}{example.national_number}"
+    assert len(phones.national(stored, currency)) < len(stored)
+    assert read_phone(phones.national(stored, currency), currency) == stored
+    assert {read_phone(stored, other) for other in (*REGION_OF, "USD")} == {stored}

@@ -1,0 +1,82 @@
+"""Amounts as people write them: `1,000`, `Ksh 500`, `500/=`, `500,50`, `1 000`. Never a float between. Pure.
+
+A text is read once with a decimal point and once with a decimal comma. Most have one meaning only; what has two
+(`1.234`) is for the caller to settle, or to ask back.
+"""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal
+from functools import cache
+
+from kibubu_client.currencies import Currency
+
+AMOUNT_CHARACTERS_MAX = 40
+TYPED_UNITS_MAX = 999_999_999
+_SHILLINGS = ("sh", "shs", "shilling", "shillings", "shilingi", "/=", "/-", "=")
+_SIGNS = {
+    "KES": ("ksh", "kshs", "bob", *_SHILLINGS), "UGX": ("ush", "ushs", *_SHILLINGS),
+    "TZS": ("tsh", "tshs", *_SHILLINGS), "NGN": ("₦", "n", "naira"), "ZAR": ("r", "rand"), "USD": ("$", "us$"),
+    "GHS": ("gh₵", "gh¢", "₵", "ghc", "cedis"), "RWF": ("frw", "rf"), "ZMW": ("zk", "k"), "MWK": ("mk", "k"),
+    "MZN": ("mt", "mtn"), "LSL": ("m",), "SZL": ("e",), "EUR": ("€",),
+}  # fmt: skip
+_SPACED_OUT = re.compile(r"[0-9](?: [0-9])+", re.ASCII)  # some keypads put a space after each key
+
+
+def _number(decimal_mark: str, group_mark: str) -> re.Pattern[str]:
+    grouped = rf"[1-9][0-9]{{0,2}}(?P<mark>[{group_mark} '’])[0-9]{{3}}(?:(?P=mark)[0-9]{{3}})*"
+    return re.compile(rf"(?P<whole>[0-9]+|{grouped})(?:[{decimal_mark}](?P<part>[0-9]*))?")
+
+
+_NUMBERS = {".": _number(".", ","), ",": _number(",", ".")}
+
+
+def typed_minor(text: str, currency: Currency) -> int:
+    """What was typed on a phone, in minor units; 0 = not an amount of this currency.
+
+    A comma before three digits groups them, as on our own screens. A point before three digits may be meant either
+    way, so that is no amount.
+    """
+    number = without_currency(text, currency.letters)
+    if _SPACED_OUT.fullmatch(number):
+        number = number.replace(" ", "")
+    found = readings(number)
+    units = found.get(".", found.get(","))
+    if units is None or units >= TYPED_UNITS_MAX + 1 or int(units.as_tuple().exponent) < -2:
+        return 0
+    return whole_minor(units, currency.exponent) or 0
+
+
+def without_currency(text: str, letters: str) -> str:
+    """Another currency's name stays, so that `USD 500` is never taken for shillings."""
+    if len(text) > AMOUNT_CHARACTERS_MAX:
+        return text
+    return _signs(letters).sub("", " ".join(text.split()))
+
+
+@cache
+def _signs(letters: str) -> re.Pattern[str]:
+    signs = sorted((letters, *_SIGNS.get(letters, ())), key=len, reverse=True)
+    before = "|".join(re.escape(sign) for sign in signs if sign[:1] not in "/=")
+    after = "|".join(re.escape(sign) for sign in signs if len(sign) > 1 or not sign.isalpha())  # 5k is not 5 kwacha
+    # The point of "Ksh.500" ends the word; that of "$.50" does not.
+    return re.compile(rf"^(?:{before})(?:(?<=[a-z]{{2}})\.)? ?| ?(?:{after})\.?$", re.IGNORECASE)
+
+
+def readings(number: str) -> dict[str, Decimal]:
+    """What it is worth with each decimal mark, "." and ",", that it can be read with."""
+    if len(number) > AMOUNT_CHARACTERS_MAX:
+        return {}
+    return {
+        mark: Decimal(f"{found['whole'].replace(found['mark'] or ' ', '')}.{found['part'] or ''}")
+        for mark, form in _NUMBERS.items()
+        if (found := form.fullmatch(number))
+    }
+
+
+def whole_minor(units: Decimal, exponent: int) -> int | None:
+    """None = it has a part of the smallest coin."""
+    numerator, denominator = units.as_integer_ratio()
+    minor, rest = divmod(numerator * 10**exponent, denominator)
+    return None if rest else int(minor)
