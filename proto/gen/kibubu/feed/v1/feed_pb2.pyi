@@ -181,6 +181,7 @@ class Event(_message.Message):
     TRANSFER_FIELD_NUMBER: _builtins.int
     PAY_REQUEST_FIELD_NUMBER: _builtins.int
     ACCOUNT_FIELD_NUMBER: _builtins.int
+    CUSTOMER_FIELD_NUMBER: _builtins.int
     DISPUTE_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     offset: _builtins.int
@@ -201,6 +202,10 @@ class Event(_message.Message):
         """a notice"""
 
     @_builtins.property
+    def customer(self) -> Global___AccountEvent:
+        """a notice: the changes from 10 on, which older readers of `account` do not know"""
+
+    @_builtins.property
     def dispute(self) -> Global___PaymentEvent:
         """a notice: the payer of this reserved reversal has said "No, it is mine" """
 
@@ -214,13 +219,14 @@ class Event(_message.Message):
         transfer: _ledger_pb2.StoredTransfer | None = ...,
         pay_request: Global___PayRequestEvent | None = ...,
         account: Global___AccountEvent | None = ...,
+        customer: Global___AccountEvent | None = ...,
         dispute: Global___PaymentEvent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "dispute", b"dispute", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "customer", b"customer", "dispute", b"dispute", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "dispute", b"dispute", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "customer", b"customer", "dispute", b"dispute", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "dispute"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -245,7 +251,7 @@ class AccountEvent(_message.Message):
     due_time_ns: _builtins.int
     """when a registration expires, or the wait for a new PIN ends"""
     currency: _builtins.str
-    """with due_time_ns: it says whose clock to tell it by"""
+    """it says by whose clock to tell times"""
     def __init__(
         self,
         *,

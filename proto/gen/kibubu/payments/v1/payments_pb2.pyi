@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from kibubu.customers.v1 import customers_pb2 as _customers_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -1825,6 +1826,7 @@ class Profile(_message.Message):
     LAST_PAY_TIME_NS_FIELD_NUMBER: _builtins.int
     AS_OF_NS_FIELD_NUMBER: _builtins.int
     REPEAT_WINDOW_S_FIELD_NUMBER: _builtins.int
+    STANDING_FIELD_NUMBER: _builtins.int
     has_account: _builtins.bool
     is_agent: _builtins.bool
     is_business: _builtins.bool
@@ -1839,6 +1841,10 @@ class Profile(_message.Message):
     """of the ledger's newest entry: for the as_of_ns of this session's other calls"""
     repeat_window_s: _builtins.int
     """of its rule (SetRepeatRule), 0 = it has none"""
+    @_builtins.property
+    def standing(self) -> _customers_pb2.Standing:
+        """also without an account"""
+
     def __init__(
         self,
         *,
@@ -1851,10 +1857,11 @@ class Profile(_message.Message):
         last_pay_time_ns: _builtins.int = ...,
         as_of_ns: _builtins.int = ...,
         repeat_window_s: _builtins.int = ...,
+        standing: _customers_pb2.Standing | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["standing", b"standing"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "has_account", b"has_account", "has_reserved", b"has_reserved", "is_agent", b"is_agent", "is_business", b"is_business", "language", b"language", "last_pay_time_ns", b"last_pay_time_ns", "pin_state", b"pin_state", "repeat_window_s", b"repeat_window_s"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "has_account", b"has_account", "has_reserved", b"has_reserved", "is_agent", b"is_agent", "is_business", b"is_business", "language", b"language", "last_pay_time_ns", b"last_pay_time_ns", "pin_state", b"pin_state", "repeat_window_s", b"repeat_window_s", "standing", b"standing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
