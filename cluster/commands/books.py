@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Iterable
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, datetime
 from itertools import groupby
 from pathlib import Path
 
@@ -24,6 +24,7 @@ from cluster.operations.accounts import AccountNameError, find_account
 from cluster.operations.statement_files import PDF_LINES_MAX, TooLongError, write_csv
 from cluster.vocabulary import AccountKind
 from kibubu_client import KibubuError
+from kibubu_process.country_clock import clock_of
 from node.ledger.currencies import Currency
 
 _EXPECTED = (AccountNameError, CallError, LayoutError, TooLongError, OSError)
@@ -57,10 +58,10 @@ def statement(
         with operator_caller(existing_layout()) as caller:
             found = find_account(caller, account)
             number, name = found.account_number, f"{found.name} (#{found.account_number})"
-            currency, offset = currency_of(found.ledger), books.offset_of(found.ledger)
-            from_ns = books.day_start_ns(from_day.date(), offset) if from_day else 0
-            to_ns = books.day_start_ns(to_day.date() + timedelta(days=1), offset) if to_day else 0
-            lines = books.statement(caller, number, from_ns, to_ns, None if whole else limit, offset)
+            currency = currency_of(found.ledger)
+            from_ns = currency.clock.start_ns(from_day.date()) if from_day else 0
+            to_ns = currency.clock.end_ns(to_day.date()) if to_day else 0
+            lines = books.statement(caller, number, currency.clock, from_ns, to_ns, None if whole else limit)
             if csv_file:
                 click.echo(f"{write_csv(csv_file, lines, currency):,} lines in {csv_file}")
             elif pdf_file:
@@ -110,7 +111,7 @@ def balance(account: str, moment: str | None) -> None:
         at = _local_moment(moment) if moment else None
         with operator_caller(existing_layout()) as caller:
             found = find_account(caller, account)
-            at_ns = int((at - books.offset_of(found.ledger)).timestamp()) * 1_000_000_000 if at else 0
+            at_ns = currency_of(found.ledger).clock.timestamp_ns(at) if at else 0
             had_minor = books.balance_at(caller, found.account_number, at_ns) if at else 0
     except _EXPECTED as error:
         raise click.ClickException(str(error)) from error
@@ -126,7 +127,7 @@ def balance(account: str, moment: str | None) -> None:
 def _local_moment(text: str) -> datetime:
     for form in ("%Y-%m-%d", "%Y-%m-%d %H:%M", "%Y-%m-%d %H:%M:%S"):
         try:
-            return datetime.strptime(text, form).replace(tzinfo=UTC)
+            return datetime.strptime(text, form)  # noqa: DTZ007 - the zone is the account's
         except ValueError:
             continue
     raise click.ClickException(f"--at: must be a date, with a time or without, as '2026-11-24 17:30', is {text!r}")
@@ -190,7 +191,7 @@ def receipt(code: str) -> None:
     click.echo(
         f"{outcome.receipt} {kind} of {money(payment.currency, outcome.amount_minor)} from"
         f" {payment.payer_msisdn or payment.payer} to {payee}{f' for {payment.reference}' if payment.reference else ''}"
-        f" on {books.local_time(outcome.timestamp_ns):%d/%m/%Y %H:%M:%S}: {outcome.status_name},"
+        f" on {clock_of(payment.currency).local(outcome.timestamp_ns):%d/%m/%Y %H:%M:%S}: {outcome.status_name},"
         f" fee {fee}, position {outcome.position}, id {payment.payment_id.hex()}"
     )
 

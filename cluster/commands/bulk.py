@@ -6,7 +6,7 @@ import csv
 import re
 import secrets
 import sys
-from datetime import UTC, datetime
+import time
 from pathlib import Path
 
 import click
@@ -17,10 +17,10 @@ from rich.table import Table
 from cluster.calls import Caller, CallError
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
 from cluster.money import currency_named, money, plain
-from cluster.operations import books
 from cluster.operations import bulk as batches
 from cluster.operations.whole_file import whole_file
 from cluster.setup.config_files import OPERATOR
+from kibubu_process.country_clock import clock_of
 from node.ledger.currencies import Currency
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)
@@ -42,7 +42,7 @@ def bulk() -> None:
 @AS
 def submit(file: Path, payer: str, batch_id: str, currency: str, person: str, *, allow_duplicates: bool) -> None:
     """FILE is a CSV with the columns phone, amount and reference. Nothing is paid yet."""
-    chosen = batch_id or f"{datetime.now(UTC):%Y%m%d}-{secrets.token_hex(3)}"
+    chosen = batch_id or f"{clock_of(currency).date_of(time.time_ns()):%Y%m%d}-{secrets.token_hex(3)}"
     with caller_as(person, batches.FileProblemsError) as caller:
         rows = batches.read_rows(file, currency_named(currency), allow_duplicates=allow_duplicates)
         request = bulk_pb2.SubmitBatchRequest(batch_id=chosen, payer=payer, currency=currency, rows=rows)
@@ -59,14 +59,15 @@ def submit(file: Path, payer: str, batch_id: str, currency: str, person: str, *,
 
 
 def _print_batch(batch: bulk_pb2.Batch) -> None:
+    clock = clock_of(batch.currency)
     click.echo(
         f"{batch.batch_id}: {batch.rows:,} rows, {money(batch.currency, batch.total_minor)} from {batch.payer},"
         f" {batches.STATES[batch.state]}"
     )
-    click.echo(f"  submitted by {batch.maker} on {books.local_time(batch.submit_time_ns):%d/%m/%Y %H:%M:%S}")
+    click.echo(f"  submitted by {batch.maker} on {clock.local(batch.submit_time_ns):%d/%m/%Y %H:%M:%S}")
     if batch.checker:
         state = batches.STATES[batch.state]
-        click.echo(f"  {state} by {batch.checker} on {books.local_time(batch.decide_time_ns):%d/%m/%Y %H:%M:%S}")
+        click.echo(f"  {state} by {batch.checker} on {clock.local(batch.decide_time_ns):%d/%m/%Y %H:%M:%S}")
     click.echo(f"  digest {batch.digest}")
 
 

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, datetime
 
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
-from kibubu_process.country_clock import HOME
+from kibubu_process.country_clock import Clock
 from node.ledger.currencies import clock_of_ledger
 
 PAGE_SIZE = 500
-LOCAL = timedelta(minutes=HOME.offset_minutes)  # of the operator; an account's days are those of its currency's country
-_NS = 1_000_000_000
 _PENDING, _POST, _VOID = 2, 4, 8
 
 
@@ -49,27 +48,10 @@ class TrialRow:
         return self.credits_minor - self.debits_minor
 
 
-def offset_of(ledger: int) -> timedelta:
-    return timedelta(seconds=clock_of_ledger(ledger).offset_s)
-
-
-def day_start_ns(day: date, offset: timedelta = LOCAL) -> int:
-    return int((datetime(day.year, day.month, day.day, tzinfo=UTC) - offset).timestamp()) * _NS
-
-
-def local_time(timestamp_ns: int, offset: timedelta = LOCAL) -> datetime:
-    return datetime.fromtimestamp(timestamp_ns // _NS, UTC) + offset
-
-
 def statement(
-    caller: Caller,
-    account: int,
-    from_ns: int = 0,
-    to_ns: int = 0,
-    rows_max: int | None = None,
-    offset: timedelta = LOCAL,
+    caller: Caller, account: int, clock: Clock, from_ns: int = 0, to_ns: int = 0, rows_max: int | None = None
 ) -> Iterator[Line]:
-    """The account's lines, newest first, in local time at the given offset from UTC."""
+    """The account's lines, newest first."""
     token, count = "", 0
     while rows_max is None or count < rows_max:
         size = PAGE_SIZE if rows_max is None else min(PAGE_SIZE, rows_max - count)
@@ -81,7 +63,7 @@ def statement(
         )
         names = _names(caller, {_other(stored, account) for stored in page.transfers})
         for stored, receipt in zip(page.transfers, page.receipts, strict=True):
-            yield _line(stored, account, names, receipt, offset)
+            yield _line(stored, account, names, receipt, clock)
         count += len(page.transfers)
         token = page.next_page_token
         if not token:
@@ -101,9 +83,7 @@ def _names(caller: Caller, numbers: set[int]) -> dict[int, str]:
     return {account.account_number: account.name for account in found.accounts}
 
 
-def _line(
-    stored: ledger_pb2.StoredTransfer, account: int, names: dict[int, str], receipt: str, offset: timedelta
-) -> Line:
+def _line(stored: ledger_pb2.StoredTransfer, account: int, names: dict[int, str], receipt: str, clock: Clock) -> Line:
     entry, result = stored.transfer, stored.result
     out = entry.debit_account == account
     notes = {_PENDING: "reserved", _POST: "posted", _VOID: "released"}
@@ -113,7 +93,7 @@ def _line(
     return Line(
         position=result.position,
         offset=result.offset,
-        time=local_time(result.timestamp_ns, offset),
+        time=clock.local(result.timestamp_ns),
         transfer_id=entry.id.hex(),
         amount_minor=(-entry.amount_minor if out else entry.amount_minor) if moved else 0,
         balance_minor=result.debit_balance_minor if out else result.credit_balance_minor,
@@ -153,12 +133,12 @@ def trial_balance(caller: Caller, day: date | None) -> list[TrialRow]:
     today."""
     ledgers = {row.ledger for row in _trial_rows(caller, ledger_pb2.GetTrialBalanceRequest())}
     found: list[TrialRow] = []
-    for offset in sorted({offset_of(ledger) for ledger in ledgers}):
-        chosen = day or (datetime.now(UTC) + offset).date()
+    for clock in sorted({clock_of_ledger(ledger) for ledger in ledgers}):
+        chosen = day or clock.date_of(time.time_ns())
         request = ledger_pb2.GetTrialBalanceRequest(
-            from_time_ns=day_start_ns(chosen, offset),
-            to_time_ns=day_start_ns(chosen + timedelta(days=1), offset) if day else 0,
-            ledgers=[ledger for ledger in sorted(ledgers) if offset_of(ledger) == offset],
+            from_time_ns=clock.start_ns(chosen),
+            to_time_ns=clock.end_ns(chosen) if day else 0,
+            ledgers=[ledger for ledger in sorted(ledgers) if clock_of_ledger(ledger) == clock],
         )
         rows = _trial_rows(caller, request)
         found += [row for row in rows if row.ledger in request.ledgers]  # a node of the release before tells all

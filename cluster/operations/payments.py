@@ -14,7 +14,7 @@ from cluster.calls import Caller, CallError
 from cluster.ids import id_of
 from cluster.money import currency_named, money, parse_amount_minor
 from cluster.operations.accounts import handle_of
-from cluster.operations.books import local_time
+from kibubu_process.country_clock import clock_of
 
 _P = payments_pb2
 KINDS = {
@@ -112,7 +112,8 @@ def pay(
     line = f"{outcome.status_name}: {money(payment.currency, outcome.amount_minor)}, fee {text(outcome.fee_minor)}"
     line += f"; available {text(outcome.payer_available_minor)}; receipt {outcome.receipt or '-'}"
     if outcome.stop_until_ns:
-        line += f"; `kibubu stop-payment` takes it back until {local_time(outcome.stop_until_ns):%H:%M:%S}"
+        until = clock_of(payment.currency).local(outcome.stop_until_ns)
+        line += f"; `kibubu stop-payment` takes it back until {until:%H:%M:%S}"
     if outcome.voucher_secret:
         line += f"; secret {outcome.voucher_secret}"
     return line

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import difflib
+from datetime import UTC, datetime
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from rich.table import Table
 
 from cluster.calls import Caller, CallError
-from cluster.operations.books import local_time
 
 _STATES = {
     config_pb2.PROPOSAL_STATE_WAITS: "waits",
@@ -31,12 +31,17 @@ def listed(caller: Caller, *, decided: bool) -> Table:
     request = config_pb2.ListProposalsRequest(decided=decided)
     answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).ListProposals, request)
     table = Table()
-    for title in ("proposal", "what", "by", "since", "state"):
+    for title in ("proposal", "what", "by", "since (UTC)", "state"):
         table.add_column(title)
     for one in answer.proposals:
         state = _STATES[one.state] + (f" by {one.checker}" if one.checker else "")
-        table.add_row(one.proposal_id, one.what, one.maker, f"{local_time(one.propose_time_ns):%d/%m/%Y %H:%M}", state)
+        table.add_row(one.proposal_id, one.what, one.maker, f"{_proposed_at(one):%d/%m/%Y %H:%M}", state)
     return table
+
+
+def _proposed_at(one: config_pb2.Proposal) -> datetime:
+    """In UTC, as a document's versions are: a proposal may concern several countries."""
+    return datetime.fromtimestamp(one.propose_time_ns // 1_000_000_000, UTC)
 
 
 def found(caller: Caller, proposal_id: str) -> config_pb2.Proposal:
@@ -50,7 +55,7 @@ def found(caller: Caller, proposal_id: str) -> config_pb2.Proposal:
 
 def shown(one: config_pb2.Proposal) -> str:
     """With the difference to how it is now."""
-    lines = [f"{one.what}: proposed by {one.maker} on {local_time(one.propose_time_ns):%d/%m/%Y %H:%M:%S}"]
+    lines = [f"{one.what}: proposed by {one.maker} on {_proposed_at(one):%d/%m/%Y %H:%M:%S} UTC"]
     lines.append(f"  {_STATES[one.state]}" + (f" by {one.checker}: {one.outcome}" if one.checker else ""))
     if one.now:
         changes = difflib.unified_diff(one.now.splitlines(), one.asked.splitlines(), "now", "proposed", lineterm="")

@@ -11,9 +11,9 @@ from rich.text import Text
 
 from cluster.calls import Caller, CallError
 from cluster.money import currency_named, money
-from cluster.operations.books import local_time
 from cluster.vocabulary import STATUS_OK
 from fraud.words import ANSWERS, WORDS, words_of_question
+from kibubu_process.country_clock import clock_of
 
 _BARS = " ▁▂▃▄▅▆▇█"
 VERDICTS = {review_pb2.VERDICT_RELEASE: "release", review_pb2.VERDICT_REFUSE: "refuse"}
@@ -35,8 +35,8 @@ def queue(caller: Caller, size: int) -> tuple[Table, int]:
     for held in answer.payments:
         left_h = (held.expire_time_ns - now_ns) / 3.6e12
         table.add_row(
-            held.payment_id.hex(), _time(held.held_time_ns), f"{left_h:.1f} h", held.payer.name, held.payee.name,
-            money(held.currency, held.amount_minor), _score(held), _because(held),
+            held.payment_id.hex(), _time(held.held_time_ns, held.currency), f"{left_h:.1f} h", held.payer.name,
+            held.payee.name, money(held.currency, held.amount_minor), _score(held), _because(held),
         )  # fmt: skip
     return table, answer.waiting_total
 
@@ -53,7 +53,7 @@ def show(caller: Caller, payment_id: bytes) -> RenderableType:
     lines = [
         f"{held.payment_id.hex()}  {state}",
         f"{money(held.currency, held.amount_minor)} and a fee of {currency_named(held.currency).text(held.fee_minor)}, "
-        f"held {_time(held.held_time_ns)}, ends by itself {_time(held.expire_time_ns)}",
+        f"held {_time(held.held_time_ns, held.currency)}, ends by itself {_time(held.expire_time_ns, held.currency)}",
         f"score {_score(held)}, model {held.model_version or 'none'}",
         *(f"  - {WORDS.get(reason, reason)}" for reason in held.reasons),
         *([f"asked: {words_of_question(held.question)}; answered: {ANSWERS[held.answer]}"] if held.answer else []),
@@ -92,14 +92,15 @@ def _account(
     text = currency_named(letters).text
     table = Table("when", "amount", "with", "balance after", title_justify="left")
     table.title = (
-        f"{role} {party.name} {party.handle}, account {party.account_number}, since {_time(party.create_time_ns)}, "
+        f"{role} {party.name} {party.handle}, account {party.account_number}, "
+        f"since {_time(party.create_time_ns, letters)}, "
         f"balance {money(letters, party.balance_minor)}, free {text(party.available_minor)}"
     )
     for item in history[:12]:
         sign = "-" if item.is_debit else "+"
         reserved = " reserved" if item.is_pending else " came back" if item.came_back else ""
         table.add_row(
-            _time(item.timestamp_ns), f"{sign}{text(item.amount_minor)}{reserved}",
+            _time(item.timestamp_ns, letters), f"{sign}{text(item.amount_minor)}{reserved}",
             item.other_name or str(item.other_account), text(item.balance_after_minor),
         )  # fmt: skip
     return Group("", table, Text("balance, oldest to newest: " + spark([i.balance_after_minor for i in history[::-1]])))
@@ -126,5 +127,5 @@ def _score(held: review_pb2.HeldPayment) -> str:
     return f"{held.score_ppm / 1e6:.3f}"
 
 
-def _time(timestamp_ns: int) -> str:
-    return f"{local_time(timestamp_ns):%Y-%m-%d %H:%M:%S}"
+def _time(timestamp_ns: int, currency: str) -> str:
+    return f"{clock_of(currency).local(timestamp_ns):%Y-%m-%d %H:%M:%S}"

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from kibubu_process.country_clock import COUNTRY_CLOCKS, Clock
 from node.ledger.currencies import CURRENCIES, Currency
 from node.ledger.statuses import PaymentKind
 from node.payments.circles import best_circle
@@ -34,9 +35,21 @@ def jumps(before: int, after: int) -> bool:
     return low > 0 and high >= TIMES_UNUSUAL * low
 
 
+def compare_clocks(changes: Changes, setting: str, currency: str, before: Clock | None, after: Clock) -> None:
+    """A document that was copied from another country would end its days at another hour than the books do. One that
+    is in force so already is only pointed out."""
+    country = COUNTRY_CLOCKS.get(currency, after)
+    if after != country:
+        line = f"{setting}: is {after.offset_minutes}, but the days of {currency} end by {country.offset_minutes}"
+        changes.add(line, unusual=after != before)
+    elif before is not None and before != after:
+        changes.add(f"{setting}: {before.offset_minutes} -> {after.offset_minutes}")
+
+
 def tariff_changes(before: Tariff | None, after: Tariff) -> Changes:
     """`before`: what would be in force without it."""
     changes, currency = Changes(), CURRENCIES[after.currency]
+    compare_clocks(changes, "utc_offset_minutes", after.currency, before.clock if before else None, after.clock)
     if before is None:
         changes.add(f"the first prices in {after.currency}: {', '.join(KIND_NAMES[kind] for kind in after.tables)}")
     else:
@@ -61,10 +74,8 @@ def circle_text(tariff: Tariff) -> str:
 
 
 def _compare_settings(changes: Changes, before: Tariff, after: Tariff) -> None:
-    for name in ("excise_percent", "clock"):
-        old, new = getattr(before, name), getattr(after, name)
-        if old != new:
-            changes.add(f"{name}: {old} -> {new}")
+    if before.excise_percent != after.excise_percent:
+        changes.add(f"excise_percent: {before.excise_percent} -> {after.excise_percent}")
     for kind in before.tables.keys() & after.tables.keys():
         old_s, new_s = before.tables[kind].stop_s, after.tables[kind].stop_s
         if old_s != new_s:

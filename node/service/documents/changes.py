@@ -18,7 +18,7 @@ from node.ledger.ruleset import RETURNS_AND_NUMBERS
 from node.ledger.tiers import parse_tiers
 from node.payments import billers
 from node.payments.rates import PERCENT_UNUSUAL, Rate, parse_rate
-from node.payments.tariff_changes import Changes, jumps, tariff_changes
+from node.payments.tariff_changes import Changes, compare_clocks, jumps, tariff_changes
 from node.payments.tariffs import Tariff, tariff_of
 from node.service.documents import refused_certificates
 from node.service.documents.tariffs import KIND as TARIFF
@@ -107,7 +107,9 @@ class DocumentChanges:
     def _of_tiers(self, put: raft_pb2.PutDocument) -> Changes:
         changes, before = Changes(), self._store.tiers
         for number, tier in parse_tiers(put.body, before).by_number.items():
-            old = before.by_number.get(number)
+            old, currency = before.by_number.get(number), BY_NUMBER[tier.ledger].letters
+            old_clock = old.clock if old is not None else None
+            compare_clocks(changes, f"tier {number}, utc_offset_minutes", currency, old_clock, tier.clock)
             if old is None:
                 changes.add(f"tier {number}, {tier.name}: new")
                 continue
@@ -194,8 +196,7 @@ def _numbers(rules: FraudRules) -> dict[str, int]:
 
 
 def _listed(one: Listed) -> str:
-    last_day = datetime.fromtimestamp(one.until_ns // 1_000_000_000 - 1, UTC).date()
-    return f"{one.msisdn}, {one.verdict.name.lower().replace('_', '-')} until {last_day}"
+    return f"{one.msisdn}, {one.verdict.name.lower().replace('_', '-')} until {one.last_day}"
 
 
 def _time(timestamp_s: float) -> str:

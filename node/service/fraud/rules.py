@@ -8,10 +8,12 @@ from __future__ import annotations
 import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
-from datetime import UTC, date, datetime
+from datetime import date, datetime
 from enum import IntEnum
 from typing import Any
 
+from kibubu_client.phones import REGION_OF, country_of
+from kibubu_process.country_clock import HOME, Clock, clock_of
 from node.ledger.statuses import FraudDecision
 from node.service.documents.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
@@ -20,6 +22,7 @@ KIND, KEY = "fraud_rules", "all"  # of the document
 RULE_REASON_FIRST = 200  # reasons below are features; from here on they are rules
 LISTED_MAX = 1_000
 HOUR_NS = 3_600_000_000_000
+_CLOCKS_BY_COUNTRY = {country: clock_of(currency) for currency, country in REGION_OF.items()}
 _FIRST_PIN_NS = HOUR_NS  # a PIN that is set this soon after the account began is its first, not a reset
 
 
@@ -52,7 +55,11 @@ class RulesError(ValueError):
 class Listed:
     msisdn: str  # E.164 digits without +
     verdict: Rule
-    until_ns: int
+    until_ns: int  # a midnight in the number's country
+
+    @property
+    def last_day(self) -> date:
+        return _clock_of_phone(self.msisdn).date_of(self.until_ns - 1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,5 +156,8 @@ def _listed(entry: Any, number: int) -> Listed:
         raise RulesError(f"{at}.verdict: must be one of {', '.join(_VERDICTS)}, is {verdict!r}")
     if isinstance(until, datetime) or not isinstance(until, date):
         raise RulesError(f"{at}.until: must be a day such as 2027-01-31, is {until!r}")
-    end = datetime(until.year, until.month, until.day, tzinfo=UTC)
-    return Listed(msisdn, _VERDICTS[verdict], int(end.timestamp()) * 1_000_000_000 + 24 * HOUR_NS)
+    return Listed(msisdn, _VERDICTS[verdict], _clock_of_phone(msisdn).end_ns(until))
+
+
+def _clock_of_phone(msisdn: str) -> Clock:
+    return _CLOCKS_BY_COUNTRY.get(country_of(msisdn), HOME)

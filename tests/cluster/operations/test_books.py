@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 import json
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -15,6 +15,7 @@ from cluster.layout import Layout
 from cluster.operations import books
 from cluster.operations.accounts import LEDGER_KES, find_account
 from cluster.vocabulary import AccountKind
+from kibubu_process.country_clock import HOME
 from tests.cluster.command import kibubu
 from tests.cluster.phone import Customer, pay, wait_for
 
@@ -24,9 +25,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 @pytest.fixture
 def today() -> str:
     """The local day, which a test must not outlive: in its last seconds, the next one is awaited."""
-    if f"{datetime.now(UTC) + books.LOCAL:%H:%M}" == "23:59":
-        wait_for(lambda: f"{datetime.now(UTC) + books.LOCAL:%H}" == "00", timeout_s=70)
-    return f"{datetime.now(UTC) + books.LOCAL:%Y-%m-%d}"
+    if f"{datetime.now(HOME.zone):%H:%M}" == "23:59":
+        wait_for(lambda: f"{datetime.now(HOME.zone):%H}" == "00", timeout_s=70)
+    return f"{datetime.now(HOME.zone):%Y-%m-%d}"
 
 
 def day_after(today: str, days: int) -> str:

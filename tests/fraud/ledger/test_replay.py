@@ -68,7 +68,7 @@ def facts_of(node: OneNode, asked: list[int] | None = None):
             if number >= len(node.store.columns):
                 continue
             row = node.store.columns[number]
-            yield AccountFacts(number, int(row[f.KIND]), int(row[f.FLAGS]), int(row[f.OVERDRAFT]), int(row[f.CREATED]))
+            yield AccountFacts(number, *row[[f.KIND, f.FLAGS, f.OVERDRAFT, f.CREATED, f.LEDGER]].tolist())
 
     return facts
 
@@ -89,7 +89,7 @@ def test_the_columns_are_the_nodes_own(node: OneNode) -> None:
     for number in asked:
         features = slice(f._AT, f._AT + f.FEATURE_COLUMN_COUNT)
         assert np.array_equal(replay.columns[number, features], there[number, features]), number
-        for column in (f.KIND, f.CREATED, f.PIN_SET, f.D_PENDING):
+        for column in (f.LEDGER, f.KIND, f.CREATED, f.PIN_SET, f.D_PENDING):
             assert replay.columns[number, column] == there[number, column], (number, column)
         balance = [int(row[f.C_POSTED] - row[f.D_POSTED]) for row in (replay.columns[number], there[number])]
         assert balance[0] == balance[1]

@@ -72,7 +72,7 @@ def test_rules_are_read() -> None:
     day = {"msisdn": "254712000001", "verdict": "refuse", "until": date(2026, 11, 24)}
     rules = rules_from({"cap_minor": 5, "lists": [day]})
     assert (rules.cap_minor, rules.pin_cool_down_h) == (5, 24)
-    assert rules.lists == (Listed("254712000001", Rule.REFUSE_LIST, 1_795_564_800_000_000_000),)  # its last moment
+    assert rules.lists == (Listed("254712000001", Rule.REFUSE_LIST, 1_795_554_000_000_000_000),)  # 21:00 UTC
 
 
 GOOD = {"msisdn": "254712000001", "verdict": "hold", "until": date(2027, 1, 1)}

@@ -8,9 +8,10 @@ from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
 from kibubu_client.phones import normalised
+from node.ledger.columns import Column
 from node.ledger.commands import content_of
+from node.ledger.currencies import clock_of_ledger
 from node.ledger.statuses import PaymentStatus
-from node.ledger.tiers import DAY_S, NS
 from node.payments import pin as pin_rules
 from node.payments.kinds import CHECK_BALANCE, OF_OWN_ACCOUNT, PIN_ALONE
 from node.payments.pin_tries import PIN_TRIES_MAX
@@ -91,5 +92,5 @@ def other_phones_tries_left(view: LedgerView, account: int) -> int:
 
 
 def _try_id(view: LedgerView, account: int, number: int) -> bytes:
-    day = view.time_ns() // (DAY_S * NS)
+    day = clock_of_ledger(int(view.store.columns[account, Column.LEDGER])).day_number(view.time_ns())
     return derived_id(account, "other-phone", day * PIN_TRIES_MAX + number).to_bytes(16, "big")
