@@ -23,6 +23,7 @@ class Submitted:
     data_coding: int
     message: bytes
     more: dict[int, bytes]  # optional parameters by tag
+    registered_delivery: int = 0
 
     @property
     def op(self) -> int:
@@ -97,10 +98,10 @@ def _submitted(body: bytes) -> Submitted:
     esm_class, rest = rest[0], rest[3:]  # and protocol id, priority
     _, rest = _string(rest)  # schedule
     _, rest = _string(rest)  # validity
-    data_coding, size = rest[2], rest[4]  # after registered delivery and replace; before it the default message
+    registered_delivery, _, data_coding, _, size = rest[:5]  # between them: replace, default message
     message, rest = rest[5 : 5 + size], rest[5 + size :]
     more = {}
     while rest:
         tag, length = struct.unpack_from(">HH", rest)
         more[tag], rest = rest[4 : 4 + length], rest[4 + length :]
-    return Submitted(source, destination, esm_class, data_coding, message, more)
+    return Submitted(source, destination, esm_class, data_coding, message, more, registered_delivery)

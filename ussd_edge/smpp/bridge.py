@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import json
 import logging
-from collections.abc import Callable
 
 import httpx
 from prometheus_client import CollectorRegistry, Counter, Gauge
-from smpplib import exceptions
 
 from ussd_edge.gateways.seam import SECRET_HEADER
-from ussd_edge.smpp.link import Answer, Delivered, LinkSettings, SmppLink
+from ussd_edge.smpp import ussd
+from ussd_edge.smpp.connection import LinkError
+from ussd_edge.smpp.link import SmppLink
+from ussd_edge.smpp.ussd import Answer, Delivered, LinkSettings
 
 IN_FLIGHT_MAX = 500  # beyond it a step is dropped: its phone shows the network's own time-out
 EDGE_TIMEOUT_S = 10.0
-PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 30.0  # between two times that we bind
 _log = logging.getLogger("kibubu.smpp")
 
 
@@ -28,7 +27,6 @@ class BridgeMetrics:
             "kibubu_smpp_heard_timestamp_seconds", "When the message centre last said anything, or we began",
             registry=registry,
         )  # fmt: skip
-        self.last_contact.set_to_current_time()
         self.steps = Counter("kibubu_smpp_steps", "Steps passed to the edge", ["outcome"], registry=registry)
 
 
@@ -41,58 +39,32 @@ class Bridge:
             headers={SECRET_HEADER.decode(): secret} if secret else {}, timeout=EDGE_TIMEOUT_S,
             limits=httpx.Limits(max_connections=IN_FLIGHT_MAX),
         )  # fmt: skip
-        self._loop = asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._link: SmppLink | None = None
+        self._link = SmppLink(settings, lambda pdu: self._take(ussd.delivered(pdu, settings.session_field)))
+        metrics.bound.set_function(lambda: self._link.is_bound)
+        metrics.last_contact.set_function(self._link.last_contact_s)
 
     async def run(self) -> None:
         """Bound for ever, as far as the message centre allows it."""
-        pause_s = PAUSE_S_MIN
-        while True:
-            gone = asyncio.Event()
-            link = SmppLink(self._settings)
-            take = self._from_thread(functools.partial(self._take, link))
-            try:
-                await asyncio.to_thread(link.bind, take, self._from_thread(gone.set))
-            except (exceptions.PDUError, exceptions.ConnectionError, OSError) as error:
-                _log.warning("not bound to the message centre: %s", type(error).__name__)
-            else:
-                self._link, pause_s = link, PAUSE_S_MIN
-                self._metrics.bound.set(1)
-                self._metrics.last_contact.set_function(link.last_contact_s)
-                _log.info("bound to the message centre")
-                await gone.wait()  # cancelled here, the link is left to `close`, for what is under way
-                self._link = None
-                self._metrics.bound.set(0)
-                _log.warning("the message centre is gone")
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_S_MAX)
+        await self._link.start()  # cancelled here, the connection is left to `close`, for what is under way
 
     async def close(self) -> None:
-        link, self._link = self._link, None
         if self._tasks:
             await asyncio.wait(self._tasks, timeout=EDGE_TIMEOUT_S)
-        if link is not None:
-            await asyncio.to_thread(link.close)
+        await self._link.close()
         await self._http.aclose()
 
-    def _from_thread(self, call: Callable[..., object]) -> Callable[..., None]:
-        def hand_over(*arguments: object) -> None:
-            self._loop.call_soon_threadsafe(call, *arguments)
-
-        return hand_over
-
-    def _take(self, link: SmppLink, delivered: Delivered) -> None:
+    def _take(self, delivered: Delivered) -> None:
         if not delivered.op:
             self._metrics.steps.labels("no_ussd").inc()  # an SMS, which is nobody's here
         elif len(self._tasks) >= IN_FLIGHT_MAX:
             self._metrics.steps.labels("too_many").inc()
         else:
-            task = self._loop.create_task(self._pass_on(delivered, link))
+            task = asyncio.create_task(self._pass_on(delivered))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
-    async def _pass_on(self, delivered: Delivered, link: SmppLink) -> None:
+    async def _pass_on(self, delivered: Delivered) -> None:
         fields = {"msisdn": delivered.msisdn, "code": delivered.code, "op": delivered.op, "text": delivered.text}
         if delivered.session is not None:
             fields["session"] = delivered.session
@@ -108,5 +80,12 @@ class Bridge:
         elif answer["silent"]:
             self._metrics.steps.labels("ended").inc()
         else:
-            sent = link.send(Answer(delivered, answer["text"], bool(answer["ends"])))
-            self._metrics.steps.labels("answered" if sent else "lost").inc()
+            self._answer(Answer(delivered, answer["text"], bool(answer["ends"])))
+
+    def _answer(self, answer: Answer) -> None:
+        try:
+            self._link.post(**ussd.submitted(answer, self._settings))
+        except LinkError:
+            self._metrics.steps.labels("lost").inc()  # as a phone that hung up loses it
+        else:
+            self._metrics.steps.labels("answered").inc()

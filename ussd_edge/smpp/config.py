@@ -19,7 +19,7 @@ from kibubu_process.settings import (
     one_of,
     secret_in,
 )
-from ussd_edge.smpp.link import PSSR_RESPONSE, LinkSettings
+from ussd_edge.smpp.ussd import PSSR_RESPONSE, LinkSettings
 
 SESSION_FIELDS = ("user_message_reference", "its_session_info", "none")
 

@@ -16,7 +16,7 @@ from ussd_edge.sms.store import OutboxStore, OutboxStoreError
 
 
 async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
-    gateway = config.make_gateway()
+    gateway = config.make_gateway(metrics.count_report)
     async with Client(config.nodes, config.tls) as client:
         outbox = Outbox(client, store, gateway, load_sentences(), config.settings, metrics)
         try:

@@ -26,14 +26,16 @@ from kibubu_process.settings import (
     secret_in,
 )
 from ussd_edge.menu.texts import LANGUAGES
+from ussd_edge.smpp.link import Login
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
-from ussd_edge.sms.limits import AGE_S_DEFAULT, BINDS_MAX, SENDERS_DEFAULT, SENDERS_MAX
+from ussd_edge.sms.limits import AGE_S_DEFAULT, BINDS_MAX, SENDERS_DEFAULT, SENDERS_MAX, WINDOW_DEFAULT, WINDOW_MAX
 from ussd_edge.sms.outbox import OutboxSettings
 from ussd_edge.sms.seam import SmsGateway
 from ussd_edge.sms.writing import Style
 
+_MakeGateway = Callable[[Callable[[str], None]], SmsGateway]  # is given what counts delivery reports
 _START_RULE = "now, beginning or a time as 2026-12-19T14:05"
 
 
@@ -55,6 +57,8 @@ class SmppGateway(Table, frozen=True, tag="smpp"):
     sender: Annotated[Text, "whom phones show as the sender"]
     system_type: Annotated[Text, "where the centre asks for one, such as SMS"] = ""
     binds: Annotated[int, between(1, BINDS_MAX), "connections to the centre"] = 1
+    window: Annotated[int, between(1, WINDOW_MAX), "unanswered texts on each connection"] = WINDOW_DEFAULT
+    delivery_reports: Annotated[bool, "asks the centre to report what became of each text"] = False
 
 
 class SmsFile(Table, frozen=True):
@@ -81,7 +85,7 @@ class SmsConfig:
     nodes: tuple[str, ...]
     book_file: Path
     settings: OutboxSettings
-    make_gateway: Callable[[], SmsGateway]
+    make_gateway: _MakeGateway
 
 
 def load_config(path: Path, start: str = "") -> SmsConfig:
@@ -109,8 +113,14 @@ def _settings(file: SmsFile, start: object) -> OutboxSettings:
         from_beginning=start == "beginning",
         from_ns=_time_ns(start, style.utc_offset) if start not in ("now", "beginning") else 0,
         age_s_max=file.age_s_max,
-        senders=file.senders,
+        senders=_senders(file),
     )
+
+
+def _senders(file: SmsFile) -> int:
+    """No more than the windows hold: a text that waits for room in one would go out in the middle of a pause."""
+    gateway = file.gateway
+    return min(file.senders, gateway.binds * gateway.window) if isinstance(gateway, SmppGateway) else file.senders
 
 
 def _time_ns(value: object, utc_offset: timedelta) -> int:
@@ -123,14 +133,15 @@ def _time_ns(value: object, utc_offset: timedelta) -> int:
     return int(moment.timestamp()) * 1_000_000_000
 
 
-def _gateway(file: SmsFile) -> Callable[[], SmsGateway]:
+def _gateway(file: SmsFile) -> _MakeGateway:
     gateway = file.gateway
     if isinstance(gateway, FileGateway):
-        return lambda: FileSink(gateway.file)
+        return lambda _: FileSink(gateway.file)
     if isinstance(gateway, AfricasTalkingGateway):
         key = secret_in(gateway.api_key_file, "gateway.api_key_file").decode("ascii", "replace")
-        return lambda: AfricasTalkingSms(gateway.url, gateway.username, key, gateway.sender, connections=file.senders)
+        return lambda _: AfricasTalkingSms(gateway.url, gateway.username, key, gateway.sender, connections=file.senders)
     host, port = host_and_port(gateway.address)
     password = secret_in(gateway.password_file, "gateway.password_file").decode("ascii", "replace")
-    settings = SmppSettings(host, port, gateway.system_id, password, gateway.sender, gateway.system_type)
-    return lambda: SmppPool(settings, gateway.binds)
+    login = Login(host, port, gateway.system_id, password, gateway.system_type)
+    settings = SmppSettings(login, gateway.sender, gateway.binds, gateway.window, gateway.delivery_reports)
+    return lambda count_report: SmppPool(settings, count_report)

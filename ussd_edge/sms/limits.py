@@ -5,6 +5,11 @@ from __future__ import annotations
 WAITING_MAX = 20_000  # texts that are not sent yet; beyond it the feed is not read further
 SENDERS_DEFAULT, SENDERS_MAX = 32, 1_000  # texts that are on their way at once
 BINDS_MAX = 100  # connections to a message centre
+WINDOW_DEFAULT, WINDOW_MAX = 10, 1_000  # unanswered texts on one of them; SMPP 3.4 advises 10
+REPORTS_AWAITED_MAX = 50_000  # parts by which a delivery report can still name its text
+REFUSED_IN_A_ROW_MAX = 5  # phones that the provider gives up on; with more, the provider itself is at fault
+ACCOUNT_PAUSE_S_MIN, ACCOUNT_PAUSE_S_MAX = 1.0, 30.0
+TEXTS_PER_SECOND_MIN = 5.0  # an account that allows fewer is slowed by its pauses
 IN_ORDER_ATTEMPTS = 3  # then a phone's next text no longer waits for the one that fails
 TEXT_SEPTETS_MAX = 306  # two parts of 153
 NAME_SEPTETS_MAX = 24

@@ -16,6 +16,10 @@ class Metrics:
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self.texts = Counter("kibubu_sms_texts", "Texts by what became of an attempt", ["outcome"], registry=registry)
+        self._reports = Counter(
+            "kibubu_sms_delivery_reports", "Parts of texts by what the message centre reports", ["state"],
+            registry=registry,
+        )  # fmt: skip
         self._waiting = Gauge("kibubu_sms_queue_length", "Texts that wait to be sent", registry=registry)
         self._oldest_s = Gauge("kibubu_sms_oldest_seconds", "How long the oldest of them has waited", registry=registry)
         self.lag = Gauge("kibubu_sms_feed_lag_entries", "Log entries that the feed was not read yet", registry=registry)
@@ -31,6 +35,9 @@ class Metrics:
 
     def note_contact(self) -> None:
         self._last_contact.set(time.time())
+
+    def count_report(self, state: str) -> None:
+        self._reports.labels(state).inc()
 
     def follow(self, waiting: Callable[[], int], oldest_s: Callable[[], float]) -> None:
         """Both are called in another thread."""

@@ -8,13 +8,15 @@ import logging
 import random
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.menu.texts import Sentences
+from ussd_edge.sms.attempts import Outcome, attempt
 from ussd_edge.sms.limits import (
     AGE_S_DEFAULT,
     IDLE_S_MAX,
+    IN_ORDER_ATTEMPTS,
     RETRY_S_MAX,
     RETRY_S_MIN,
     SENDERS_DEFAULT,
@@ -24,16 +26,16 @@ from ussd_edge.sms.limits import (
 )
 from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.nodes_time import NodesTime
+from ussd_edge.sms.pace import Pace
 from ussd_edge.sms.places import end_of_the_log, place_at
 from ussd_edge.sms.queue import Queue, Waiting
-from ussd_edge.sms.seam import SmsFailedError, SmsGateway, SmsRefusedError
+from ussd_edge.sms.seam import SmsGateway
 from ussd_edge.sms.store import OutboxStore
 from ussd_edge.sms.texts import position_of, texts_of
 from ussd_edge.sms.writing import Style
 
 _log = logging.getLogger("kibubu.sms")
 _SECOND_NS = 1_000_000_000
-_SENT, _FAILED, _REFUSED, _TOO_OLD, _GONE = "sent", "failed", "refused", "too_old", "gone"
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,9 +70,10 @@ class Outbox:
         self._changed = asyncio.Event()
         self._is_in_place = asyncio.Event()  # nothing is sent until the cursor is known to fit the nodes' log
         self._gone: list[range] = []  # positions of a log that a restore has ended
-        self._queue = Queue()
+        self._queue, self._pace = Queue(), Pace()
         self._on_their_way = 0
-        self._ended: list[tuple[Waiting, str]] = []  # with what became of the attempt, not noted yet
+        self._ended: list[tuple[Waiting, Outcome]] = []  # with what became of the attempt, not noted yet
+        self._parts_taken: dict[str, int] = {}  # by id, not noted yet
         self._oldest_ns = 0
         self._brings_back = True  # as long as there may be texts that are not too old any more
         self._load()
@@ -79,8 +82,10 @@ class Outbox:
     def _load(self) -> None:
         now_s, now_ms = self._monotonic(), self._clock_ns() // 1_000_000
         for one, due_ms in self._store.all_waiting():
+            # A text that others wait behind is due at once, or they would overtake it.
+            left_s = (due_ms - now_ms) / 1_000 if one.attempts >= IN_ORDER_ATTEMPTS else 0.0
             # No pause is longer, whatever this machine's clock was or is.
-            self._queue.add(one, now_s + min(max((due_ms - now_ms) / 1_000, 0.0), RETRY_S_MAX))
+            self._queue.add(one, now_s + min(max(left_s, 0.0), RETRY_S_MAX))
         self._oldest_ns = self._queue.oldest_ns
 
     def _oldest_s(self) -> float:
@@ -154,22 +159,32 @@ class Outbox:
         await self._is_in_place.wait()
         while True:
             self._changed.clear()
-            if self._ended:
+            if self._ended or self._parts_taken:
                 if len(self._ended) < self._on_their_way:
                     await asyncio.sleep(SETTLE_S)  # others may end, and are noted with it
                 self._settle()
-            may_send = self._can_judge()
-            while may_send and self._on_their_way < self._settings.senders:
-                one = self._queue.take(self._monotonic())
-                if one is None:
-                    break
-                self._on_their_way += 1
-                tasks.create_task(self._send_one(one))
-            is_waiting = may_send and self._on_their_way < self._settings.senders
-            next_due_s = self._queue.next_due_s - self._monotonic() if is_waiting else IDLE_S_MAX
+            next_due_s = self._begin_what_is_due(tasks)
+            await asyncio.sleep(0)  # texts that are too old end without waiting, and the feed must get its turn
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(max(next_due_s, 0.0), IDLE_S_MAX)):
                     await self._changed.wait()
+
+    def _begin_what_is_due(self, tasks: asyncio.TaskGroup) -> float:
+        """Returns the seconds until more may be due."""
+        while self._can_judge() and self._on_their_way < self._settings.senders:
+            now_s = self._monotonic()
+            one = self._queue.take(now_s) if now_s >= self._pace.next_s else None
+            if one is None:
+                return max(self._queue.next_due_s, self._pace.next_s) - now_s
+            self._on_their_way += 1
+            if any(position_of(one.sms) in gone for gone in self._gone):
+                self._end(one, Outcome.GONE)
+            elif self._nodes.now_ns - one.sms.made_ns > self._age_ns_max:
+                self._end(one, Outcome.TOO_OLD)
+            else:
+                self._pace.begin(now_s)
+                tasks.create_task(self._send_one(one))
+        return IDLE_S_MAX
 
     def _can_judge(self) -> bool:
         """Where this machine's clock finds a text too old, only the nodes' time can tell."""
@@ -178,46 +193,39 @@ class Outbox:
         return self._clock_ns() - self._oldest_ns <= self._age_ns_max
 
     async def _send_one(self, one: Waiting) -> None:
-        self._ended.append((one, await self._attempt(one)))
-        self._changed.set()
+        def on_part(count: int) -> None:
+            one.sms = replace(one.sms, parts_taken=count)
+            self._parts_taken[one.sms.id] = count
+            self._changed.set()
 
-    async def _attempt(self, one: Waiting) -> str:
-        if any(position_of(one.sms) in gone for gone in self._gone):
-            return _GONE
-        if self._nodes.now_ns - one.sms.made_ns > self._age_ns_max:
-            return _TOO_OLD
-        try:
-            await self._gateway.send(one.sms)
-        except SmsRefusedError as error:
-            _log.warning("text %s was refused for good: %s", one.sms.id, error)
-            return _REFUSED
-        except SmsFailedError as error:
-            _log.warning("text %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, error)
-            return _FAILED
-        except Exception as error:
-            # The name only: what it says may quote the text.
-            _log.error("text %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, type(error).__name__)
-            return _FAILED
-        return _SENT
+        self._end(one, await attempt(self._gateway, one, on_part, self._pace, self._monotonic))
+
+    def _end(self, one: Waiting, outcome: Outcome) -> None:
+        self._ended.append((one, outcome))
+        self._changed.set()
 
     def _settle(self) -> None:
         """Note what became of all that ended, in one transaction. Only then is a sender free again: so a crash makes no
         more texts come twice than there are senders."""
         ended, self._ended = self._ended, []
         now_s, now_ms = self._monotonic(), self._clock_ns() // 1_000_000
-        ids: dict[str, list[str]] = {outcome: [] for outcome in (_SENT, _REFUSED, _TOO_OLD, _GONE)}
+        ids: dict[Outcome, list[str]] = {outcome: [] for outcome in Outcome}
         again: list[tuple[str, int]] = []
         for one, outcome in ended:
-            self._metrics.texts.labels(outcome).inc()
-            if outcome == _FAILED:
+            self._metrics.texts.labels(outcome.label).inc()
+            if outcome in (Outcome.OUTAGE, Outcome.THROTTLED):
+                self._queue.put_back(one, now_s)
+            elif outcome is Outcome.FAILED:
                 pause = pause_s(one.attempts)
                 again.append((one.sms.id, now_ms + int(pause * 1_000)))
                 self._queue.again(one, now_s + pause)
             else:
                 ids[outcome].append(one.sms.id)
                 self._queue.done(one)
-        self._store.settle([*ids[_SENT], *ids[_REFUSED], *ids[_GONE]], again, ids[_TOO_OLD])
-        if ids[_TOO_OLD]:
+        done = [*ids[Outcome.SENT], *ids[Outcome.REFUSED], *ids[Outcome.GONE]]
+        self._store.settle(done, again, ids[Outcome.TOO_OLD], self._parts_taken.items())
+        self._parts_taken.clear()
+        if ids[Outcome.TOO_OLD]:
             self._store.forget_too_old(self._nodes.now_ns - self._age_ns_max - TOO_OLD_KEPT_S * _SECOND_NS)
         self._on_their_way -= len(ended)
         self._oldest_ns = self._queue.oldest_ns

@@ -4,13 +4,14 @@ has the current balance. Pure: time comes in as an argument."""
 from __future__ import annotations
 
 import heapq
+import itertools
 from collections import deque
 from dataclasses import dataclass
 
 from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
 from ussd_edge.sms.seam import Sms
 
-_Place = tuple[float, int, str]  # when it is due, when it was made, its id
+_Place = tuple[float, int, str]  # when it is due, its number in the line, its id
 
 
 @dataclass(slots=True)
@@ -23,6 +24,7 @@ class Queue:
     def __init__(self) -> None:
         self._waiting: dict[str, Waiting] = {}  # by id, in the order in which they came
         self._due: list[_Place] = []
+        self._numbers = itertools.count()
         self._served: dict[str, str] = {}  # phone -> id of the text whose turn it is there
         self._behind: dict[str, deque[_Place]] = {}  # by phone: what was due meanwhile
 
@@ -45,7 +47,7 @@ class Queue:
             self._put(one, due_s)
 
     def take(self, now_s: float) -> Waiting | None:
-        """One to be sent now; `done` or `again` must follow."""
+        """One to be sent now; `done`, `again` or `put_back` must follow."""
         while self._due and self._due[0][0] <= now_s:
             place = heapq.heappop(self._due)
             one = self._waiting[place[2]]
@@ -66,8 +68,12 @@ class Queue:
         if one.attempts >= IN_ORDER_ATTEMPTS:
             self._serve_next(one.sms.msisdn)
 
+    def put_back(self, one: Waiting, now_s: float) -> None:
+        """The gateway takes nothing at present. That counts as no try, and no later text to the phone overtakes it."""
+        self._put(one, now_s)
+
     def _put(self, one: Waiting, due_s: float) -> None:
-        heapq.heappush(self._due, (due_s, one.sms.made_ns, one.sms.id))
+        heapq.heappush(self._due, (due_s, next(self._numbers), one.sms.id))
 
     def _serve_next(self, msisdn: str) -> None:
         del self._served[msisdn]

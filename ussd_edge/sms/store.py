@@ -22,6 +22,10 @@ CREATE TABLE IF NOT EXISTS too_old (
 );
 CREATE INDEX IF NOT EXISTS too_old_by_time ON too_old (made_ns);
 """
+# The file's user_version says how many of these it has had. Each only adds, so an older outbox still reads the file.
+_MIGRATIONS = ("ALTER TABLE waiting ADD COLUMN parts_taken INTEGER NOT NULL DEFAULT 0;",)
+# An id is position.offset.side, and as a text "7.10" would come before "7.2".
+_AS_IN_THE_FEED = "made_ns, CAST(id AS INTEGER), CAST(substr(id, instr(id, '.') + 1) AS INTEGER), id"
 _TEXT = "id, msisdn, text, made_ns"
 
 
@@ -47,8 +51,14 @@ class OutboxStore:
             self._db.execute("PRAGMA journal_mode = WAL")
             self._db.execute("PRAGMA synchronous = FULL")
             self._db.executescript(f"BEGIN IMMEDIATE; {_SCHEMA} COMMIT;")
+            self._migrate()
         except (sqlite3.Error, OSError) as error:
             raise OutboxStoreError(f"{path}: {error}") from error
+
+    def _migrate(self) -> None:
+        (had,) = self._db.execute("PRAGMA user_version").fetchone()
+        for version, migration in enumerate(_MIGRATIONS[had:], had + 1):
+            self._db.executescript(f"BEGIN IMMEDIATE; {migration} PRAGMA user_version = {version}; COMMIT;")
 
     def close(self) -> None:
         self._db.close()
@@ -69,8 +79,10 @@ class OutboxStore:
 
     def all_waiting(self) -> list[tuple[Waiting, int]]:
         """Each text with the machine's time in ms at which it is due, the oldest first."""
-        rows = self._db.execute("SELECT id, msisdn, text, made_ns, attempts, due_ms FROM waiting ORDER BY made_ns, id")
-        return [(Waiting(Sms(*row[:4]), row[4]), row[5]) for row in rows]
+        rows = self._db.execute(
+            f"SELECT {_TEXT}, parts_taken, attempts, due_ms FROM waiting ORDER BY {_AS_IN_THE_FEED}"
+        )
+        return [(Waiting(Sms(*row[:5]), row[5]), row[6]) for row in rows]
 
     def go_back(self, position: int) -> int:
         """After a restore: drops the texts from this position on, and returns how many of them were waiting."""
@@ -81,7 +93,13 @@ class OutboxStore:
             self._db.execute("INSERT OR REPLACE INTO cursor VALUES (1, ?, 0)", (position,))
         return gone.rowcount
 
-    def settle(self, done: Sequence[str], again: Sequence[tuple[str, int]], too_old: Sequence[str] = ()) -> None:
+    def settle(
+        self,
+        done: Sequence[str],
+        again: Sequence[tuple[str, int]],
+        too_old: Sequence[str] = (),
+        parts_taken: Iterable[tuple[str, int]] = (),
+    ) -> None:
         """`done` are deleted, `again` are retried at the given time, `too_old` are kept unsent."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
@@ -92,6 +110,9 @@ class OutboxStore:
             self._db.executemany(
                 "UPDATE waiting SET attempts = attempts + 1, due_ms = ? WHERE id = ?",
                 [(due, one) for one, due in again],
+            )
+            self._db.executemany(
+                "UPDATE waiting SET parts_taken = ? WHERE id = ?", [(count, one) for one, count in parts_taken]
             )
 
     def bring_back(self, since_ns: int, limit: int) -> list[Waiting]:

@@ -25,7 +25,7 @@ from ussd_edge.app import EdgeSettings, GatewaySettings, UssdApp
 from ussd_edge.guard import Access
 from ussd_edge.smpp.bridge import Bridge, BridgeMetrics
 from ussd_edge.smpp.config import load_config
-from ussd_edge.smpp.link import LinkSettings, encoded
+from ussd_edge.smpp.ussd import LinkSettings, encoded
 from ussd_edge.store import EmbeddedStore
 
 BEGIN, INPUT, ABORT = 1, 18, 0x81

@@ -15,6 +15,7 @@ from ussd_edge.sms.config import load_config
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.gateways.smpp import SmppPool
+from ussd_edge.sms.limits import WINDOW_MAX
 
 GOOD = """nodes = ["127.0.0.1:1"]
 book_file = "outbox.sqlite"
@@ -51,7 +52,7 @@ async def test_each_gateway(tmp_path: Path, gateway: str, kind: type) -> None:
     assert config.settings.style.utc_offset == timedelta(hours=1)
     assert not config.settings.from_beginning
     assert config.book_file == tmp_path / "outbox.sqlite"
-    made = config.make_gateway()
+    made = config.make_gateway(print)
     assert isinstance(made, kind)
     await made.close()
 
@@ -68,6 +69,7 @@ async def test_each_gateway(tmp_path: Path, gateway: str, kind: type) -> None:
         ('start = "2026-13-01"\n' + GOOD + FILE, "start"),
         ("age_s_max = 1\n" + GOOD + FILE, "age_s_max"),
         ("senders = 0\n" + GOOD + FILE, "senders"),
+        (GOOD + SMPP + f"window = {WINDOW_MAX + 1}\n", "gateway.window"),
         (GOOD + SMPP + "binds = 0\n", "gateway.binds"),
         (GOOD.replace('"127.0.0.1:2"', '"here"') + FILE, "listen.metrics"),
         (GOOD + 'kind = "pigeon"\n', "gateway.kind"),
@@ -94,6 +96,11 @@ def test_an_outbox_may_begin_at_a_local_time(tmp_path: Path, line: str) -> None:
     assert load_config(path).settings.from_ns == wanted_ns
     asked = load_config(path, start="2026-12-19T13:05+00:00").settings  # as --from has it
     assert (asked.from_ns, asked.from_beginning) == (int(at.timestamp()) * 10**9, False)
+
+
+@pytest.mark.parametrize(("lines", "senders"), [("", 10), ("binds = 3\nwindow = 2", 6), (f"window = {WINDOW_MAX}", 32)])
+def test_no_more_texts_are_on_their_way_than_the_windows_hold(tmp_path: Path, lines: str, senders: int) -> None:
+    assert load_config(written(tmp_path, GOOD + SMPP + lines)).settings.senders == senders
 
 
 def test_a_secret_that_others_can_read_is_refused(tmp_path: Path) -> None:

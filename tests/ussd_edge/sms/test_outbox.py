@@ -16,11 +16,23 @@ from prometheus_client import CollectorRegistry
 from kibubu_client import InvalidRequestError
 from tests.service.books import Books, open_books
 from tests.service.one_node import START_NS
+from tests.ussd_edge.message_centre import HANGS_UP, OK, SILENT
+from tests.ussd_edge.sms.smsc import SYSTEM_ERROR, THROTTLED, Smsc, esme
 from ussd_edge.catalogues import load_sentences
+from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
 from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.outbox import Outbox, OutboxSettings, pause_s
 from ussd_edge.sms.places import place_at
-from ussd_edge.sms.seam import Sms, SmsFailedError, SmsRefusedError
+from ussd_edge.sms.seam import (
+    OnPart,
+    Sms,
+    SmsFailedError,
+    SmsGateway,
+    SmsOutageError,
+    SmsRefusedError,
+    SmsTooFastError,
+    ignore,
+)
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
 from ussd_edge.sms.texts import Style
 
@@ -41,7 +53,7 @@ class Gateway:
         self.enough = asyncio.Event()
         self.wanted = 0
 
-    async def send(self, sms: Sms) -> None:
+    async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
         self.attempts += 1
         self.tried.add(sms.id)
         if self.is_down:
@@ -74,11 +86,13 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ussd_edge.sms.outbox.RETRY_S_MIN", 0.001)
     monkeypatch.setattr("ussd_edge.sms.outbox.RETRY_S_MAX", 0.004)
     monkeypatch.setattr("ussd_edge.sms.outbox.IDLE_S_MAX", 0.02)
+    monkeypatch.setattr("ussd_edge.sms.pace.ACCOUNT_PAUSE_S_MIN", 0.001)
+    monkeypatch.setattr("ussd_edge.sms.pace.TEXTS_PER_SECOND_MIN", 1_000)
 
 
 @contextlib.asynccontextmanager
 async def running(
-    books: Books, book: OutboxStore, gateway: Gateway, ahead_ns: int = 0, **settings: object
+    books: Books, book: OutboxStore, gateway: SmsGateway, ahead_ns: int = 0, **settings: object
 ) -> AsyncIterator[CollectorRegistry]:
     registry = CollectorRegistry()
     chosen = OutboxSettings(Style(), **({"from_beginning": True} | settings))  # type: ignore[arg-type]
@@ -206,7 +220,7 @@ async def test_a_wrong_clock_throws_nothing_away(books: Books, tmp_path: Path, m
 
 async def test_a_slow_answer_holds_one_sender_only(books: Books, tmp_path: Path) -> None:
     class Slow(Gateway):
-        async def send(self, sms: Sms) -> None:
+        async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
             if sms.msisdn == "254712000001":
                 await asyncio.Event().wait()
             await super().send(sms)
@@ -358,4 +372,84 @@ async def test_a_full_book_is_sent_after_a_start(books: Books, tmp_path: Path, m
     book.take_in(place, 0, [Sms(f"{place - 1}.0.payee", "254712000002", "You have received", books.now_ns)])
     async with running(books, book, gateway):
         assert len(await gateway.until(1)) == 1
+    book.close()
+
+
+def book_with(books: Books, folder: Path, *texts: str) -> OutboxStore:
+    """All to one phone, of one entry of the log."""
+    book = OutboxStore(folder / "outbox.sqlite")
+    waiting = [Sms(f"1.{offset}.payee", "254712000002", text, books.now_ns) for offset, text in enumerate(texts)]
+    book.take_in(books.node.store.applied_position + 1, 0, waiting)
+    return book
+
+
+async def emptied(book: OutboxStore) -> None:
+    while book.waiting:
+        await asyncio.sleep(0.005)
+
+
+async def test_only_the_part_that_failed_is_sent_again_also_after_a_restart(
+    books: Books, tmp_path: Path, smsc: Smsc
+) -> None:
+    smsc.script.extend([OK, SYSTEM_ERROR, THROTTLED, HANGS_UP, OK, SILENT])
+    book = book_with(books, tmp_path, "a" * 153 + "b" * 153 + "c")
+    async with running(books, book, gateway := esme(smsc)):
+        while smsc.script or book.all_waiting()[0][0].sms.parts_taken < 2:  # on disk before the end, as a kill needs it
+            await asyncio.sleep(0.005)
+    await gateway.close()
+    book.close()
+    book = OutboxStore(tmp_path / "outbox.sqlite")
+    async with running(books, book, gateway := esme(smsc)):
+        await emptied(book)
+    await gateway.close()
+    book.close()
+    assert [one.message[4:7] for one in smsc.taken] == [b"\3\1a", b"\3\2b", b"\3\3c"]
+    assert len({one.message[3] for one in smsc.offered}) == 1
+
+
+async def test_a_text_delivered_twice_is_the_same_receipt_of_one_payment(
+    books: Books, tmp_path: Path, smsc: Smsc
+) -> None:
+    """The centre hangs up before it answers, so the phone may have the text. Asking to pay again makes no third."""
+    smsc.script.append(HANGS_UP)
+    first = await books.pay(1)
+    assert (await books.pay(1)).duplicate
+    second = await books.pay(2)
+    book = OutboxStore(tmp_path / "outbox.sqlite")
+    async with running(books, book, gateway := esme(smsc), senders=1):
+        while len(smsc.taken) < 4 or book.waiting:
+            await asyncio.sleep(0.005)
+    await gateway.close()
+    book.close()
+    told, again, then = (one.message.decode() for one in smsc.offered if one.destination == "254712000001")
+    assert told == again
+    assert (told[:10], then[:10]) == (first.receipt, second.receipt)
+    assert "balance is Ksh9,493.00." in again
+    assert "balance is Ksh8,986.00." in then
+
+
+async def test_neither_a_restart_nor_an_outage_changes_the_order(books: Books, tmp_path: Path) -> None:
+    gateway, book = Gateway(), book_with(books, tmp_path, *"abcdefghijkl")
+    book.settle([], [("1.0.payee", books.now_ns // 1_000_000 + 1_000)])  # the first had failed once
+    gateway.failures = [SmsOutageError("HTTP 401"), SmsTooFastError("HTTP 429")] * IN_ORDER_ATTEMPTS
+    async with running(books, book, gateway) as registry:
+        await emptied(book)
+    book.close()
+    assert "".join(sms.text for sms in gateway.sent) == "abcdefghijkl"
+    for outcome in ("failed", "throttled"):
+        assert value(registry, "kibubu_sms_texts_total", outcome=outcome) == IN_ORDER_ATTEMPTS
+
+
+async def test_too_fast_holds_up_the_account_and_counts_against_no_text(books: Books, tmp_path: Path) -> None:
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
+    gateway.failures = [SmsTooFastError("HTTP 429", retry_after_s=300)]
+    async with running(books, book, gateway, senders=1) as registry:
+        await books.pay(1)
+        while not value(registry, "kibubu_sms_texts_total", outcome="throttled"):
+            await asyncio.sleep(0.005)
+        await books.pay(2)
+        while book.waiting + len(gateway.sent) < 4:
+            await asyncio.sleep(0.005)
+    assert gateway.attempts == 1
+    assert [one.attempts for one, _ in book.all_waiting()] == [0] * 4
     book.close()

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from ussd_edge.sms.limits import FILE_BYTES_MAX, FILE_IDS_REMEMBERED_MAX, FILE_TAIL_BYTES, SHOWN_MAX
-from ussd_edge.sms.seam import Sms, SmsFailedError
+from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, ignore
 
 
 class FileSink:
@@ -24,8 +24,8 @@ class FileSink:
         self._file = self._open()
 
     def _open(self) -> Any:
-        file = self._path.open("ab")
-        os.fchmod(file.fileno(), 0o600)
+        file = os.fdopen(os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "ab")
+        os.fchmod(file.fileno(), 0o600)  # of a file that was there before
         kept = self._path.read_bytes()
         file.truncate(kept.rfind(b"\n") + 1)  # a line that a crash cut short was never acknowledged
         return file
@@ -35,7 +35,7 @@ class FileSink:
         if len(self._ids) > FILE_IDS_REMEMBERED_MAX:
             self._ids.popitem(last=False)
 
-    async def send(self, sms: Sms) -> None:
+    async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
         if sms.id in self._ids:
             return
         line = {"id": sms.id, "msisdn": sms.msisdn, "text": sms.text, "made_ns": sms.made_ns}

@@ -1,137 +1,97 @@
-"""SMPP 3.4 to an operator's message centre, by smpplib: bound connections, on each one submit_sm at a time.
+"""SMPP 3.4 to an operator's message centre: some links, on each a window of texts that wait for their answer.
 
-The library waits in a thread. A connection that broke, or whose answer did not come, is closed; the next text binds
-anew. A text whose answer was lost is sent again: twice is better than not at all.
+A part whose answer was lost is sent again: twice is better than not at all.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
-from smpplib import consts, exceptions, gsm
-from smpplib.client import Client
+from smpplib import consts
 
-from ussd_edge.sms.limits import GATEWAY_TIMEOUT_S
-from ussd_edge.sms.seam import Sms, SmsFailedError, SmsRefusedError
+from ussd_edge.smpp.connection import LinkError, Response
+from ussd_edge.smpp.link import Login, NotBoundError, SmppLink
+from ussd_edge.sms.gateways.parts import parts_of
+from ussd_edge.sms.gateways.reports import Reports
+from ussd_edge.sms.limits import WINDOW_DEFAULT
+from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError, ignore
 
-_NEVER = frozenset(
-    {consts.SMPP_ESME_RINVDSTADR, consts.SMPP_ESME_RINVDSTTON, consts.SMPP_ESME_RINVDSTNPI, consts.SMPP_ESME_RINVMSGLEN}
-)
-_ANSWERS_MAX = 1_000  # of other kinds that may come before the one that is waited for
+_NEVER = (
+    consts.SMPP_ESME_RINVDSTADR, consts.SMPP_ESME_RINVDSTTON, consts.SMPP_ESME_RINVDSTNPI, consts.SMPP_ESME_RINVMSGLEN,
+)  # fmt: skip
+_ERRORS = {
+    **dict.fromkeys(_NEVER, SmsRefusedError),
+    consts.SMPP_ESME_RTHROTTLED: SmsTooFastError,
+    consts.SMPP_ESME_RINVBNDSTS: SmsOutageError,
+}
 
 
 @dataclass(frozen=True, slots=True)
 class SmppSettings:
-    host: str
-    port: int
-    system_id: str
-    password: str
+    login: Login
     sender: str
-    system_type: str = ""
+    binds: int = 1
+    window: int = WINDOW_DEFAULT
+    delivery_reports: bool = False
+
+
+@dataclass(slots=True)
+class _Bind:
+    link: SmppLink
+    window: asyncio.Semaphore
+    texts: int = 0  # in the window or waiting for room in it
 
 
 class SmppPool:
-    """As many connections as the message centre allows this system_id, so that a slow answer holds up one of them; each
-    is bound when it is first needed."""
+    """A link is bound when the windows of those before it are full, and stays up from then on."""
 
-    def __init__(self, settings: SmppSettings, binds: int) -> None:
-        self._all = [SmppSms(settings) for _ in range(binds)]
-        self._free: asyncio.LifoQueue[SmppSms] = asyncio.LifoQueue()
-        for one in self._all:
-            self._free.put_nowait(one)
-
-    async def send(self, sms: Sms) -> None:
-        one = await self._free.get()
-        try:
-            await one.send(sms)
-        finally:
-            self._free.put_nowait(one)
-
-    async def close(self) -> None:
-        await asyncio.gather(*(one.close() for one in self._all))
-
-
-class SmppSms:
-    def __init__(self, settings: SmppSettings) -> None:
-        logging.getLogger("smpp").setLevel(logging.CRITICAL)  # it would log whole messages
+    def __init__(self, settings: SmppSettings, count_report: Callable[[str], None] = ignore) -> None:
         self._settings = settings
-        self._client: Client | None = None
-        self._answer: tuple[int, int] = (0, 0)  # sequence number, status
-        self._one_at_a_time = asyncio.Lock()
-        self._thread = ThreadPoolExecutor(1, "sms-smpp")
+        self._reports = Reports(count_report)  # of all links: a report may come on another one than its text went
+        self._binds = [
+            _Bind(SmppLink(settings.login, self._reports.take), asyncio.Semaphore(settings.window))
+            for _ in range(settings.binds)
+        ]
 
-    async def send(self, sms: Sms) -> None:
-        async with self._one_at_a_time:
-            await asyncio.shield(asyncio.get_running_loop().run_in_executor(self._thread, self._send, sms))
+    async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
+        bind = min(self._binds, key=lambda one: (one.link.is_down, one.texts // self._settings.window))
+        bind.texts += 1
+        try:
+            async with bind.window:
+                await self._send_parts(bind.link, sms, on_part)
+        except NotBoundError as error:
+            raise SmsOutageError(str(error)) from error
+        except LinkError as error:
+            raise SmsFailedError(str(error)) from error
+        finally:
+            bind.texts -= 1
 
     async def close(self) -> None:
-        async with self._one_at_a_time:
-            await asyncio.get_running_loop().run_in_executor(self._thread, self._close)
-        self._thread.shutdown(wait=False)
+        await asyncio.gather(*(bind.link.close() for bind in self._binds))
 
-    # --- in a thread ------------------------------------------------------------------------------------------------
+    async def _send_parts(self, link: SmppLink, sms: Sms, on_part: OnPart) -> None:
+        parts, coding = parts_of(sms)
+        esm_class = consts.SMPP_GSMFEAT_UDHI if len(parts) > 1 else consts.SMPP_MSGTYPE_DEFAULT
+        for number, part in enumerate(parts[sms.parts_taken :], sms.parts_taken + 1):
+            response = await self._submit(link, sms.msisdn, part, coding, esm_class)
+            if response.status != consts.SMPP_ESME_ROK:
+                raise _ERRORS.get(response.status, SmsFailedError)(f"command status {response.status:#x}")
+            self._reports.expect(response.message_id, sms.id)
+            if number < len(parts):
+                on_part(number)
 
-    def _send(self, sms: Sms) -> None:
-        parts, coding, message_type = gsm.make_parts(sms.text)
-        try:
-            client = self._client or self._bind()
-            for part in parts:
-                self._submit(client, sms, part, coding, message_type)
-        except (exceptions.PDUError, exceptions.ConnectionError, OSError) as error:
-            self._close()
-            raise SmsFailedError(f"the message centre does not take it: {type(error).__name__}") from error
-
-    def _bind(self) -> Client:
-        settings = self._settings
-        client = Client(settings.host, settings.port, timeout=GATEWAY_TIMEOUT_S, allow_unknown_opt_params=True)
-        client.set_message_sent_handler(self._note)
-        client.set_error_pdu_handler(self._note)
-        client.set_message_received_handler(lambda pdu: None)
-        self._client = client
-        client.connect()
-        client.bind_transceiver(
-            system_id=settings.system_id, password=settings.password, system_type=settings.system_type
-        )
-        return client
-
-    def _note(self, pdu: Any) -> None:
-        if pdu.command == "submit_sm_resp":
-            self._answer = (int(pdu.sequence), int(pdu.status))
-
-    def _submit(self, client: Client, sms: Sms, part: bytes, coding: int, message_type: int) -> None:
-        pdu = client.send_message(
-            source_addr_ton=consts.SMPP_TON_ALNUM if not self._settings.sender.isdecimal() else consts.SMPP_TON_NWSPEC,
-            source_addr=self._settings.sender,
+    async def _submit(self, link: SmppLink, msisdn: str, part: bytes, coding: int, esm_class: int) -> Response:
+        sender = self._settings.sender
+        return await link.submit(
+            source_addr_ton=consts.SMPP_TON_NWSPEC if sender.isdecimal() else consts.SMPP_TON_ALNUM,
+            source_addr=sender,
             dest_addr_ton=consts.SMPP_TON_INTL,
             dest_addr_npi=consts.SMPP_NPI_ISDN,
-            destination_addr=sms.msisdn,
+            destination_addr=msisdn,
             short_message=part,
             data_coding=coding,
-            esm_class=message_type,
-            registered_delivery=False,
+            esm_class=esm_class,
+            registered_delivery=self._settings.delivery_reports,
         )
-        self._answer = (0, 0)
-        for _ in range(_ANSWERS_MAX):
-            client.read_once(auto_send_enquire_link=False)
-            if self._answer[0] == pdu.sequence:
-                break
-        sequence, status = self._answer
-        if status in _NEVER:
-            raise SmsRefusedError(f"command status {status:#x}")
-        if sequence != pdu.sequence or status != consts.SMPP_ESME_ROK:
-            raise SmsFailedError(f"command status {status:#x}")
-
-    def _close(self) -> None:
-        client, self._client = self._client, None
-        if client is None:
-            return
-        try:
-            if client.state in (consts.SMPP_CLIENT_STATE_BOUND_TRX,):
-                client.unbind()
-        except (OSError, exceptions.PDUError, exceptions.ConnectionError):
-            pass  # it was broken already
-        client.disconnect()

@@ -6,13 +6,15 @@ import asyncio
 import json
 from collections import deque
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from urllib.parse import parse_qs
 
 import pytest
 
 from tests.ussd_edge.sms.gateways.sample import SMS, TEXT
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
-from ussd_edge.sms.seam import SmsFailedError, SmsRefusedError
+from ussd_edge.sms.limits import REFUSED_IN_A_ROW_MAX
+from ussd_edge.sms.seam import SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError
 
 
 class Provider:
@@ -21,6 +23,7 @@ class Provider:
     def __init__(self) -> None:
         self.answers: deque[tuple[int, bytes]] = deque()
         self.requests: list[tuple[str, dict[str, list[str]]]] = []
+        self.headers = b""
         self.port = 0
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -29,8 +32,8 @@ class Provider:
         self.requests.append((head, parse_qs((await reader.readexactly(size)).decode())))
         status, body = self.answers.popleft()
         if status:
-            writer.write(b"HTTP/1.1 %d X\r\nConnection: close\r\nContent-Length: %d\r\n\r\n" % (status, len(body)))
-            writer.write(body)
+            writer.write(b"HTTP/1.1 %d X\r\nConnection: close\r\nContent-Length: %d\r\n" % (status, len(body)))
+            writer.write(self.headers + b"\r\n" + body)
             await writer.drain()
         writer.close()
 
@@ -79,10 +82,14 @@ async def test_a_text_in_the_provider_s_form(provider: Provider, http: AfricasTa
         (taken(102), None),
         (taken(403), SmsRefusedError),
         (taken(406), SmsRefusedError),
-        (taken(405), SmsFailedError),  # an empty account is filled again
-        (taken(500), SmsFailedError),
+        (taken(405), SmsOutageError),  # an empty account is filled again
+        *((taken(code), SmsRefusedError) for code in (401, 500, 501, 502)),
+        (taken(402), SmsFailedError),  # a sender's name that one network does not know yet
+        ((429, b""), SmsTooFastError),
+        ((501, b""), SmsFailedError),
+        ((502, taken(502)[1]), SmsOutageError),
         ((500, b"oops"), SmsFailedError),
-        ((401, b"The supplied authentication is invalid"), SmsFailedError),
+        ((401, b"The supplied authentication is invalid"), SmsOutageError),
         ((201, b'{"SMSMessageData": {"Message": "InvalidSenderId", "Recipients": []}}'), SmsFailedError),
         ((201, b"<html>"), SmsFailedError),
         ((201, b"[1]"), SmsFailedError),
@@ -98,11 +105,39 @@ async def test_what_the_provider_may_say(
         return
     with pytest.raises(error) as caught:
         await http.send(SMS)
+    assert caught.type is error
     assert "JOHN" not in str(caught.value)
 
 
-async def test_nobody_there(unused_tcp_port: int) -> None:
-    gateway = AfricasTalkingSms(f"http://127.0.0.1:{unused_tcp_port}/", "kibubu", "k3y")
-    with pytest.raises(SmsFailedError):
+async def test_nobody_there(deaf_port: int) -> None:
+    gateway = AfricasTalkingSms(f"http://127.0.0.1:{deaf_port}/", "kibubu", "k3y")
+    with pytest.raises(SmsOutageError):
         await gateway.send(SMS)
     await gateway.close()
+
+
+async def test_a_provider_that_gives_up_on_everybody_ends_only_the_first_few_texts(
+    provider: Provider, http: AfricasTalkingSms
+) -> None:
+    async def given_up(phone: int, error: type[Exception]) -> None:
+        provider.answers.append(taken(501))
+        with pytest.raises(error):
+            await http.send(replace(SMS, msisdn=f"2547120000{phone:02}"))
+
+    for phone in (0, 0, *range(REFUSED_IN_A_ROW_MAX)):  # one phone's many texts are no outage
+        await given_up(phone, SmsRefusedError)
+    await given_up(99, SmsFailedError)
+    provider.answers.append(taken())
+    await http.send(SMS)
+    await given_up(99, SmsRefusedError)
+
+
+@pytest.mark.parametrize(("value", "seconds"), [(b"7", 7), (b"-1", 0), (b"Fri, 25 Dec 2026 03:00:00 GMT", 0)])
+async def test_how_long_the_provider_wants_to_be_left_alone(
+    provider: Provider, http: AfricasTalkingSms, value: bytes, seconds: int
+) -> None:
+    provider.headers = b"Retry-After: %b\r\n" % value
+    provider.answers.append((429, b""))
+    with pytest.raises(SmsTooFastError) as caught:
+        await http.send(SMS)
+    assert caught.value.retry_after_s == seconds

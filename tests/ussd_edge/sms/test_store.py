@@ -1,0 +1,36 @@
+"""The outbox's file, as 0.1.0 left it."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+from ussd_edge.sms.queue import Waiting
+from ussd_edge.sms.seam import Sms
+from ussd_edge.sms.store import OutboxStore
+
+RELEASED = """
+CREATE TABLE cursor (only_row INTEGER PRIMARY KEY CHECK (only_row = 1), position INTEGER, offset INTEGER);
+CREATE TABLE waiting (
+    id TEXT PRIMARY KEY, msisdn TEXT NOT NULL, text TEXT NOT NULL, made_ns INTEGER NOT NULL,
+    attempts INTEGER NOT NULL DEFAULT 0, due_ms INTEGER NOT NULL DEFAULT 0
+) WITHOUT ROWID;
+INSERT INTO cursor VALUES (1, 8, 0);
+INSERT INTO waiting VALUES ('7.0.payer', '254712000001', 'hello', 5, 2, 99);
+"""
+
+
+def test_a_file_of_the_first_release_goes_on_and_can_go_back(tmp_path: Path) -> None:
+    path = tmp_path / "outbox.sqlite"
+    with closing(sqlite3.connect(path)) as released:
+        released.executescript(RELEASED)
+    with closing(OutboxStore(path)) as store:
+        assert store.cursor == (8, 0)
+        assert store.all_waiting() == [(Waiting(Sms("7.0.payer", "254712000001", "hello", 5), 2), 99)]
+        store.settle([], [], parts_taken=[("7.0.payer", 1)])
+    with closing(sqlite3.connect(path)) as released:
+        assert released.execute("PRAGMA user_version").fetchone() == (1,)
+        released.executescript("INSERT INTO waiting (id, msisdn, text, made_ns) VALUES ('8.0.payer', '1', 'x', 6)")
+    with closing(OutboxStore(path)) as store:
+        assert [one.sms.parts_taken for one, _ in store.all_waiting()] == [1, 0]

@@ -1,0 +1,156 @@
+"""One SMPP 3.4 session, from bind to unbind. It reads all the time, so the centre is answered also while we are idle.
+
+smpplib packs and unpacks the PDUs. Its own client blocks, and can wait for one answer only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import struct
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from smpplib import command, consts, exceptions, smpp
+
+ENQUIRE_S = 30.0
+TIMEOUT_S = 10.0
+ENQUIRIES_UNANSWERED_MAX = 2
+PDU_BYTES_MAX = 1 << 17  # message_payload alone may have 64 KiB
+UNSENT_BYTES_MAX = 1 << 20  # beyond it the centre has stopped reading
+_SEQUENCE_MAX = 0x7FFF_FFFF
+_HEADER = struct.Struct(">IIII")  # length, command, status, sequence
+_GENERIC_NACK, _DELIVER_SM, _UNBIND, _ENQUIRE_LINK, _ALERT_NOTIFICATION = 0x00, 0x05, 0x06, 0x15, 0x102
+_RESPONSE = 0x8000_0000
+_UNREADABLE = (exceptions.UnknownCommandError, struct.error, LookupError, ValueError, TypeError)
+# deliver_sm may carry it as well as submit_sm (SMPP 3.4, 4.6.1); the library's own table has left it out.
+command.DeliverSM.params.setdefault("ussd_service_op", command.Param(type=int, size=1))
+_log = logging.getLogger("kibubu.smpp")
+
+
+class LinkError(Exception):
+    """No answer came: nobody knows whether the centre has taken the request."""
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    status: int
+    message_id: str
+
+
+class Connection:
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, take: Callable[[Any], None]) -> None:
+        """`take` is given each deliver_sm."""
+        self._reader, self._writer, self._take = reader, writer, take
+        self._sequence = self._pdus_read = 0
+        self._awaited: dict[int, asyncio.Future[Response | None]] = {}  # by sequence; None = the connection ended
+        self.last_contact_s = 0.0  # Unix time
+        self._reading = asyncio.create_task(self._read())
+
+    @property
+    def is_open(self) -> bool:
+        return not self._writer.is_closing()
+
+    def post(self, name: str, **fields: object) -> int:
+        """Sends a request without waiting for its answer, and returns its sequence number. Raises LinkError."""
+        self._sequence = self._sequence % _SEQUENCE_MAX + 1
+        pdu = smpp.make_pdu(name, need_sequence=False, **fields)
+        pdu.sequence = self._sequence
+        self._write(pdu.generate())
+        if not self.is_open:
+            raise LinkError("the connection has ended")
+        return self._sequence
+
+    async def ask(self, name: str, **fields: object) -> Response:
+        """Many may wait at once, and the centre may answer in any order. Raises LinkError."""
+        pdus_read, sequence = self._pdus_read, self.post(name, **fields)
+        awaited = self._awaited[sequence] = asyncio.get_running_loop().create_future()
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                response = await awaited
+        except TimeoutError as error:
+            if self._pdus_read == pdus_read:  # to end a connection that lives would lose the others' answers too
+                self._writer.transport.abort()
+            raise LinkError(f"no answer to {name}") from error
+        finally:
+            del self._awaited[sequence]
+        if response is None:
+            raise LinkError("the connection has ended")
+        return response
+
+    async def keep_alive(self) -> None:
+        """Returns when the connection has ended or the centre has fallen silent."""
+        unanswered = 0
+        with contextlib.suppress(LinkError):
+            while self.is_open and unanswered <= ENQUIRIES_UNANSWERED_MAX:
+                if unanswered:
+                    self.post("enquire_link")
+                pdus_read = self._pdus_read
+                await asyncio.wait([self._reading], timeout=ENQUIRE_S)
+                unanswered = unanswered + 1 if self._pdus_read == pdus_read else 0
+
+    async def close(self) -> None:
+        self._writer.transport.abort()
+        await asyncio.wait([self._reading])
+
+    def _write(self, octets: bytes) -> None:
+        if self._writer.transport.get_write_buffer_size() + len(octets) > UNSENT_BYTES_MAX:
+            self._writer.transport.abort()
+        if self.is_open:
+            self._writer.write(octets)
+
+    async def _read(self) -> None:
+        try:
+            while self.is_open:
+                header = await self._reader.readexactly(_HEADER.size)
+                size, code, status, sequence = _HEADER.unpack(header)
+                if not _HEADER.size <= size <= PDU_BYTES_MAX:
+                    return  # nobody can tell where the next PDU begins
+                body = await self._reader.readexactly(size - _HEADER.size)
+                self._pdus_read, self.last_contact_s = self._pdus_read + 1, time.time()
+                if code & _RESPONSE:
+                    self._on_response(code & ~_RESPONSE, status, sequence, body)
+                else:
+                    self._on_request(code, sequence, header + body)
+        except (asyncio.IncompleteReadError, OSError):
+            pass  # the link binds anew
+        finally:
+            self._writer.close()
+            for awaited in self._awaited.values():
+                if not awaited.done():
+                    awaited.set_result(None)
+
+    def _on_response(self, code: int, status: int, sequence: int, body: bytes) -> None:
+        if code == _GENERIC_NACK and status == consts.SMPP_ESME_ROK:
+            status = consts.SMPP_ESME_RUNKNOWNERR  # a refusal, even without a reason
+        awaited = self._awaited.get(sequence)
+        if awaited is not None and not awaited.done():
+            awaited.set_result(Response(status, body.partition(b"\0")[0].decode("ascii", "replace")))
+        if status == consts.SMPP_ESME_RINVBNDSTS:  # the centre has forgotten our bind
+            self._writer.close()
+
+    def _on_request(self, code: int, sequence: int, octets: bytes) -> None:
+        if code == _DELIVER_SM:
+            self._respond(code, self._deliver(octets), sequence, b"\0")
+        elif code in (_ENQUIRE_LINK, _UNBIND):
+            self._respond(code, consts.SMPP_ESME_ROK, sequence)
+        elif code != _ALERT_NOTIFICATION:  # which has no response
+            self._respond(_GENERIC_NACK, consts.SMPP_ESME_RINVCMDID, sequence)
+        if code == _UNBIND:
+            self._writer.close()
+
+    def _deliver(self, octets: bytes) -> int:
+        """The status to answer with. What cannot be read is refused for good: else it would come after every bind."""
+        try:
+            pdu = smpp.parse_pdu(octets, need_sequence=False, allow_unknown_opt_params=True)
+        except _UNREADABLE as error:
+            _log.warning("a deliver_sm cannot be read: %s", type(error).__name__)  # no more: it may hold a PIN
+            return int(consts.SMPP_ESME_RX_P_APPN)
+        self._take(pdu)
+        return int(consts.SMPP_ESME_ROK)
+
+    def _respond(self, code: int, status: int, sequence: int, body: bytes = b"") -> None:
+        self._write(_HEADER.pack(_HEADER.size + len(body), code | _RESPONSE, status, sequence) + body)

@@ -1,0 +1,55 @@
+"""One try to hand a text to the gateway, and what its answer means for the text and for the account's pace."""
+
+from __future__ import annotations
+
+import enum
+import logging
+from collections.abc import Callable
+
+from ussd_edge.sms.pace import Pace
+from ussd_edge.sms.queue import Waiting
+from ussd_edge.sms.seam import OnPart, SmsFailedError, SmsGateway, SmsOutageError, SmsRefusedError, SmsTooFastError
+
+_log = logging.getLogger("kibubu.sms")
+
+
+class Outcome(enum.Enum):
+    SENT = "sent"
+    FAILED = "failed"
+    OUTAGE = "outage"
+    THROTTLED = "throttled"
+    REFUSED = "refused"
+    TOO_OLD = "too_old"
+    GONE = "gone"  # its payment, by a restore
+
+    @property
+    def label(self) -> str:
+        """In the metrics, where an outage is a failure like any other."""
+        return "failed" if self is Outcome.OUTAGE else self.value
+
+
+async def attempt(
+    gateway: SmsGateway, one: Waiting, on_part: OnPart, pace: Pace, monotonic: Callable[[], float]
+) -> Outcome:
+    began_s = monotonic()
+    try:
+        await gateway.send(one.sms, on_part)
+    except SmsRefusedError as error:
+        _log.warning("text %s was refused for good: %s", one.sms.id, error)
+        return Outcome.REFUSED
+    except SmsTooFastError as error:
+        pace.too_fast(began_s, monotonic(), error.retry_after_s)
+        return Outcome.THROTTLED
+    except SmsOutageError as error:
+        if pace.pause(began_s, monotonic()):
+            _log.warning("the gateway takes no texts, all wait: %s", error)
+        return Outcome.OUTAGE
+    except SmsFailedError as error:
+        _log.warning("text %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, error)
+        return Outcome.FAILED
+    except Exception as error:
+        # The name only: what it says may quote the text.
+        _log.error("text %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, type(error).__name__)
+        return Outcome.FAILED
+    pace.taken()
+    return Outcome.SENT

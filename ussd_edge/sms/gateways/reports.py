@@ -1,0 +1,51 @@
+"""Delivery reports of a message centre: counted by state, and logged where a text did not arrive.
+
+Such a text is not sent again: the centre has tried for as long as it was valid.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Any
+
+from ussd_edge.sms.limits import REPORTS_AWAITED_MAX
+
+_MESSAGE_TYPE, _DELIVERY_RECEIPT = 0x3C, 0x04  # bits of esm_class
+# SMPP 3.4 has a state as a number (5.2.28) and as a word in the report's text (appendix B). Centres send either.
+_BY_NUMBER = {
+    1: "enroute", 2: "delivered", 3: "expired", 4: "deleted", 5: "undeliverable", 6: "accepted", 8: "rejected",
+}  # fmt: skip
+_NUMBERS = {"ENROUTE": 1, "DELIVRD": 2, "EXPIRED": 3, "DELETED": 4, "UNDELIV": 5, "ACCEPTD": 6, "REJECTD": 8}
+_LOST = frozenset({"expired", "deleted", "undeliverable", "rejected"})
+_log = logging.getLogger("kibubu.sms")
+
+
+class Reports:
+    def __init__(self, count: Callable[[str], None]) -> None:
+        self._count = count
+        self._awaited: OrderedDict[str, str] = OrderedDict()  # the centre's id of a part -> our id of its text
+
+    def expect(self, message_id: str, sms_id: str) -> None:
+        self._awaited[message_id] = sms_id
+        if len(self._awaited) > REPORTS_AWAITED_MAX:
+            self._awaited.popitem(last=False)
+
+    def take(self, pdu: Any) -> None:
+        """Any deliver_sm. What a customer writes back is no report, whatever it says."""
+        if (pdu.esm_class or 0) & _MESSAGE_TYPE != _DELIVERY_RECEIPT:
+            return
+        text = pdu.short_message or pdu.message_payload or b""
+        state = _BY_NUMBER.get(pdu.message_state or _NUMBERS.get(_field(b"stat", text).upper(), 0), "unknown")
+        self._count(state)
+        if state in _LOST:
+            message_id = (pdu.receipted_message_id or b"").decode("ascii", "replace") or _field(b"id", text)
+            sms_id = self._awaited.get(message_id, "(unknown)")
+            _log.warning("text %s, the centre's %r, did not arrive: %s", sms_id, message_id, state)
+
+
+def _field(name: bytes, text: bytes) -> str:
+    found = re.search(rb"\b%b:(\S+)" % name, text, re.IGNORECASE)
+    return found[1].decode("ascii", "replace") if found else ""
