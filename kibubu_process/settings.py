@@ -59,6 +59,11 @@ FilePath = Annotated[Path, _PATH]
 OptionalPath = Annotated[Path | None, _PATH]
 Address = Annotated[str, Meta(title="host:port", extra={"check": host_and_port})]
 Networks = Annotated[tuple[_Network, ...], Meta(min_length=1, title="a list of networks, at least one")]
+CustomerCare = Annotated[
+    str,
+    Meta(pattern=r"\A\+?[0-9]{3,13}\Z", title="a phone number of 3 to 13 digits"),
+    "the number that people are told to call; without it they are sent to an agent",
+]
 Nodes = Annotated[
     tuple[str, ...], Meta(min_length=1, title="a list of texts, at least one"), "the `listen.api` of every node"
 ]

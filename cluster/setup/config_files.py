@@ -15,6 +15,7 @@ FRAUD_DEADLINE_MS = 250  # ample: all processes of a local cluster, and what els
 UNSCORED_ALLOW_MAX_MINOR = 100_000  # KES 1,000.00
 CURRENCY = "KES"
 SERVICE_CODE = "*384*100#"
+CUSTOMER_CARE = "234"
 # No gateway of a local cluster has a secret: its edge serves its own machine, and load tests use few phones.
 _GATEWAYS = ("africastalking", "safaricom", "hubtel", "arkesel", "nalo", "mtn", "infobip", "airtel", "korba", "smpp")
 _GATEWAY_STEPS_PER_SECOND_MAX = 100_000  # a measurement meets the edge, not this limit

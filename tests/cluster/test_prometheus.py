@@ -31,7 +31,7 @@ WITHOUT_A_RULE = {
     # for who compares models, counts work or asks why
     "kibubu_fraud_answers", "kibubu_fraud_decisions", "kibubu_fraud_missing_share",
     "kibubu_fraud_model_info", "kibubu_fraud_shadow", "kibubu_review_answers", "kibubu_review_verdicts",
-    "kibubu_smpp_steps", "kibubu_ussd_sessions_ended",
+    "kibubu_smpp_steps", "kibubu_sms_delivery_reports", "kibubu_ussd_sessions_ended",
 }  # fmt: skip
 
 
