@@ -21,7 +21,7 @@ from cluster.commands.certificate import certificate, certificates
 from cluster.commands.chaos import chaos
 from cluster.commands.documents import document, tariff
 from cluster.commands.fraud import fraud
-from cluster.commands.pay import pay, reversal, stop_payment
+from cluster.commands.pay import pay, repeat_rule, reversal, stop_payment
 from cluster.commands.person import AS, ID, caller_as
 from cluster.commands.proposal import proposal
 from cluster.commands.simulate import simulate
@@ -270,6 +270,7 @@ main.add_command(reversal)
 main.add_command(simulate)
 main.add_command(statement)
 main.add_command(stop_payment)
+main.add_command(repeat_rule)
 main.add_command(trial_balance)
 
 if __name__ == "__main__":

@@ -29,10 +29,11 @@ from cluster.operations.accounts import AccountNameError
 @click.option("--id", "payment_id", type=ID, help="32 hex digits: ask again for what is unknown under the same id.")
 @click.option("--answer", default="", help="To the fraud check's question, with --id; else it is asked here.")
 @click.option("--yes", is_flag=True, help="Do not ask after the quote.")
+@click.option("--again", is_flag=True, help="Pay it although the payer's `repeat-rule` would refuse it as a repeat.")
 @IN_CURRENCY
 def pay(
     kind: str, payer: str, payee: str, amount_minor: int | None, pin: str, reference: str, original: str, secret: str,
-    to: str, payment_id: bytes | None, answer: str, currency: str, *, yes: bool,
+    to: str, payment_id: bytes | None, answer: str, currency: str, *, yes: bool, again: bool,
 ) -> None:  # fmt: skip
     """PAYER (a number, agent:..., till:..., paybill:...) pays AMOUNT to PAYEE: a quote, then the payment.
 
@@ -43,7 +44,8 @@ def pay(
         quote = payments.quote(caller, payment)
         click.echo(payments.quote_line(quote, payment))
         if not yes:
-            click.confirm("pay", abort=True)
+            click.confirm("pay again" if quote.HasField("earlier") else "pay", abort=True)
+        payment.again = again or (quote.HasField("earlier") and not yes)
         payment.quote, payment.quoted_fee_minor = quote.quote, quote.fee_minor
         try:
             click.echo(payments.pay(caller, payment, pin, secret, answer, _ask))
@@ -63,6 +65,17 @@ def stop_payment(payer: str, payment: str, currency: str) -> None:
     """PAYER (a number) takes back a send that waits: PAYMENT is its receipt or id."""
     with caller_as("operator") as caller:
         click.echo(payments.stop(caller, payer, payment, currency))
+
+
+@click.command()
+@click.argument("business")
+@click.argument("minutes", type=click.IntRange(0, payments.REPEAT_MINUTES_MAX))
+@IN_CURRENCY
+@AS
+def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None:
+    """Refuse what BUSINESS (till:..., paybill:..., agent:...) pays twice within MINUTES; 0 ends the rule."""
+    with caller_as(person, AccountNameError) as caller:
+        click.echo(payments.set_repeat_rule(caller, new_id(), business, currency, minutes))
 
 
 @click.group()
@@ -93,7 +106,7 @@ def propose(original: str, amount_minor: str, person: str, *, return_fee: bool) 
 @click.argument("payment")
 @AS
 def approve(payment: str, person: str) -> None:
-    """The payer gets the money back. PAYMENT is the reversal's receipt, as `list` shows it; not by who proposed it."""
+    """The payer gets the money back. PAYMENT is the reversal's receipt, or the original's; not by who proposed it."""
     _decide(payment, person, release=True)
 
 
@@ -101,7 +114,7 @@ def approve(payment: str, person: str) -> None:
 @click.argument("payment")
 @AS
 def refuse(payment: str, person: str) -> None:
-    """The money stays with the receiver. PAYMENT is the reversal's receipt."""
+    """The money stays with the receiver. PAYMENT is the reversal's receipt, or the original's."""
     _decide(payment, person, release=False)
 
 

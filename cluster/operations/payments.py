@@ -9,6 +9,7 @@ from typing import Any
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 from rich.table import Column, Table
+from rich.text import Text
 
 from cluster.calls import Caller, CallError
 from cluster.ids import id_of
@@ -17,6 +18,7 @@ from cluster.operations.accounts import handle_of
 from kibubu_process.country_clock import clock_of
 
 _P = payments_pb2
+REPEAT_MINUTES_MAX = 60  # as payments.proto says
 KINDS = {
     "send": _P.PAYMENT_KIND_SEND_MONEY,
     "till": _P.PAYMENT_KIND_PAY_TILL,
@@ -92,7 +94,13 @@ def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.
         parts.append(f"commission {text(answer.commission_minor)}")
     if answer.payee_currency:
         parts.append(f"arrives as {money(answer.payee_currency, answer.payee_amount_minor)}")
+    if answer.HasField("earlier"):
+        parts.append(_earlier_text(answer.earlier, payment.currency))
     return ", ".join(parts)
+
+
+def _earlier_text(earlier: payments_pb2.EarlierPayment, currency: str) -> str:
+    return f"the same was paid at {clock_of(currency).local(earlier.pay_time_ns):%H:%M}, receipt {earlier.receipt}"
 
 
 def pay(
@@ -107,6 +115,8 @@ def pay(
         outcome = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).MakePayment, request).outcome
     if outcome.gsma_code:
         why = f" ({outcome.transfer_status_name})" if outcome.transfer_status_name else ""
+        if outcome.HasField("earlier"):
+            why = f" ({_earlier_text(outcome.earlier, payment.currency)}; --again, without --id, pays once more)"
         raise CallError(f"refused: {outcome.status_name}{why}")
     text = currency_named(payment.currency).text
     line = f"{outcome.status_name}: {money(payment.currency, outcome.amount_minor)}, fee {text(outcome.fee_minor)}"
@@ -134,6 +144,20 @@ def stop(caller: Caller, payer: str, named: str, currency: str) -> str:
     return f"stopped{before}: {amount}; available {currency_named(currency).text(answer.payer_available_minor)}"
 
 
+def set_repeat_rule(caller: Caller, request_id: bytes, business: str, currency: str, minutes: int) -> str:
+    """Raises CallError and AccountNameError."""
+    handle = handle_of(business, currency)
+    if handle.key not in ("till", "paybill", "agent"):
+        raise CallError(f"BUSINESS: must be till:..., paybill:... or agent:..., is {business!r}")
+    request = _P.SetRepeatRuleRequest(
+        request_id=request_id, business=handle.value, handle_key=handle.key, currency=currency, window_s=60 * minutes
+    )
+    answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).SetRepeatRule, request)
+    if answer.status:
+        raise CallError(f"refused: {answer.status_name}")
+    return f"{business}: the same payment within {minutes} min is refused" if minutes else f"{business}: no rule"
+
+
 def reversals(caller: Caller) -> Table:
     request = review_pb2.ListReversalsRequest(page_size=500)
     answer = caller.leader(lambda c: review_pb2_grpc.ReviewServiceStub(c).ListReversals, request)
@@ -143,11 +167,21 @@ def reversals(caller: Caller) -> Table:
     now_ns = datetime.now(UTC).timestamp() * 1e9
     for one in answer.reversals:
         table.add_row(
-            receipts[one.payment_id], receipts[one.original_payment_id], one.receiver.name, one.payer.name,
+            receipts[one.payment_id], receipts[one.original_payment_id], Text(one.receiver.name), Text(one.payer.name),
             money(one.currency, one.amount_minor), one.maker or "the payer",
             f"{(one.expire_time_ns - now_ns) / 3.6e12:.1f} h",
         )  # fmt: skip
+    notes = [f"{receipts[one.payment_id]}: {note}" for one in answer.reversals for note in _notes(one)]
+    table.caption, table.caption_justify, table.caption_style = "\n".join(notes), "left", "bold"
     return table
+
+
+def _notes(reversal: review_pb2.Reversal) -> Iterable[str]:
+    if reversal.dispute_time_ns:
+        said = clock_of(reversal.currency).local(reversal.dispute_time_ns)
+        yield f'the receiver says "No, it is mine" ({said:%Y-%m-%d %H:%M})'
+    if reversal.fee_minor:
+        yield f"the fee of {money(reversal.currency, reversal.fee_minor)} goes back too"
 
 
 def _ids_of(reversals: Iterable[review_pb2.Reversal]) -> set[bytes]:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.service.one_node import OneNode
+from tests.service.street import Street
 
 
 @pytest.fixture
@@ -15,3 +16,11 @@ def node(tmp_path: Path) -> Iterator[OneNode]:
     node = OneNode(tmp_path)
     yield node
     node.store.close()
+
+
+@pytest.fixture
+async def street(tmp_path: Path) -> AsyncIterator[Street]:
+    made = Street(tmp_path)
+    yield made
+    made.town.node.assert_balanced()
+    made.town.node.store.close()

@@ -170,6 +170,11 @@ _PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
     p.ListStoppableRequest: _msisdn,
     p.ListWaitingRequest: _msisdn,
     p.SetLanguageRequest: _msisdn,
+    p.GetProfilesRequest: lambda request: (one.msisdn for one in request.phones),
+    p.GetHabitsRequest: lambda request: (one.msisdn for one in request.queries),
+    p.IdentifyNumbersRequest: lambda request: (one.number for one in request.numbers),
+    p.ForgetBillerRequest: _msisdn,
+    p.DisputeReversalRequest: _msisdn,
     p.StopPaymentRequest: _payer,
     p.DeclinePayRequestRequest: _payer,
 }
@@ -196,6 +201,7 @@ _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     p.CheckBalanceRequest: _own,
     p.ChangePinRequest: _own,
     p.BlockAccountRequest: _own,
+    p.SetRepeatRuleRequest: lambda request, response: ((request.business, response.status),),
     p.RequestPaymentRequest: lambda request, response: (
         (request.merchant_msisdn or request.merchant, -1 if response.duplicate else response.status),
     ),

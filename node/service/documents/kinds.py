@@ -14,7 +14,7 @@ from collections.abc import Callable
 from node.ledger import tiers
 from node.ledger.documents import tiers_in
 from node.ledger.tiers import Tiers
-from node.payments import billers
+from node.payments import billers, reversal_fees
 from node.payments.rates import check_pair, parse_rate
 from node.payments.tariff_changes import circle_text
 from node.payments.tariffs import TariffError, tariff_of
@@ -60,6 +60,7 @@ def _two_persons(key: str, body: bytes) -> str:
 
 KINDS: dict[str, Rule] = {
     billers.KIND: billers.check_document,
+    reversal_fees.KIND: reversal_fees.check_document,
     "rates": _rate,
     "tiers": _tiers,
     "tariff": _tariff,

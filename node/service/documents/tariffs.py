@@ -5,11 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import date
+from functools import lru_cache
 
 from node.payments.tariffs import DatedTariffs, Tariff, tariff_of
 from node.storage.books.ledger_store import LedgerStore
 
 KIND = "tariff"
+_parsed = lru_cache(maxsize=256)(tariff_of)  # customers' documents change all day, tariffs a few times a year
 
 
 class TariffsInForce:
@@ -34,7 +36,7 @@ class TariffsInForce:
         key = ""
         while page := self._store.documents(KIND, key):
             for document in page:
-                tariff = tariff_of(document.body, f"tariff {document.key} version {document.version}")
+                tariff = _parsed(document.body, f"tariff {document.key} version {document.version}")
                 source = f"document {document.key}, version {document.version} by {document.author}"
                 self._sources[tariff.ledger, tariff.version] = source
                 found.append(tariff)

@@ -16,8 +16,10 @@ from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS
 from node.service.calls.codec import stored_message
+from node.service.feed.allowance import can_send_minor
 from node.service.feed.notices import notices_in
 from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
+from node.service.payments.kinds.reversals import decide_by_ns
 from node.service.payments.past import id_of
 from node.service.payments.stops import number_of
 from node.service.payments.stored import StoredPayments
@@ -28,6 +30,7 @@ from node.storage.books.replies import stored_payment, stored_transfer
 
 _NOT_APPLIED = 0xFFFF | int(OutcomeFlag.DUPLICATE) << 16  # in an outcome's first word: a status, or said before
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
+_PAID = (feed_pb2.PAYMENT_STATE_DONE, feed_pb2.PAYMENT_STATE_HELD, feed_pb2.PAYMENT_STATE_RELEASED)
 
 
 @dataclass(slots=True)
@@ -103,6 +106,7 @@ class FeedReader:
             event.state = _state_of(event.outcome, stored)
             for transfer, leg in zip(stored.transfers, stored.legs, strict=True):
                 _note_balances(event, transfer, leg)
+            self._add_allowance(event, batch)
             yield _event(batch, offset, payment=event)
 
     def _transfers(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
@@ -127,6 +131,7 @@ class FeedReader:
             event.state = ended.state
             if ended.offset >= 0:
                 self._add_balances(event, opened, ended)
+            self._add_allowance(event, opened.batch)
             yield _event(opened.batch, base + number, payment=event)
 
     def _notices(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
@@ -139,8 +144,19 @@ class FeedReader:
                 continue
             if isinstance(notice, feed_pb2.AccountEvent):
                 yield _event(opened.batch, offset, account=notice)
+            elif isinstance(notice, StoredPayment):
+                event = _event(opened.batch, offset)
+                event.dispute.CopyFrom(self._payment(notice))
+                event.dispute.state = feed_pb2.PAYMENT_STATE_HELD
+                yield event
             else:
                 yield _event(opened.batch, offset, pay_request=notice)
+
+    def _add_allowance(self, event: feed_pb2.PaymentEvent, batch: AppliedBatch) -> None:
+        if event.state in _PAID:
+            left_minor = can_send_minor(self._store, event.payer_account, batch.position, batch.timestamp_ns)
+            if left_minor is not None:
+                event.payer_can_send_today_minor = left_minor
 
     def _held_payment(self, pending: StoredTransfer) -> StoredPayment | None:
         """Whose first leg this is; None = another leg, or no payment's."""
@@ -184,6 +200,7 @@ class FeedReader:
             payee_currency=BY_NUMBER[int(got["ledger"][0])].letters if len(got) else "",
             payer_left_today_minor=found.outcome.payer_left_today_minor,
             return_number=number_of(id_of(stored)) if int(stored.record["kind"]) == PaymentKind.REVERSAL else 0,
+            decide_by_time_ns=decide_by_ns(stored),
         )
 
 

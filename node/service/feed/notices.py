@@ -1,5 +1,5 @@
 """What people are told that is no payment: that a business asks them to pay, that their PIN is another one, that their
-account is blocked. Each was a command of the log."""
+account is blocked, that a reversal is disputed. Each was a command of the log."""
 
 from __future__ import annotations
 
@@ -10,12 +10,13 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.statuses import CommandStatus
+from node.service.payments import disputes
 from node.service.payments.requests import REQUEST, PayRequests
 from node.service.payments.view import LedgerView
 from node.storage.books.batch_codec import OpenBatch
-from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-Notice = feed_pb2.PayRequestEvent | feed_pb2.AccountEvent
+Notice = StoredPayment | feed_pb2.PayRequestEvent | feed_pb2.AccountEvent
 
 
 def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Iterator[Notice]:
@@ -34,6 +35,8 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Itera
 
 def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> Notice | None:
     """`by_owner`: logged with the verdict on a PIN. An operator's that is not temporary is an account's first."""
+    if (disputed := disputes.reversal_of(view.store, command.put_document)) is not None:
+        return disputed
     if command.put_document.kind == REQUEST:
         request = payments_pb2.PayRequest.FromString(command.put_document.body)
         request.merchant_name = PayRequests(view).merchant_name(request)

@@ -62,6 +62,7 @@ class Posting(Struct, frozen=True, gc=False):
     waits_s: int = 0  # reserve for so long; another command ends it
     waits_as: PaymentStatus = OK  # the status until then
     is_covered: bool = False  # the money is reserved already: nothing needs to be available
+    command: raft_pb2.Command | None = None  # logged with the legs, where there are any
 
 
 class Order(Struct, frozen=True, gc=False):
@@ -79,6 +80,8 @@ class Order(Struct, frozen=True, gc=False):
     promise: Promise = Promise()
     signing: Signing = Signing()
     posting: Posting = Posting()
+    refuses_repeat: bool = False  # also without a rule of the payer's (repeats.py)
+    known_until_ns: int = 0  # the payer knows of the same payments up to then, and wants this one too
 
     def refused(self, status: PaymentStatus) -> Order:
         return replace(self, refusal=first_broken(self.refusal, status))

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.phones import normalised
-from node.ledger.columns import Column
+from node.ledger.columns import AccountKind, Column
 from node.ledger.history import Profile
 from node.payments import billers
 from node.payments.kinds import KindTerms
@@ -15,6 +15,9 @@ from node.payments.tariffs import Tariffs
 from node.service.fraud.rules import Listed
 from node.service.limits import HANDLES_REMEMBERED_MAX, NAMES_REMEMBERED_MAX
 from node.storage.books.ledger_store import LedgerStore
+
+BUSINESS_KEYS = ("till", "paybill", "agent")
+_INTERNAL = range(AccountKind.ISSUANCE, AccountKind.OTHER)
 
 
 class PaymentParties:
@@ -128,6 +131,13 @@ class PaymentParties:
     def name_of(self, account: int) -> str:
         profile = self.profile_of(account)
         return profile.name if profile is not None else ""
+
+    def shown(self, account: int) -> tuple[str, str]:
+        """Name and number as a customer is told them: not a business's phone, nothing of the operator's accounts."""
+        if self.kind_of(account) in _INTERNAL or self.handle_of(account, "system"):
+            return "", ""
+        number = self.handle_of(account, *BUSINESS_KEYS) or self.handle_of(account, "msisdn")
+        return self.name_of(account) or number, number
 
     def language_of(self, account: int) -> str:
         profile = self.profile_of(account)

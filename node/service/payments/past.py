@@ -9,7 +9,7 @@ beside it has the same number, and the ledger takes one of the two.
 from __future__ import annotations
 
 from base64 import b85decode, b85encode
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from node.ledger import layout
@@ -18,6 +18,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCod
 from node.ledger.usage import TIER, TIER_MASK
 from node.payments.limits import available_minor
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
+from node.payments.receipts import receipt_of
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 REVERSALS_OF_A_PAYMENT_MAX = 64
@@ -33,6 +34,14 @@ def id_of(stored: StoredPayment) -> int:
 def payment_id_of(transfer: StoredTransfer) -> int:
     """The id of the payment that it is a leg of."""
     return int(transfer.record["group_id_hi"]) << 64 | int(transfer.record["group_id_lo"])
+
+
+def reference_text(stored: StoredPayment) -> str:
+    return bytes(stored.record["reference"]).rstrip(b"\0").decode("utf-8", "replace")
+
+
+def receipt_text(stored: StoredPayment) -> str:
+    return receipt_of(stored.position, stored.offset, stored.timestamp_ns, int(stored.record["ledger"]))
 
 
 def id_as_reference(payment_id: int) -> bytes:
@@ -68,6 +77,17 @@ class PaymentPast:
 
     def payment(self, payment_id: int) -> StoredPayment | None:
         return self._store.lookup_payment(payment_id) if payment_id else None
+
+    def payment_of(self, leg: StoredTransfer) -> StoredPayment | None:
+        """None = it is no payment's own leg: what ends a reservation, and any raw transfer, may name a payment too."""
+        stored = self.payment(payment_id_of(leg))
+        if stored is None or stored.position != leg.position:
+            return None
+        return stored if 0 <= leg.offset - int(stored.record["first_transfer"]) < len(stored.legs) else None
+
+    def transfers(self, account: int) -> Iterator[StoredTransfer]:
+        """Newest first, without an end but the account's first."""
+        return self._store.history(account, self._store.newest_move(account)[1])
 
     def named(self, raw: bytes) -> StoredPayment | None:
         """By an id as requests carry it; anything but 16 bytes is nobody's."""
@@ -165,6 +185,20 @@ class PaymentPast:
             sum_minor += self._taken_minor(transfer, TransferCode.REVERSAL)
         return REVERSALS_OF_A_PAYMENT_MAX, sum_minor
 
+    def reversals_of(self, original: StoredPayment) -> Iterator[StoredPayment]:
+        """Those that came as far as the ledger, oldest first, whatever became of them; no refunds."""
+        for number in range(REVERSALS_OF_A_PAYMENT_MAX):
+            transfer = self._store.lookup_transfer(derived_id(id_of(original), "reversal", number))
+            if transfer is None:
+                return
+            stored = self.payment_of(transfer)
+            if stored is not None and int(stored.record["kind"]) == PaymentKind.REVERSAL:
+                yield stored
+
+    def asked_back_ns(self, original: StoredPayment) -> int:
+        """When it was first asked or given back, 0 = never."""
+        return next((one.timestamp_ns for one in self.reversals_of(original)), 0)
+
     def returned_minor(self, payment_id: int) -> int:
         """What has gone back of it for good: a reservation may still be voided."""
         ids = (derived_id(payment_id, "reversal", number) for number in range(self.reversals(payment_id)[0]))
@@ -172,9 +206,15 @@ class PaymentPast:
         return sum(self._taken_minor(one, TransferCode.REVERSAL) for one in found if self._end_of(one) != layout.ACTIVE)
 
     def commissions_returned_minor(self, payment_id: int, reversals: int) -> int:
-        ids = (derived_id(payment_id, "commission-returned", number) for number in range(reversals))
+        return self._beside_minor(payment_id, reversals, "commission-returned", TransferCode.COMMISSION)
+
+    def fees_returned_minor(self, payment_id: int, reversals: int) -> int:
+        return self._beside_minor(payment_id, reversals, "fee-returned", TransferCode.FEE_RETURNED)
+
+    def _beside_minor(self, payment_id: int, reversals: int, purpose: str, code: TransferCode) -> int:
+        ids = (derived_id(payment_id, purpose, number) for number in range(reversals))
         found = map(self._store.lookup_transfer, ids)
-        return sum(self._taken_minor(one, TransferCode.COMMISSION) for one in found if one is not None)
+        return sum(self._taken_minor(one, code) for one in found if one is not None)
 
     def _taken_minor(self, transfer: StoredTransfer, code: TransferCode) -> int:
         """0 = it was refused, or what it reserved is free again, or it is something else."""

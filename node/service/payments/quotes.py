@@ -6,7 +6,8 @@ from dataclasses import replace
 
 from kibubu.payments.v1 import payments_pb2
 
-from node.ledger.statuses import PaymentStatus
+from kibubu_client.phones import normalised
+from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.gsma import gsma_error
 from node.payments.kinds import REVERSAL_BY_PAYER
 from node.service.payments.kinds.remittances import rate_text
@@ -43,6 +44,9 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         amount_minor=order.amount_minor,
         stop_s=price.stop_s,
         asked_name=payer_name if order.terms is REVERSAL_BY_PAYER else "",
+        asked_number=view.parties.shown(order.payer_account)[1] if order.terms is REVERSAL_BY_PAYER else "",
+        payee_number=_payee_number(view, order, payment),
+        earlier=view.repeats.to_quote(order, payment, now_ns) if order.refusal is OK else None,
     )
     if status is not OK:
         add_limit(response, view.store.columns[order.payer_account], view.store.tiers, now_ns)
@@ -53,6 +57,15 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         response.payee_amount_minor, response.expire_time_ns = quote.payee_amount_minor, quote.expires_ns
         response.payee_currency, response.rate = payment.payee_currency, rate_text(view, payment)
     return response
+
+
+def _payee_number(view: LedgerView, order: Order, payment: payments_pb2.Payment) -> str:
+    """The one that was typed, where one was: an account may have others, which are not the payer's business."""
+    if order.terms.payee_is_number:
+        return order.reference.decode() if order.terms.ends_abroad else normalised(payment.payee, payment.currency)
+    if order.terms.reference_is_payment or order.terms.kind is PaymentKind.PAY_REQUEST:
+        return view.parties.shown(order.payee_account)[1]
+    return payment.payee
 
 
 def _possible_minor(view: LedgerView, order: Order, status: PaymentStatus, now_ns: int) -> int:

@@ -130,8 +130,8 @@ class PayRequests:
         stored_as = derived_id(_number(request_id), "asked")
         listed_as = derived_id(_number(request_id), "listed", version)
         return [
-            _put(stored_as, REQUEST, request_id.hex(), new.SerializeToString(), 0),
-            _put(listed_as, OPEN, str(account), listing, version),
+            put_command(stored_as, REQUEST, request_id.hex(), new.SerializeToString(), 0),
+            put_command(listed_as, OPEN, str(account), listing, version),
         ]
 
     # --- what became of it ------------------------------------------------------------------------------------------
@@ -219,6 +219,6 @@ def _number(pay_request_id: bytes) -> int:
     return int.from_bytes(pay_request_id, "big")
 
 
-def _put(number: int, kind: str, key: str, body: bytes, replaces: int) -> raft_pb2.Command:
+def put_command(number: int, kind: str, key: str, body: bytes, replaces: int) -> raft_pb2.Command:
     put = raft_pb2.PutDocument(kind=kind, key=key, body=body, author=AUTHOR, replaces_version=replaces)
     return raft_pb2.Command(request_id=number.to_bytes(16, "big"), put_document=put)

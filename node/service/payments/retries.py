@@ -30,6 +30,8 @@ def needs_pin(order: Order, first: payments_pb2.Outcome) -> bool:
         return False
     if order.terms is CHECK_BALANCE:
         return first.status == _OK
+    if first.HasField("payer_has_minor"):
+        return True
     return bool(first.payer_balance_minor or first.payer_available_minor or first.voucher_secret)
 
 
@@ -50,6 +52,7 @@ class Retry:
         else:  # what was paid is paid: an error here would have it paid once more
             self.first.payer_balance_minor = self.first.payer_available_minor = 0
             self.first.voucher_secret = ""
+            self.first.ClearField("payer_has_minor")
             if judged is not None and judged.position:  # a malformed PIN is no try
                 self.first.pin_tries_left = judged.pin_tries_left
             self.listener.put(index, self.first)

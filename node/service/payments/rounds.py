@@ -89,6 +89,8 @@ class Rounds:
             records += record_of(clearance, risk, chain, part)
             if (command := command_of(clearance)) is not None:
                 commands.append(command)
+            if clearance.order.posting.command is not None and chain.transfers:
+                commands.append(clearance.order.posting.command)
             logged.append((clearance, risk, chain, part))
         if not logged:
             return {}
@@ -105,6 +107,7 @@ class Rounds:
             if outcome.gsma_code:
                 add_limit(outcome, store.columns[order.payer_account], store.tiers, applied.timestamp_ns)
                 self._stored.correct_already_paid(outcome, order.payment_id)
+                self._stored.explain_refusal(outcome, order)
         return outcomes
 
     def _count(self, clearances: Sequence[Clearance], outcomes: Sequence[payments_pb2.Outcome]) -> None:

@@ -20,14 +20,14 @@ from node.service.calls.codec import id_from_bytes
 from node.service.calls.errors import InvalidRequestError, ServiceError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
-from node.service.limits import PAYMENTS_IN_CALL_MAX, RECENT_PAYMENTS_MAX
-from node.service.payments.kinds import own_account
+from node.service.limits import RECENT_PAYMENTS_MAX
+from node.service.payments.habits.servicer import HabitsServicer, check_count
+from node.service.payments.kinds import own_account, vouchers
 from node.service.payments.order import Order
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.quotes import quote_of
 from node.service.payments.recent import recent_payments
 from node.service.payments.retries import Result
-from node.service.payments.returns import PaymentReturns
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.who import order_of
 from node.service.payments.stops import PaymentStops
@@ -35,7 +35,7 @@ from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 
 
-class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
+class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer):
     def __init__(
         self,
         view: LedgerView,
@@ -45,13 +45,9 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
         admission: Admission,
         pin_key: bytes,
     ) -> None:
+        super().__init__(view, pipeline, barrier, guard, admission)
         self._pin_key = pin_key
-        self._view = view
-        self._stored, self._stops, self._returns = StoredPayments(view), PaymentStops(view), PaymentReturns(view)
-        self._pipeline = pipeline
-        self._admission = admission
-        self._barrier = barrier
-        self._guard = guard
+        self._stored, self._stops = StoredPayments(view), PaymentStops(view)
 
     async def QuotePayment(  # noqa: N802
         self, request: payments_pb2.QuotePaymentRequest, context: Any
@@ -64,7 +60,7 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
         self, request: payments_pb2.QuotePaymentsRequest, context: Any
     ) -> payments_pb2.QuotePaymentsResponse:
         async with self._guard.call("QuotePayments", context):
-            _check_count("payments", len(request.payments))
+            check_count("payments", len(request.payments))
             await self._barrier()
             return payments_pb2.QuotePaymentsResponse(quotes=[await self._quoted(one) for one in request.payments])
 
@@ -85,7 +81,7 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
         self, request: payments_pb2.MakePaymentsRequest, context: Any
     ) -> payments_pb2.MakePaymentsResponse:
         async with self._guard.call("MakePayments", context, leader_only=True):
-            _check_count("payments", len(request.payments))
+            check_count("payments", len(request.payments))
             response = payments_pb2.MakePaymentsResponse()
             for result in await self._pay_all(request.payments):
                 if isinstance(result, ServiceError):
@@ -199,7 +195,9 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
         """Without the PIN: the same phone has it all by SMS."""
         async with self._guard.call("ListReturnable", context):
             await self._barrier()
-            found = await asyncio.to_thread(self._returns.of_customer, request.currency, request.msisdn)
+            found = await asyncio.to_thread(
+                self._returns.of_customer, request.currency, request.msisdn, request.as_of_ns
+            )
             return payments_pb2.ListReturnableResponse(payments=found)
 
     async def CheckBalance(  # noqa: N802
@@ -221,8 +219,12 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
                 response.available_minor = response.balance_minor - int(row[Column.DEBITS_PENDING])
                 response.name = self._view.parties.name_of(order.payer_account)
                 if count := min(request.recent_max, RECENT_PAYMENTS_MAX):
-                    recent = recent_payments(self._view.store, self._view.parties, order.payer_account, count)
+                    recent = recent_payments(
+                        self._view, order.payer_account, count, with_reserved=request.with_reserved
+                    )
                     response.recent.extend(recent)
+                if request.with_vouchers:
+                    response.vouchers.extend(vouchers.waiting(self._view, order.payer_account))
             return response
 
     async def ChangePin(  # noqa: N802
@@ -295,7 +297,7 @@ class PaymentsServicer(payments_pb2_grpc.PaymentsServiceServicer):
         self, request: payments_pb2.GetLanguagesRequest, context: Any
     ) -> payments_pb2.GetLanguagesResponse:
         async with self._guard.call("GetLanguages", context):
-            _check_count("customers", len(request.customers))
+            check_count("customers", len(request.customers))
             return payments_pb2.GetLanguagesResponse(languages=[self._language(one) for one in request.customers])
 
     def _language(self, customer: payments_pb2.GetLanguageRequest) -> payments_pb2.GetLanguageResponse:
@@ -314,8 +316,3 @@ _OF_COMMAND = {
 def _is_from_another(request: payments_pb2.BlockAccountRequest) -> bool:
     caller, owner = (normalised(number, request.currency) for number in (request.from_msisdn, request.msisdn))
     return bool(request.from_msisdn) and caller != owner
-
-
-def _check_count(field: str, count: int) -> None:
-    if count > PAYMENTS_IN_CALL_MAX:
-        raise InvalidRequestError(f"{field}: at most {PAYMENTS_IN_CALL_MAX} in one call, is {count}")

@@ -15,11 +15,10 @@ from node.ledger.records import OutcomeFlag, asked_id
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.gsma import gsma_error
 from node.payments.plan import pack_stop_end, stop_end_id
-from node.payments.receipts import receipt_of
 from node.service.calls.admission import Admission
 from node.service.calls.errors import NotAppliedError
 from node.service.limits import STOPPABLE_SHOWN_MAX
-from node.service.payments.past import id_of, payment_id_of
+from node.service.payments.past import id_of, payment_id_of, receipt_text
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
@@ -90,7 +89,7 @@ class PaymentStops:
         record, payment_id = stored.record, id_of(stored)
         return payments_pb2.Stoppable(
             payment_id=asked_id(record).to_bytes(16, "big"),
-            receipt=receipt_of(stored.position, stored.offset, stored.timestamp_ns, int(record["ledger"])),
+            receipt=receipt_text(stored),
             payee_name=self._parties.name_of(int(record["payee_account"])),
             amount_minor=int(record["amount_minor"]),
             fee_minor=int(record["fee_minor"]),

@@ -4,7 +4,6 @@ by receipt, and how what was reserved has ended."""
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 from kibubu.payments.v1 import payments_pb2
 
@@ -13,11 +12,12 @@ from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.records import Records, TransferFlag, asked_id
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
-from node.payments.kinds import KINDS, Agent, KindTerms, terms_of
+from node.payments.kinds import KINDS, Agent, KindTerms, Signer, terms_of
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.receipts import POSITIONS, Place
 from node.service.payments.order import Order
-from node.service.payments.past import id_of, original_of
+from node.service.payments.past import id_of, original_of, reference_text
+from node.service.payments.repeats import RECORDED_AS, REPEATED
 from node.service.payments.requests import PayRequests
 from node.service.payments.stages.outcome import (
     Legs,
@@ -56,6 +56,7 @@ class StoredPayments:
         self._past = view.past
         self._parties = view.parties
         self._tariffs = view.tariffs
+        self._repeats = view.repeats
         self._stops = PaymentStops(view)
         self._requests = PayRequests(view)
 
@@ -75,7 +76,16 @@ class StoredPayments:
         outcome = self._of_stored(stored)
         outcome.duplicate = True
         add_details(outcome, order)
+        self.explain_refusal(outcome, order)
         return outcome
+
+    def explain_refusal(self, outcome: payments_pb2.Outcome, order: Order) -> None:
+        """For the payer alone, as of now. An answer to a question comes without the PIN, so it is told no balance."""
+        has_shown_pin = order.terms.signer is Signer.PAYER and not order.signing.answer
+        if outcome.status == REPEATED:
+            self._repeats.add_earlier(outcome, order)
+        elif outcome.status == PaymentStatus.INSUFFICIENT_FUNDS and has_shown_pin:
+            outcome.payer_has_minor = max(self._past.available_minor(order.payer_account), 0)
 
     def _of_stored(self, stored: StoredPayment) -> payments_pb2.Outcome:
         record = stored.record
@@ -88,7 +98,7 @@ class StoredPayments:
             amount_minor=int(record["amount_minor"]),
             fee_minor=int(record["fee_minor"]),
             excise_minor=int(record["excise_minor"]),
-            payee_name=_text(record["reference"]) if terms.reference_is_payee else self._parties.name_of(payee_account),
+            payee_name=reference_text(stored) if terms.reference_is_payee else self._parties.name_of(payee_account),
             decision=int(record["decision"]),
             score_ppm=int(record["score_ppm"]),
             model_version=model_name(int(record["model_version"])),
@@ -102,8 +112,9 @@ class StoredPayments:
                 last = stored.transfers[-1]
                 outcome.payee_amount_minor = int(last["amount_minor"])
                 outcome.payee_currency = BY_NUMBER[int(last["ledger"])].letters
+        status = REPEATED if int(record["status"]) == RECORDED_AS else PaymentStatus(int(record["status"]))
         judge_by_legs(
-            outcome, PaymentStatus(int(record["status"])), Legs.of(stored.legs, stored.transfers, self._past),
+            outcome, status, Legs.of(stored.legs, stored.transfers, self._past),
             slice(0, len(stored.legs)), terms, payer_account, signer_account,
         )  # fmt: skip
         self.correct_already_paid(outcome, id_of(stored))
@@ -151,7 +162,7 @@ class StoredPayments:
         record = stored.record
         payment_id = asked_id(record)
         kind, payer_account = int(record["kind"]), int(record["payer_account"])
-        terms, reference = KINDS.get(kind), _text(record["reference"])
+        terms, reference = KINDS.get(kind), reference_text(stored)
         if kind == PaymentKind.PAY_REQUEST:
             original = self._requests.paid_by(stored)
         else:
@@ -189,7 +200,3 @@ def _payee_fee_minor(transfers: Records, excise_minor: int, terms: KindTerms) ->
         return 0
     excise_of_both = _sum_minor(transfers, TransferCode.EXCISE_DUTY)
     return _sum_minor(transfers, TransferCode.PAYEE_FEE) + excise_of_both - excise_minor
-
-
-def _text(packed: Any) -> str:
-    return bytes(packed).rstrip(b"\0").decode("utf-8", "replace")

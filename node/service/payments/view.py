@@ -8,6 +8,7 @@ from collections.abc import Callable
 from node.payments.tariffs import Tariffs
 from node.service.payments.parties import PaymentParties
 from node.service.payments.past import PaymentPast
+from node.service.payments.repeats import Repeats
 from node.storage.books.ledger_store import LedgerStore
 
 
@@ -25,3 +26,4 @@ class LedgerView:
         self.airtime_waits = airtime_waits
         self.parties = PaymentParties(store, tariffs)
         self.past = PaymentPast(store)
+        self.repeats = Repeats(store, self.past)

@@ -28,7 +28,8 @@ from node.payments.tariffs import Tariffs
 from node.service.fraud.rules import RULE_REASON_FIRST, Rule
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import REVIEW_HISTORY_MAX
-from node.service.payments.kinds.reversals import RESERVED_S
+from node.service.payments import disputes
+from node.service.payments.kinds.reversals import decide_by_ns
 from node.service.payments.past import id_of, original_of
 from node.service.review.links import letters_of, links_around
 from node.service.review.opinions import KIND as OPINIONS
@@ -43,6 +44,7 @@ _STATES = {
 }
 _VERDICTS = {RELEASE: review_pb2.VERDICT_RELEASE, REFUSE: review_pb2.VERDICT_REFUSE}
 _PRINCIPALS = (TransferCode.PRINCIPAL, TransferCode.AIRTIME)
+_FEES_RETURNED = (TransferCode.FEE_RETURNED, TransferCode.EXCISE_RETURNED)
 _BESIDE = (TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.COMMISSION)
 
 
@@ -211,8 +213,10 @@ class ReviewQueue:
             amount_minor=int(record["amount_minor"]),
             currency=self._tariffs.currency_of(int(record["ledger"])),
             asked_time_ns=stored.timestamp_ns,
-            expire_time_ns=stored.timestamp_ns + RESERVED_S * 1_000_000_000,
+            expire_time_ns=decide_by_ns(stored),
             maker=maker_of(stored).decode("utf-8", "replace"),
+            dispute_time_ns=disputes.time_ns(self._store, stored),
+            fee_minor=sum(int(leg["amount_minor"]) for leg in stored.transfers if int(leg["code"]) in _FEES_RETURNED),
         )
 
     def _party(self, account: int) -> review_pb2.Party:

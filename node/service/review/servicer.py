@@ -6,6 +6,7 @@ from typing import Any
 
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
+from node.ledger import layout
 from node.ledger.records import OutcomeFlag, TransferFlag
 from node.ledger.statuses import PaymentStatus, Status, TransferCode
 from node.service.calls.admission import Admission
@@ -16,7 +17,7 @@ from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.limits import ANALYST_BYTES_MAX, REVIEW_COMMENT_BYTES_MAX, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX
 from node.service.payments.kinds.reversals import propose_reversal
-from node.service.payments.past import id_of
+from node.service.payments.past import id_of, receipt_text
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
@@ -25,6 +26,7 @@ from node.service.review.opinions import REFUSE, RELEASE, Opinion
 from node.service.review.queue import ReviewQueue, maker_of
 from node.service.review.verdicts import Verdicts
 from node.storage.books.held_chains import HeldChain
+from node.storage.books.ledger_store import StoredPayment
 
 _DONE = {
     review_pb2.VERDICT_RELEASE: review_pb2.REVIEW_STATE_RELEASED,
@@ -161,9 +163,11 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 raise InvalidRequestError("verdict: must be release or refuse")
             approver = _person(request.approver, "approver", context)
             await self._barrier()
-            stored = self._queue.reversal(payment_id)
+            stored = self._queue.reversal(payment_id) or self._reversal_of(payment_id)
             if stored is None:
-                raise InvalidRequestError("payment_id: no reversal that reserved money has this id")
+                raise InvalidRequestError(
+                    "payment_id: no reversal that reserved money has this id, or is of this payment"
+                )
             if approver == maker_of(stored):
                 raise InvalidRequestError("approver: must not be who proposed the reversal")
             release = request.verdict == review_pb2.VERDICT_RELEASE
@@ -179,6 +183,19 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 duplicate=bool(int(first["flags"]) & OutcomeFlag.DUPLICATE),
                 position=int(first["position"]),
             )
+
+    def _reversal_of(self, original_id: int) -> StoredPayment | None:
+        """The one that waits; where none does the last, so that a retry hears how it was decided."""
+        past = self._view.past
+        original = past.payment(original_id)
+        if original is None:
+            return None
+        reserved = [one for one in past.reversals_of(past.paid_out(original)) if past.end(one)]
+        waiting = [one for one in reserved if past.end(one) == layout.ACTIVE]
+        if len(waiting) > 1:
+            receipts = ", ".join(map(receipt_text, waiting))
+            raise InvalidRequestError(f"payment_id: several reversals of this payment wait; name one of {receipts}")
+        return (waiting or reserved)[-1] if reserved else None
 
 
 def _person(name: str, field: str, context: Any) -> bytes:

@@ -351,6 +351,12 @@ class LedgerReader:
         with self._applying:
             return self._applied_position, closings.posted_now(self._state.columns, self._state.accounts_total)
 
+    def applied_row(self, account_number: int) -> Int64s:
+        """A copy, taken between two entries: its last transfer can be read."""
+        with self._applying:
+            row: Int64s = self._state.columns[account_number].copy()
+        return row
+
     def newest_move(self, account_number: int) -> tuple[int, int]:
         """(balance, reference of the last transfer, 0 = none)"""
         with self._applying:

@@ -54,6 +54,17 @@ async def test_payments_in_a_call(stub: Any) -> None:
     assert len(made.items) == len(quoted.quotes) == len(spoken.languages) == most
 
 
+async def test_habits_in_a_call_and_the_window_of_a_rule(stub: Any) -> None:
+    most, phone, query = limits.PAYMENTS_IN_CALL_MAX, pb.Phone(**WANJIKU), pb.HabitsQuery(msisdn=WANJIKU["msisdn"])
+    await at_most(most, lambda n: stub.GetProfiles(pb.GetProfilesRequest(phones=[phone] * n)))
+    await at_most(most, lambda n: stub.IdentifyNumbers(pb.IdentifyNumbersRequest(numbers=[pb.TypedNumber()] * n)))
+    await at_most(limits.HABITS_IN_CALL_MAX, lambda n: stub.GetHabits(pb.GetHabitsRequest(queries=[query] * n)))
+    rule: dict[str, Any] = {"request_id": raw(999), "business": "123456", "currency": "KES"}
+    longest_s = limits.REPEAT_WINDOW_S_MAX
+    ruled = await at_most(longest_s, lambda n: stub.SetRepeatRule(pb.SetRepeatRuleRequest(window_s=n, **rule)))
+    assert ruled.status_name == "ok"
+
+
 async def test_payments_that_wait_behind_one_of_the_same_payer(stub: Any) -> None:
     taken = 1 + limits.WAITING_PER_ACCOUNT_MAX
     made = await stub.MakePayments(pb.MakePaymentsRequest(payments=[payment(n) for n in range(1, taken + 2)]))

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import id_bytes
+from node.ledger.columns import AccountKind
+from node.service.payments.recent import recent_payments
 from node.service.payments.stages.who import order_of
 from tests.service.books import Books, open_books
 from tests.service.leader import holding
 from tests.service.one_node import PIN
+from tests.service.street import Kind, Street
+from tests.service.town import UGX, Party
 
 PAYER = "254712000001"
 
@@ -70,3 +75,32 @@ async def test_what_is_only_reserved_is_no_payment_yet(books: Books) -> None:
     assert not isinstance(held, int)
     assert (await holding(books.view, books.admission).decide(held, PIN)).status_name == "held_for_review"
     assert (await asked(books, 11, 5)).recent == before
+
+
+def lines(street: Street, party: Party) -> list[tuple[int, str, bool, int]]:
+    recent = recent_payments(street.leader.view, party.account, 10, with_reserved=True)
+    assert sum(one.amount_minor + one.commission_minor for one in recent) == street.town.available(party.account)
+    return [(one.amount_minor, one.other_name, one.waits, one.commission_minor) for one in recent]
+
+
+async def test_lines_name_people_and_add_up_to_what_can_be_spent(street: Street) -> None:
+    me, agent, nobody, opening = street.me, street.agent, street.town.new_phone(), (10_000_000, "", False, 0)
+    await street.pay(kind=Kind.BUY_AIRTIME, payee=me.phone, amount_minor=5_000)
+    await street.pay(agent, kind=Kind.CASH_IN, payee=me.phone, amount_minor=20_000)
+    voucher = await street.pay(kind=Kind.SEND_TO_UNREGISTERED, payee=nobody)
+    older = [(20_000, f"Agent {agent.account}", False, 0), (-5_000, me.phone, False, 0), opening]
+    assert lines(street, me) == [(-50_000 - voucher.fee_minor, nobody, True, 0), *older]
+    out = await street.pay(
+        agent, kind=Kind.REDEEM_VOUCHER, original_receipt=voucher.receipt, secret=voucher.voucher_secret
+    )
+    assert lines(street, me) == [(-50_000 - voucher.fee_minor, nobody, False, 0), *older]
+    deposit = (-20_000, f"Customer {me.account}", False, 800)
+    assert lines(street, agent) == [(50_000, nobody, False, out.commission_minor), deposit, opening]
+
+
+async def test_both_sides_of_a_remittance_see_each_other(street: Street) -> None:
+    (far,) = street.town.parties([AccountKind.CUSTOMER], UGX)
+    abroad: dict[str, Any] = {"kind": Kind.REMITTANCE, "payee": far.phone, "payee_currency": "UGX"}
+    await street.pay(quote=street.quote(**abroad).quote, **abroad)
+    assert lines(street, street.me)[0][1] == f"Customer {far.account}"
+    assert lines(street, far) == [(14_000, f"Customer {street.me.account}", False, 0)]

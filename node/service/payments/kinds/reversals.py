@@ -2,9 +2,9 @@
 
 Who paid a wrong number asks within a day: what the receiver still has of it is reserved, and goes back when the
 receiver agrees with the own PIN or an operator decides; else it is free again after three days. Who was paid gives back
-at once. An operator proposes, which reserves, and another one decides. Fees stay with the operator, except that an
-operator may return them where nothing has gone back before; the payee's share of a charge stays in any case. What the
-operator paid an agent for it goes back with it, or a deposit and its return, in a circle, would earn money for ever.
+at once. An operator proposes, which reserves, and another one decides. Whether the payer's fee goes back is the
+operator's setting (returned_fees.py); the payee's share of a charge stays in any case. What the operator paid an agent
+for it goes back with it, or a deposit and its return, in a circle, would earn money for ever.
 """
 
 from __future__ import annotations
@@ -26,6 +26,9 @@ from node.payments.kinds import (
     terms_of,
 )
 from node.payments.plan import Leg, content_hash, derived_id
+from node.payments.reversal_fees import FeeReturn
+from node.service.calls.errors import InvalidRequestError
+from node.service.payments.kinds import returned_fees
 from node.service.payments.order import Order, Posting, Request
 from node.service.payments.past import REVERSALS_OF_A_PAYMENT_MAX, id_as_reference, id_of
 from node.service.payments.view import LedgerView
@@ -53,6 +56,12 @@ def payer_may_ask(original: StoredPayment) -> bool:
     """Who paid a wrong number; a merchant's customer asks the merchant, or an operator."""
     terms = _of_original(original)
     return terms.stays_as_money and terms.payee_key not in MERCHANT_KEYS
+
+
+def decide_by_ns(stored: StoredPayment) -> int:
+    """0 = it is no reversal that reserves money."""
+    is_reserved = int(stored.record["status"]) == PaymentStatus.REVERSAL_IS_RESERVED
+    return stored.timestamp_ns + RESERVED_S * 1_000_000_000 if is_reserved else 0
 
 
 def reverse(view: LedgerView, request: Request) -> Order | PaymentStatus:
@@ -93,7 +102,8 @@ def _ask(view: LedgerView, payment_id: int, original: StoredPayment, amount_mino
         order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
     if _is_over(view, original):
         order = order.refused(PaymentStatus.REVERSAL_WINDOW_IS_OVER)
-    return _reserved(view, order, _legs(view, order, original, taken, b"payer", RESERVED_S))
+    legs = _legs(view, order, original, taken, b"payer", RESERVED_S)
+    return _reserved(view, order, legs + returned_fees.legs_unasked(view, order, original, taken.number, RESERVED_S))
 
 
 def _is_over(view: LedgerView, original: StoredPayment) -> bool:
@@ -107,13 +117,14 @@ def _back(
     if _of_original(original).agent is not Agent.NEITHER and _is_over(view, original):
         # Later it is no mistake that is put right, but a withdrawal without its fee.
         order = order.refused(PaymentStatus.REVERSAL_WINDOW_IS_OVER)
-    return replace(order, posting=Posting(legs=_legs(view, order, original, taken, b"payee", 0)))
+    legs = _legs(view, order, original, taken, b"payee", 0)
+    return replace(order, posting=Posting(legs + returned_fees.legs_unasked(view, order, original, taken.number, 0)))
 
 
 def propose_reversal(
     view: LedgerView, payment_id: int, original_id: int, amount_minor: int, maker: bytes, *, return_fee: bool
 ) -> Order | PaymentStatus:
-    """An operator's. maker: at most 20 bytes."""
+    """An operator's. maker: at most 20 bytes. Raises InvalidRequestError."""
     original = view.past.payment(original_id)
     if original is None:
         return PaymentStatus.ORIGINAL_NOT_FOUND
@@ -125,9 +136,13 @@ def propose_reversal(
     )
     legs = _legs(view, order, original, taken, b"maker:" + maker, RESERVED_S)
     if return_fee:
+        if returned_fees.setting(view, original) is FeeReturn.NEVER and view.past.payment(payment_id) is None:
+            raise InvalidRequestError("return_fee: the document reversal_fees says never for this kind of payment")
         if taken.sum_minor or amount_minor not in (0, int(original.record["amount_minor"])):
             order = order.refused(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
-        legs += _fee_legs(view, order, original, taken.number)
+        legs += returned_fees.legs(view, order, original, taken.number, RESERVED_S)
+    else:
+        legs += returned_fees.legs_unasked(view, order, original, taken.number, RESERVED_S)
     return _reserved(view, order, legs)
 
 
@@ -154,23 +169,6 @@ def _legs(
         transfer_id=derived_id(id_of(original), "commission-returned", taken.number),
     )  # fmt: skip
     return [principal, commission] if due_minor > 0 else [principal]
-
-
-def _fee_legs(view: LedgerView, order: Order, original: StoredPayment, number: int) -> list[Leg]:
-    """Back to the payer, out of revenue and tax."""
-    record = view.past.paid_by(original).record
-    excise_minor = int(record["excise_minor"])
-    net_minor = int(record["fee_minor"]) - excise_minor
-    fees, excise = view.parties.operators(order.ledger)
-    legs = [
-        (fees, net_minor, TransferCode.FEE_RETURNED, "fee"),
-        (excise, excise_minor, TransferCode.EXCISE_RETURNED, "excise"),
-    ]
-    return [
-        Leg(account, order.payee_account, minor, code, order.ledger, RESERVED_S,
-            transfer_id=derived_id(id_of(original), f"{purpose}-returned", number))
-        for account, minor, code, purpose in legs if minor
-    ]  # fmt: skip
 
 
 def _order(

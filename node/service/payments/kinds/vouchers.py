@@ -12,6 +12,7 @@ from __future__ import annotations
 import hmac
 from itertools import count
 
+from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
@@ -19,11 +20,14 @@ from node.ledger import layout
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.ledger.tiers import NS
 from node.payments.kinds import VOUCHER_TO_ACCOUNT, KindTerms
 from node.payments.plan import Leg, content_hash, derived_id
+from node.service.limits import VOUCHERS_SHOWN_MAX
+from node.service.payments.habits.numbers import is_abroad
 from node.service.payments.kinds import plain
 from node.service.payments.order import OK, Order, Posting, Promise, Request, Signing
-from node.service.payments.past import id_as_reference, id_of, registered_id
+from node.service.payments.past import id_as_reference, id_of, receipt_text, reference_text, registered_id
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
@@ -45,10 +49,29 @@ def issue(view: LedgerView, request: Request) -> Order | PaymentStatus:
         return order
     if view.parties.account(order.ledger, "msisdn", order.payee_name):
         order = order.refused(PaymentStatus.PAYEE_IS_REGISTERED)
+    elif is_abroad(order.payee_name, request.payment.currency):
+        order = order.refused(PaymentStatus.PAYEE_IS_ABROAD)
     if order.payee_name and order.refusal is PaymentStatus.PAYEE_NOT_FOUND:
         order = replace(order, refusal=PaymentStatus.OPERATOR_ACCOUNT_MISSING)
     promise = Promise(voucher_secret=secret_of(view.pin_key, order.payment_id))
     return replace(order, promise=promise, posting=Posting(waits_s=VOUCHER_S, waits_as=PaymentStatus.VOUCHER_WAITS))
+
+
+def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
+    """Newest first, with their secrets: only for who has just shown the PIN."""
+    references = view.store.waiting_references((TransferCode.VOUCHER,), debit_account=sender)[-VOUCHERS_SHOWN_MAX:]
+    payments = (view.past.payment_of(view.store.transfer_at(one)) for one in reversed(references))
+    return [
+        payments_pb2.WaitingVoucher(
+            receipt=receipt_text(stored),
+            payee_msisdn=reference_text(stored),
+            amount_minor=int(stored.record["amount_minor"]),
+            secret=secret_of(view.pin_key, id_of(stored)),
+            expire_time_ns=stored.timestamp_ns + VOUCHER_S * NS,
+        )
+        for stored in payments
+        if stored is not None and _is_voucher(stored)
+    ]
 
 
 def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:

@@ -1,5 +1,5 @@
-"""Stage 3, clearance: the state of both accounts, then the PIN, then funds and limits. Nothing here waits, so a whole
-round is judged on one state of the ledger."""
+"""Stage 3, clearance: the state of both accounts, then the PIN, then repeats, funds and limits. Nothing here waits, so
+a whole round is judged on one state of the ledger."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 from msgspec import Struct
 
-from node.ledger.columns import AccountFlag, Column
+from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.ruleset import RETURNS_AND_NUMBERS
 from node.ledger.statuses import PaymentStatus, PinVerdict, TransferCode
 from node.ledger.tiers import Tiers
@@ -25,7 +25,8 @@ from node.service.payments.view import LedgerView
 _FROZEN, _CLOSED, _LOCKED = int(AccountFlag.FROZEN), int(AccountFlag.CLOSED), int(AccountFlag.PIN_LOCKED)
 _TEMPORARY, _SHUT = int(AccountFlag.PIN_TEMPORARY), _FROZEN | _CLOSED
 _FLAGS, _TRIES = int(Column.FLAGS), int(Column.PIN_TRIES)
-_OF_PAYEE = [_FLAGS, int(Column.KIND)]
+_KIND, _CUSTOMER = int(Column.KIND), int(AccountKind.CUSTOMER)
+_OF_PAYEE = [_FLAGS, _KIND]
 _NEEDED = int(Column.FEATURES)  # the columns before the fraud features
 _NOBODY, _NOT_CHECKED, _RIGHT = Signer.NOBODY, PinVerdict.NOT_CHECKED, PinVerdict.RIGHT
 
@@ -56,6 +57,9 @@ def clear_all(
             refusal, verdict = _of_pin(view.pin_key, order, signer, pin)
         if refusal is OK and terms.moves_money:
             refusal = first_broken(_of_funds(order, price, payer), _of_limits(columns, tiers, order, now_ns))
+            is_checked = order.refuses_repeat or payer[_KIND] != _CUSTOMER
+            if is_checked and view.repeats.is_refused(order, payer[_KIND], now_ns):
+                refusal = PaymentStatus.SAME_PAYMENT_WAS_JUST_MADE  # before funds: the first one may have taken them
         clearances.append(Clearance(order, price, refusal, verdict))
     return clearances
 

@@ -15,6 +15,7 @@ from node.payments.tariffs import Fee
 from node.service.payments import questions
 from node.service.payments.order import OK, Order
 from node.service.payments.parties import PaymentParties
+from node.service.payments.repeats import RECORDED_AS, REPEATED
 from node.service.payments.stages.clearance import Clearance
 from node.service.payments.stages.risk import Risk
 
@@ -23,7 +24,7 @@ _HELD, _YES = PaymentStatus.HELD_FOR_REVIEW, Answer.YES
 
 NOT_LOGGED = frozenset({
     PaymentStatus.KIND_UNKNOWN, PaymentStatus.AMOUNT_MUST_BE_POSITIVE, PaymentStatus.REFERENCE_MALFORMED,
-    PaymentStatus.PAYER_IS_PAYEE, PaymentStatus.PIN_MALFORMED,
+    PaymentStatus.PAYER_IS_PAYEE, PaymentStatus.PIN_MALFORMED, PaymentStatus.PAYEE_IS_ABROAD,
 })  # fmt: skip
 """Refusals that the same request meets again at any time. All others are logged, so an id has one outcome for ever."""
 
@@ -68,9 +69,10 @@ def record_of(clearance: Clearance, risk: Risk, chain: Chain, part: slice) -> by
     order, price = clearance.order, clearance.price
     id_lo, id_hi = split_id(order.payment_id)
     reason_1, reason_2, reason_3 = (*risk.reasons, 0, 0, 0)[:3]
+    status = RECORDED_AS if chain.status is REPEATED else chain.status
     return _PAYMENT.pack(
         id_lo, id_hi, order.payer_account, order.payee_account, order.amount_minor, price.fee.fee_minor,
-        price.fee.excise_minor, order.content_hash, part.start, order.terms.kind, part.stop - part.start, chain.status,
+        price.fee.excise_minor, order.content_hash, part.start, order.terms.kind, part.stop - part.start, status,
         risk.decision, clearance.pin_verdict, risk.score_ppm, risk.model_version, reason_1, reason_2, reason_3,
         order.terms.signer, price.tariff_version, order.ledger, order.reference, risk.thresholds_version, chain.stop_s,
         risk.question or order.signing.question, order.signing.answer,

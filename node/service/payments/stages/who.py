@@ -14,6 +14,7 @@ from node.ledger.records import answered_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS
 from node.service.payments import questions
+from node.service.payments.habits import billers
 from node.service.payments.kinds import airtime, pay_requests, plain, remittances, reversals, vouchers
 from node.service.payments.order import Order, Request, Signing
 from node.service.payments.past import id_of
@@ -29,6 +30,7 @@ _MAKERS: dict[PaymentKind, Callable[[LedgerView, Request], Order | PaymentStatus
     PaymentKind.REFUND: reversals.reverse,
 }
 """All other kinds are plain."""
+_FOR_EVER_NS = 1 << 63
 
 
 def order_of(
@@ -36,8 +38,15 @@ def order_of(
 ) -> Order | PaymentStatus:
     """`answer`: to the question that was asked about this payment. Raises InvalidRequestError."""
     order = _answered(view, payment_id, payment, answer) if answer else _by_kind(view, payment_id, payment, secret)
-    if payment.HasField("quoted_fee_minor") and isinstance(order, Order):
-        return replace(order, promise=replace(order.promise, fee_max_minor=payment.quoted_fee_minor))
+    if isinstance(order, PaymentStatus):
+        return order
+    if payment.HasField("quoted_fee_minor"):
+        order = replace(order, promise=replace(order.promise, fee_max_minor=payment.quoted_fee_minor))
+    if payment.refuse_repeat or payment.again:
+        known_until_ns = (payment.as_of_ns or _FOR_EVER_NS) if payment.again else 0
+        order = replace(order, refuses_repeat=payment.refuse_repeat, known_until_ns=known_until_ns)
+    if order.terms.reference_needed and payment.save_biller and not order.refusal:
+        return billers.saving(view, order)
     return order
 
 

@@ -1029,6 +1029,7 @@ class Returnable(_message.Message):
     OTHER_NUMBER_FIELD_NUMBER: _builtins.int
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
     IS_DISPUTED_FIELD_NUMBER: _builtins.int
+    RECEIPT_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """three digits, for a phone"""
     other_name: _builtins.str
@@ -1042,6 +1043,7 @@ class Returnable(_message.Message):
     """is_asked: it is decided by then"""
     is_disputed: _builtins.bool
     """is_asked: this phone has said "No, it is mine" """
+    receipt: _builtins.str
     def __init__(
         self,
         *,
@@ -1053,10 +1055,11 @@ class Returnable(_message.Message):
         other_number: _builtins.str = ...,
         expire_time_ns: _builtins.int = ...,
         is_disputed: _builtins.bool = ...,
+        receipt: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "expire_time_ns", b"expire_time_ns", "is_asked", b"is_asked", "is_disputed", b"is_disputed", "number", b"number", "other_name", b"other_name", "other_number", b"other_number", "pay_time_ns", b"pay_time_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "expire_time_ns", b"expire_time_ns", "is_asked", b"is_asked", "is_disputed", b"is_disputed", "number", b"number", "other_name", b"other_name", "other_number", b"other_number", "pay_time_ns", b"pay_time_ns", "receipt", b"receipt"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1838,7 +1841,7 @@ class Profile(_message.Message):
     last_pay_time_ns: _builtins.int
     """0 = it has never paid, so it has no habits"""
     as_of_ns: _builtins.int
-    """of the ledger's newest entry: for the as_of_ns of this session's other calls"""
+    """now, by the ledger's clock: for the as_of_ns of this session's other calls"""
     repeat_window_s: _builtins.int
     """of its rule (SetRepeatRule), 0 = it has none"""
     @_builtins.property
@@ -1942,6 +1945,7 @@ class Habits(_message.Message):
     PAYEES_FIELD_NUMBER: _builtins.int
     BILLERS_FIELD_NUMBER: _builtins.int
     LAST_FIELD_NUMBER: _builtins.int
+    TILLS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def payees(self) -> _containers.RepeatedCompositeFieldContainer[Global___PastPayment]:
         """the last three people that money was sent to, newest first"""
@@ -1954,16 +1958,21 @@ class Habits(_message.Message):
     def last(self) -> Global___PastPayment:
         """the last send, till, bill or airtime"""
 
+    @_builtins.property
+    def tills(self) -> _containers.RepeatedCompositeFieldContainer[Global___PastPayment]:
+        """the last three, newest first"""
+
     def __init__(
         self,
         *,
         payees: _abc.Iterable[Global___PastPayment] | None = ...,
         billers: _abc.Iterable[Global___PastPayment] | None = ...,
         last: Global___PastPayment | None = ...,
+        tills: _abc.Iterable[Global___PastPayment] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["last", b"last"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["billers", b"billers", "last", b"last", "payees", b"payees"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["billers", b"billers", "last", b"last", "payees", b"payees", "tills", b"tills"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2192,12 +2201,15 @@ class DisputeReversalRequest(_message.Message):
     CURRENCY_FIELD_NUMBER: _builtins.int
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
     NUMBER_FIELD_NUMBER: _builtins.int
+    RECEIPT_FIELD_NUMBER: _builtins.int
     msisdn: _builtins.str
     currency: _builtins.str
     payment_id: _builtins.bytes
     """of the reversal"""
     number: _builtins.int
     """instead of the id: as ListReturnable tells it"""
+    receipt: _builtins.str
+    """instead of both"""
     def __init__(
         self,
         *,
@@ -2205,10 +2217,11 @@ class DisputeReversalRequest(_message.Message):
         currency: _builtins.str = ...,
         payment_id: _builtins.bytes = ...,
         number: _builtins.int = ...,
+        receipt: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "msisdn", b"msisdn", "number", b"number", "payment_id", b"payment_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["currency", b"currency", "msisdn", b"msisdn", "number", b"number", "payment_id", b"payment_id", "receipt", b"receipt"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -239,7 +239,7 @@ class PaymentsServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetProfiles(self, request, context):
-        """What a first screen needs, of many phones, in order. Like a language, it may be a moment old.
+        """What a first screen needs, of many phones, in order. It may be a moment old.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

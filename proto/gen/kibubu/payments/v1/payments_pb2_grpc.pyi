@@ -62,7 +62,7 @@ class PaymentsServiceStub:
     GetLanguages: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetLanguagesRequest, _payments_pb2.GetLanguagesResponse]
     """of many customers, in order"""
     GetProfiles: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetProfilesRequest, _payments_pb2.GetProfilesResponse]
-    """What a first screen needs, of many phones, in order. Like a language, it may be a moment old."""
+    """What a first screen needs, of many phones, in order. It may be a moment old."""
     GetHabits: _grpc.UnaryUnaryMultiCallable[_payments_pb2.GetHabitsRequest, _payments_pb2.GetHabitsResponse]
     """Whom phones pay often, in order. Needs no PIN: the same phone has it all by SMS."""
     ForgetBiller: _grpc.UnaryUnaryMultiCallable[_payments_pb2.ForgetBillerRequest, _payments_pb2.OwnAccountResponse]
@@ -108,7 +108,7 @@ class PaymentsServiceAsyncStub(PaymentsServiceStub):
     GetLanguages: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetLanguagesRequest, _payments_pb2.GetLanguagesResponse]  # type: ignore[assignment]
     """of many customers, in order"""
     GetProfiles: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetProfilesRequest, _payments_pb2.GetProfilesResponse]  # type: ignore[assignment]
-    """What a first screen needs, of many phones, in order. Like a language, it may be a moment old."""
+    """What a first screen needs, of many phones, in order. It may be a moment old."""
     GetHabits: _aio.UnaryUnaryMultiCallable[_payments_pb2.GetHabitsRequest, _payments_pb2.GetHabitsResponse]  # type: ignore[assignment]
     """Whom phones pay often, in order. Needs no PIN: the same phone has it all by SMS."""
     ForgetBiller: _aio.UnaryUnaryMultiCallable[_payments_pb2.ForgetBillerRequest, _payments_pb2.OwnAccountResponse]  # type: ignore[assignment]
@@ -241,7 +241,7 @@ class PaymentsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _payments_pb2.GetProfilesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_payments_pb2.GetProfilesResponse, _abc.Awaitable[_payments_pb2.GetProfilesResponse]]:
-        """What a first screen needs, of many phones, in order. Like a language, it may be a moment old."""
+        """What a first screen needs, of many phones, in order. It may be a moment old."""
 
     @_abc_1.abstractmethod
     def GetHabits(

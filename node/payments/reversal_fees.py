@@ -1,0 +1,43 @@
+"""Whether a payer's fee goes back at a reversal: a document of the kind `reversal_fees` for each currency, with a line
+for each kind of payment, such as `send_money = "always"`."""
+
+from __future__ import annotations
+
+import tomllib
+from enum import StrEnum
+
+from node.ledger.currencies import CURRENCIES
+from node.ledger.statuses import PaymentKind
+from node.payments.kinds import KINDS
+
+KIND = "reversal_fees"
+# A voucher can be reversed once it has gone to an account.
+_KINDS = (*(terms.kind for terms in KINDS.values() if terms.stays_as_money), PaymentKind.SEND_TO_UNREGISTERED)
+_REVERSIBLE = {kind.name.lower(): kind for kind in _KINDS}
+
+
+class FeeReturn(StrEnum):
+    ON_REQUEST = "on_request"  # where an operator proposes it; the default
+    ALWAYS = "always"  # besides, with whichever reversal completes the whole amount
+    NEVER = "never"
+
+
+def parse_reversal_fees(body: bytes) -> dict[int, FeeReturn]:
+    """By PaymentKind. Raises ValueError with field and rule."""
+    try:
+        table = tomllib.loads(body.decode())
+    except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:
+        raise ValueError(f"body: must be TOML: {error}") from error
+    for name, value in table.items():
+        if name not in _REVERSIBLE:
+            raise ValueError(f"{name[:40]!r}: must be a kind that can be reversed: {', '.join(_REVERSIBLE)}")
+        if value not in tuple(FeeReturn):
+            raise ValueError(f"{name}: must be one of {', '.join(FeeReturn)}")
+    return {_REVERSIBLE[name]: FeeReturn(value) for name, value in table.items()}
+
+
+def check_document(key: str, body: bytes) -> str:
+    if key not in CURRENCIES:
+        raise ValueError(f"key: must be a currency, as KES, is {key[:40]!r}")
+    parse_reversal_fees(body)
+    return key

@@ -1,0 +1,152 @@
+"""The calls of PaymentsService that move no money and serve a person's habits."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any
+
+from kibubu.payments.v1 import payments_pb2 as p
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger import layout
+from node.ledger.statuses import CommandStatus, PaymentStatus
+from node.payments.kinds import PIN_ALONE
+from node.payments.plan import content_hash
+from node.service.calls.admission import Admission
+from node.service.calls.auth import person_of, role_of
+from node.service.calls.codec import id_from_bytes
+from node.service.calls.errors import InvalidRequestError, NotAppliedError
+from node.service.calls.guard import Guard
+from node.service.calls.reads import ReadBarrier
+from node.service.limits import HABITS_IN_CALL_MAX, PAYMENTS_IN_CALL_MAX, REPEAT_WINDOW_S_MAX
+from node.service.payments import disputes, repeats
+from node.service.payments.habits import billers
+from node.service.payments.habits.numbers import identity_of
+from node.service.payments.habits.payees import Payees
+from node.service.payments.habits.profiles import moment_ns, profile_of
+from node.service.payments.order import OK, Order
+from node.service.payments.parties import BUSINESS_KEYS
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.returns import PaymentReturns
+from node.service.payments.view import LedgerView
+
+_APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
+
+
+class HabitsServicer:
+    def __init__(
+        self, view: LedgerView, pipeline: PaymentPipeline, barrier: ReadBarrier, guard: Guard, admission: Admission
+    ) -> None:
+        self._view = view
+        self._pipeline = pipeline
+        self._barrier = barrier
+        self._guard = guard
+        self._admission = admission
+        self._returns = PaymentReturns(view)
+
+    async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:  # noqa: N802
+        # Without a barrier, for it is asked at every dial. A follower that lags would say "no account" to a customer.
+        async with self._guard.call("GetProfiles", context, leader_only=True):
+            check_count("phones", len(request.phones))
+            as_of_ns = moment_ns(self._view)
+            return p.GetProfilesResponse(profiles=[profile_of(self._view, one, as_of_ns) for one in request.phones])
+
+    async def IdentifyNumbers(  # noqa: N802
+        self, request: p.IdentifyNumbersRequest, context: Any
+    ) -> p.IdentifyNumbersResponse:
+        async with self._guard.call("IdentifyNumbers", context, leader_only=True):  # the quote has the barrier
+            check_count("numbers", len(request.numbers))
+            return p.IdentifyNumbersResponse(identities=[identity_of(self._view, one) for one in request.numbers])
+
+    async def GetHabits(self, request: p.GetHabitsRequest, context: Any) -> p.GetHabitsResponse:  # noqa: N802
+        async with self._guard.call("GetHabits", context):
+            check_count("queries", len(request.queries), HABITS_IN_CALL_MAX)
+            await self._barrier()
+            return p.GetHabitsResponse(habits=await asyncio.to_thread(self._habits, request.queries))
+
+    def _habits(self, queries: Sequence[p.HabitsQuery]) -> list[p.Habits]:
+        view, now_ns = self._view, moment_ns(self._view)
+        return [
+            Payees(view, view.parties.customer(one.currency, one.msisdn), one.as_of_ns or now_ns).habits()
+            for one in queries
+        ]
+
+    async def ForgetBiller(self, request: p.ForgetBillerRequest, context: Any) -> p.OwnAccountResponse:  # noqa: N802
+        async with self._guard.call("ForgetBiller", context, leader_only=True):
+            await self._barrier()
+            view = self._view
+            account = view.parties.customer(request.currency, request.msisdn)
+            if not account:
+                return _response(PaymentStatus.PAYER_NOT_FOUND)
+            biller = view.parties.account(view.tariffs.ledger_of(request.currency), "paybill", request.paybill)
+            command = billers.forgetting(view, account, biller, request.reference)
+            return _response(OK, await self._write(command) if command is not None else 0)
+
+    async def DisputeReversal(  # noqa: N802
+        self, request: p.DisputeReversalRequest, context: Any
+    ) -> p.DisputeReversalResponse:
+        async with self._guard.call("DisputeReversal", context, leader_only=True):
+            if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
+                raise InvalidRequestError("payment_id: either it or receipt or number, and only one")
+            await self._barrier()
+            reversal = await asyncio.to_thread(self._returns.disputed_by, request)
+            if reversal is None:
+                return _disputed(PaymentStatus.ORIGINAL_NOT_FOUND)
+            if self._view.past.end(reversal) != layout.ACTIVE:
+                return _disputed(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
+            if not disputes.time_ns(self._view.store, reversal):
+                await self._write(disputes.command(reversal, self._view.pin_key))
+            return _disputed(OK, self._returns.described(reversal, int(reversal.record["amount_minor"])))
+
+    async def _write(self, command: raft_pb2.Command) -> int:
+        (outcome,) = (await self._admission.submit(commands=[command])).commands
+        if outcome.status not in _APPLIED:
+            raise NotAppliedError("another change came between; ask again")
+        return outcome.position
+
+    async def SetRepeatRule(self, request: p.SetRepeatRuleRequest, context: Any) -> p.OwnAccountResponse:  # noqa: N802
+        async with self._guard.call("SetRepeatRule", context, leader_only=True):
+            request_id = id_from_bytes(request.request_id, "request_id")
+            if not request_id:
+                raise InvalidRequestError("request_id: must not be zero")
+            if request.window_s > REPEAT_WINDOW_S_MAX:
+                raise InvalidRequestError(f"window_s: at most {REPEAT_WINDOW_S_MAX}, is {request.window_s}")
+            ledger, shown = self._view.tariffs.ledger_of(request.currency), context.auth_context()
+            account = self._business(ledger, request)
+            if not account:
+                return _response(PaymentStatus.PAYER_NOT_FOUND)
+            author = person_of(shown)
+            if request.pin or role_of(shown) != "operator":
+                author = "its owner"
+                content = content_hash(PIN_ALONE.kind, str(account), "", request.window_s, "", repeats.RULE)
+                order = Order(request_id, PIN_ALONE, ledger, content, account, account)
+                signed = await self._pipeline.decide(order, request.pin)
+                if signed.status:
+                    return _response(PaymentStatus(signed.status), pin_tries_left=signed.pin_tries_left)
+            command = repeats.rule_command(request.request_id, account, request.window_s, author)
+            (outcome,) = (await self._admission.submit(commands=[command])).commands
+            if outcome.status not in _APPLIED:
+                return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
+            return _response(OK, outcome.position)
+
+    def _business(self, ledger: int, request: p.SetRepeatRuleRequest) -> int:
+        keys = [key for key in BUSINESS_KEYS if request.handle_key in ("", key)]
+        accounts = {self._view.parties.account(ledger, key, request.business) for key in keys} - {0}
+        if not keys or len(accounts) > 1:
+            raise InvalidRequestError(f"handle_key: must say which of {', '.join(BUSINESS_KEYS)} is meant")
+        return max(accounts, default=0)
+
+
+def _response(status: PaymentStatus, position: int = 0, *, pin_tries_left: int = 0) -> p.OwnAccountResponse:
+    name = status.name.lower()
+    return p.OwnAccountResponse(status=status, status_name=name, position=position, pin_tries_left=pin_tries_left)
+
+
+def _disputed(status: PaymentStatus, reversal: p.Returnable | None = None) -> p.DisputeReversalResponse:
+    return p.DisputeReversalResponse(status=status, status_name=status.name.lower(), reversal=reversal)
+
+
+def check_count(field: str, count: int, count_max: int = PAYMENTS_IN_CALL_MAX) -> None:
+    if count > count_max:
+        raise InvalidRequestError(f"{field}: at most {count_max} in one call, is {count}")

@@ -1,0 +1,145 @@
+"""The same payment twice: same payer, payee and amount within minutes, under another id.
+
+Accounts are compared, so the form of a number does not matter. A payer's payments are decided one at a time
+(pipeline.py), so the second of two that come together finds the first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cached_property
+from itertools import islice
+
+from kibubu.payments.v1 import payments_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger import layout
+from node.ledger.columns import AccountKind, Column
+from node.ledger.features import COUNT_1H, IN, OUT
+from node.ledger.records import asked_id
+from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.ledger.tiers import NS
+from node.ledger.usage import LAST_OUT
+from node.service.limits import NAMES_REMEMBERED_MAX, REPEAT_WALK_MAX, REPEAT_WINDOW_S, REPEAT_WINDOW_S_MAX
+from node.service.payments.order import Order
+from node.service.payments.past import PaymentPast, id_of, receipt_text, reference_text
+from node.service.payments.repeat_index import RepeatIndex
+from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
+
+RULE = "repeat-rule"  # the kind of document: under an account's number, seconds in digits
+REPEATED = PaymentStatus.SAME_PAYMENT_WAS_JUST_MADE
+RECORDED_AS = PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT
+"""What the log has for REPEATED. Nodes of earlier releases read the same records, and know this refusal, which has the
+same GSMA code and is never recorded otherwise."""
+_CUSTOMER, _REFUND = int(AccountKind.CUSTOMER), PaymentKind.REFUND
+# These cannot be made twice, or have a guard of their own and nobody who could say "again".
+_NOT_CHECKED = frozenset({PaymentKind.REVERSAL, PaymentKind.REDEEM_VOUCHER, PaymentKind.BULK_PAYOUT})
+
+
+def bill_account(reference: str) -> str:
+    """In the one form in which two are compared."""
+    return "".join(reference.split()).casefold()
+
+
+def rule_command(request_id: bytes, account: int, window_s: int, author: str) -> raft_pb2.Command:
+    put = raft_pb2.PutDocument(kind=RULE, key=str(account), body=b"%d" % window_s, author=author)
+    return raft_pb2.Command(request_id=request_id, put_document=put)
+
+
+class Repeats:
+    def __init__(self, store: LedgerStore, past: PaymentPast) -> None:
+        self._store = store
+        self._past = past
+        self._rules_s: dict[int, int] = {}  # by account, for as long as no document has changed
+        self._rules_version = -1
+
+    @cached_property
+    def _index(self) -> RepeatIndex:
+        return RepeatIndex(self._store)
+
+    def rule_s(self, account: int, account_kind: int) -> int:
+        """For how long a business has its repeats refused; 0 = it has no rule."""
+        if account_kind == _CUSTOMER:
+            return 0
+        if self._rules_version != self._store.documents_version or len(self._rules_s) >= NAMES_REMEMBERED_MAX:
+            self._rules_s, self._rules_version = {}, self._store.documents_version
+        if account not in self._rules_s:
+            document = self._store.document(RULE, str(account))
+            self._rules_s[account] = int(document.body) if document is not None else 0
+        return self._rules_s[account]
+
+    def is_refused(self, order: Order, payer_kind: int, now_ns: int) -> bool:
+        if order.terms.kind in _NOT_CHECKED:
+            return False
+        window_s = max(self.rule_s(order.payer_account, payer_kind), REPEAT_WINDOW_S if order.refuses_repeat else 0)
+        return window_s > 0 and any(self._same(order, now_ns - window_s * NS, order.known_until_ns))
+
+    def to_quote(self, order: Order, payment: payments_pb2.Payment, now_ns: int) -> payments_pb2.EarlierPayment | None:
+        """Not the quoted payment itself, where that is asked about again under its id."""
+        if order.terms.kind in _NOT_CHECKED:
+            return None
+        payer, as_of_ns = order.payer_account, payment.as_of_ns
+        window_s = max(self.rule_s(payer, self._store.columns.item(payer, Column.KIND)), REPEAT_WINDOW_S)
+        began_ns = min(max(as_of_ns or now_ns, now_ns - REPEAT_WINDOW_S_MAX * NS), now_ns)
+        for stored in self._same(order, began_ns - window_s * NS):
+            is_own = asked_id(stored.record) == int.from_bytes(payment.payment_id, "big")
+            if not is_own and (not as_of_ns or stored.timestamp_ns <= as_of_ns):
+                return self._described(stored)
+        return None
+
+    def add_earlier(self, outcome: payments_pb2.Outcome, order: Order) -> None:
+        """To the refusal of a repeat: which payment it repeats."""
+        for stored in self._same(order, outcome.timestamp_ns - REPEAT_WINDOW_S_MAX * NS):
+            if stored.position < outcome.position:
+                outcome.earlier.CopyFrom(self._described(stored))
+                return
+
+    def _described(self, stored: StoredPayment) -> payments_pb2.EarlierPayment:
+        waits = self._past.end(stored) == layout.ACTIVE
+        return payments_pb2.EarlierPayment(receipt=receipt_text(stored), pay_time_ns=stored.timestamp_ns, waits=waits)
+
+    def _same(self, order: Order, since_ns: int, known_until_ns: int = 0) -> Iterator[StoredPayment]:
+        """Newest first."""
+        first_ns = max(since_ns, known_until_ns + 1)
+        # The row knows when its account last paid; a refund is not counted there.
+        if self._store.columns.item(order.payer_account, LAST_OUT) < first_ns and order.terms.kind is not _REFUND:
+            return
+        newest = self._index.newest(order.payer_account, order.payee_account, order.amount_minor, since_ns)
+        if newest == 0:
+            return
+        for transfer in islice(self._history(order, newest), REPEAT_WALK_MAX):
+            if transfer.timestamp_ns < first_ns:
+                return
+            stored = self._past.payment_of(transfer) if _is_between(transfer, order) else None
+            if stored is not None and self._is_same(stored, order) and self._counts(stored):
+                yield stored
+
+    def _history(self, order: Order, newest: int | None) -> Iterator[StoredTransfer]:
+        """A payment is in the history of both its sides: that of the quieter one, from where the index points."""
+        sides = (order.payer_account, order.payee_account)
+        account = min(sides, key=lambda one: int(self._store.columns[one, [OUT + COUNT_1H, IN + COUNT_1H]].sum()))
+        if newest:
+            transfer = self._store.transfer_at(newest)
+            if _is_between(transfer, order) and not transfer.outcome["status"] and not transfer.outcome["flags"]:
+                return self._store.history(account, newest)
+        return self._past.transfers(account)
+
+    def _is_same(self, stored: StoredPayment, order: Order) -> bool:
+        kind, terms = int(stored.record["kind"]), order.terms
+        if int(stored.record["amount_minor"]) != order.amount_minor or kind == PaymentKind.REVERSAL:
+            return False
+        earlier, reference = reference_text(stored), order.reference.decode(errors="replace")
+        if terms.payee_key == "paybill":
+            return bill_account(earlier) == bill_account(reference)
+        return earlier == reference or not (terms.reference_is_payee or terms.reference_is_payment)
+
+    def _counts(self, stored: StoredPayment) -> bool:
+        """Its money is reserved, or has moved and not all come back."""
+        if not self._past.moved(stored):
+            return self._past.end(stored) == layout.ACTIVE
+        return self._past.returned_minor(id_of(stored)) < int(stored.record["amount_minor"])
+
+
+def _is_between(transfer: StoredTransfer, order: Order) -> bool:
+    sides = int(transfer.record["debit_account"]), int(transfer.record["credit_account"])
+    return sides == (order.payer_account, order.payee_account)
