@@ -47,17 +47,6 @@ class PaymentReturns:
         found = self._candidates(self._parties.customer(currency, msisdn))
         return next((_public_id(one) for one in found if number_of(id_of(one)) == number), b"")
 
-    def disputed_by(self, request: payments_pb2.DisputeReversalRequest) -> StoredPayment | None:
-        """The reversal that is meant, if it reserved this phone's money."""
-        for stored in self._candidates(self._parties.customer(request.currency, request.msisdn)):
-            if decide_by_ns(stored) and (
-                request.payment_id == _public_id(stored)
-                or request.number == number_of(id_of(stored))
-                or request.receipt.strip().upper() == receipt_text(stored)
-            ):
-                return stored
-        return None
-
     def _candidates(self, account: int) -> Iterator[StoredPayment]:
         """What this account has paid, and what of it others have had reserved, newest first."""
         for transfer in self._transfers(account) if account else ():

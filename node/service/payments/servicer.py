@@ -31,7 +31,6 @@ from node.service.payments.retries import Result
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.who import order_of
 from node.service.payments.stops import PaymentStops
-from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 
 
@@ -47,7 +46,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
     ) -> None:
         super().__init__(view, pipeline, barrier, guard, admission)
         self._pin_key = pin_key
-        self._stored, self._stops = StoredPayments(view), PaymentStops(view)
+        self._stops = PaymentStops(view)
 
     async def QuotePayment(  # noqa: N802
         self, request: payments_pb2.QuotePaymentRequest, context: Any
@@ -121,13 +120,6 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                 payment.original_payment_id = await asyncio.to_thread(
                     self._returns.numbered, payment.currency, payment.payer_msisdn, payment.original_number
                 )
-
-    async def _id_of_receipt(self, receipt: str) -> bytes:
-        receipt = receipt.strip().upper()
-        place = place_of(receipt)
-        if place is None:
-            return b""
-        return (await asyncio.to_thread(self._stored.lookup_receipt, place, receipt)).payment.payment_id
 
     async def LookupPayment(  # noqa: N802
         self, request: payments_pb2.LookupPaymentRequest, context: Any

@@ -120,7 +120,8 @@ def test_two_operators_take_a_payment_back_by_what_the_customer_can_read_out(
     line = next(line for line in kibubu(cluster, "reversal", "list").splitlines() if receipt in line)
     assert proposed in line
     assert "no payment has the receipt" in kibubu(cluster, "reversal", "approve", "UK55F7AQHX", fails=True)
-    kibubu(cluster, "reversal", "approve", proposed, "--as", "baraka")
+    approved = kibubu(cluster, "reversal", "approve", receipt, "--as", "baraka")
+    assert kibubu(cluster, "reversal", "approve", proposed, "--as", "baraka") == approved
     assert "KES 9,993.00, available" in kibubu(cluster, "balance", f"0{payer[3:]}")  # the fee stays
 
 

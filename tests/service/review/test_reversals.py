@@ -114,6 +114,8 @@ async def test_no_it_is_mine_reaches_operator_and_feed_and_frees_nothing(street:
     for _ in range(2):
         told = (await dispute(street.friend)).reversal
         assert (told.is_disputed, told.other_number) == (True, street.me.phone)
+    by_number = await street.call("DisputeReversal", msisdn=street.friend.phone, currency="KES", number=told.number)
+    assert by_number.reversal == told
     held, disputed = street.events(asked.position)
     ends_ns = {one.expire_time_ns for one in (asked, told)}
     ends_ns |= {one.decide_by_time_ns for one in (held.payment, disputed.dispute)}

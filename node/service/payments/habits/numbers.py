@@ -5,16 +5,16 @@ from __future__ import annotations
 from kibubu.payments.v1 import payments_pb2
 from phonenumbers import country_code_for_region
 
-from kibubu_client.phones import normalised
+from kibubu_client.phones import REGION_OF, normalised
 from node.ledger.currencies import CURRENCIES
 from node.service.payments.parties import BUSINESS_KEYS
 from node.service.payments.view import LedgerView
 
-# A currency's letters begin with its country's. Dollars and euros are held in any country.
-_CALLING_CODES = {one: str(country_code_for_region(one[:2])) for one in CURRENCIES if one not in ("USD", "EUR")}
+_CALLING_CODES = {currency: str(country_code_for_region(region)) for currency, region in REGION_OF.items()}
 
 
 def is_abroad(msisdn: str, currency: str) -> bool:
+    """Dollars and euros are at home in any country."""
     return bool(msisdn) and not msisdn.startswith(_CALLING_CODES.get(currency, ""))
 
 

@@ -13,6 +13,7 @@ from node.ledger import layout
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments.kinds import PIN_ALONE
 from node.payments.plan import content_hash
+from node.payments.receipts import place_of
 from node.service.calls.admission import Admission
 from node.service.calls.auth import person_of, role_of
 from node.service.calls.codec import id_from_bytes
@@ -29,7 +30,9 @@ from node.service.payments.order import OK, Order
 from node.service.payments.parties import BUSINESS_KEYS
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.returns import PaymentReturns
+from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import StoredPayment
 
 _APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
 
@@ -43,7 +46,7 @@ class HabitsServicer:
         self._barrier = barrier
         self._guard = guard
         self._admission = admission
-        self._returns = PaymentReturns(view)
+        self._stored, self._returns = StoredPayments(view), PaymentReturns(view)
 
     async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:  # noqa: N802
         # Without a barrier, for it is asked at every dial. A follower that lags would say "no account" to a customer.
@@ -90,7 +93,7 @@ class HabitsServicer:
             if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
                 raise InvalidRequestError("payment_id: either it or receipt or number, and only one")
             await self._barrier()
-            reversal = await asyncio.to_thread(self._returns.disputed_by, request)
+            reversal = await self._own_reversal(request)
             if reversal is None:
                 return _disputed(PaymentStatus.ORIGINAL_NOT_FOUND)
             if self._view.past.end(reversal) != layout.ACTIVE:
@@ -98,6 +101,25 @@ class HabitsServicer:
             if not disputes.time_ns(self._view.store, reversal):
                 await self._write(disputes.command(reversal, self._view.pin_key))
             return _disputed(OK, self._returns.described(reversal, int(reversal.record["amount_minor"])))
+
+    async def _own_reversal(self, request: p.DisputeReversalRequest) -> StoredPayment | None:
+        """The one that is meant, if it reserved this phone's money."""
+        currency, msisdn = request.currency, request.msisdn
+        if request.number:
+            payment_id = await asyncio.to_thread(self._returns.numbered, currency, msisdn, request.number)
+        else:
+            payment_id = request.payment_id or await self._id_of_receipt(request.receipt)
+        stored = self._view.past.named(payment_id)
+        if stored is None or int(stored.record["status"]) != PaymentStatus.REVERSAL_IS_RESERVED:
+            return None
+        return stored if int(stored.record["payer_account"]) == self._view.parties.customer(currency, msisdn) else None
+
+    async def _id_of_receipt(self, receipt: str) -> bytes:
+        receipt = receipt.strip().upper()
+        place = place_of(receipt)
+        if place is None:
+            return b""
+        return (await asyncio.to_thread(self._stored.lookup_receipt, place, receipt)).payment.payment_id
 
     async def _write(self, command: raft_pb2.Command) -> int:
         (outcome,) = (await self._admission.submit(commands=[command])).commands

@@ -1,0 +1,40 @@
+"""What the payment commands say of a repeat and of a disputed reversal."""
+
+from __future__ import annotations
+
+import pytest
+from kibubu.payments.v1 import payments_pb2 as pb
+from kibubu.review.v1 import review_pb2
+
+from cluster.operations import payments
+from tests.cluster.scripted import ScriptedCaller
+from tests.cluster.test_without_cents import drawn, said
+
+
+def test_yes_alone_does_not_say_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    quote = pb.QuotePaymentResponse(earlier=pb.EarlierPayment(receipt="UK55F7AQHX"))
+    caller = ScriptedCaller(QuotePayment=quote, MakePayment=pb.MakePaymentResponse())
+    command = ("pay", "payout", "till:123456", "0712000002", "500", "--pin", "2468", "--yes")
+    assert "the same was paid at 03:00, receipt UK55F7AQHX" in said(monkeypatch, caller, *command)
+    assert not caller.asked["MakePayment"].payment.again
+    said(monkeypatch, caller, *command, "--again")
+    assert caller.asked["MakePayment"].payment.again
+
+
+def test_a_rule_is_set_in_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
+    caller = ScriptedCaller(SetRepeatRule=pb.OwnAccountResponse())
+    said(monkeypatch, caller, "repeat-rule", "paybill:888880", "10")
+    rule = caller.asked["SetRepeatRule"]
+    assert (rule.handle_key, rule.business, rule.window_s) == ("paybill", "888880", 600)
+
+
+def test_who_decides_reads_the_receivers_word_and_the_fee() -> None:
+    one = review_pb2.Reversal(currency="KES", receiver=review_pb2.Party(name="[/b]"), dispute_time_ns=1, fee_minor=700)
+    caller = ScriptedCaller(
+        ListReversals=review_pb2.ListReversalsResponse(reversals=[one]),
+        LookupPayment=pb.LookupPaymentResponse(outcome=pb.Outcome(receipt="UK55F7AQHX")),
+    )
+    shown = drawn(payments.reversals(caller))
+    assert 'UK55F7AQHX: the receiver says "No, it is mine"' in shown
+    assert "the fee of KES 7.00 goes back too" in shown
+    assert "[/b]" in shown
