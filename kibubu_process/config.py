@@ -65,6 +65,12 @@ def reading(path: Path, declared: type[File]) -> Iterator[File]:
         raise ConfigError(f"{path}: {error}") from error
 
 
+def table_of(content: dict[str, Any], declared: type[File]) -> File:
+    """Of settings that come in no file. Raises ConfigError."""
+    table: File = _read(content, declared, "", Path())
+    return table
+
+
 def _read(value: Any, annotation: Any, key: str, folder: Path) -> Any:
     """None is a value that the file leaves out: TOML has no null."""
     declared = Declaration(annotation)

@@ -17,6 +17,7 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
@@ -48,6 +49,7 @@ from node.service.calls.reads import ReadBarrier
 from node.service.calls.reports import ReportThreads
 from node.service.calls.tls import load_server_credentials
 from node.service.config import NodeConfig
+from node.service.customers.servicer import CustomersServicer
 from node.service.documents.pin_key import KeyFileError, PinKeyRunner, PinKeyWatch, read_key
 from node.service.documents.rate_ages import RateAges
 from node.service.documents.refused_certificates import RefusedCertificates
@@ -252,6 +254,8 @@ class Node:
         )
         requests = PayRequestsServicer(self._store, view, pipeline, admission, barrier, guard)
         payments_pb2_grpc.add_PayRequestsServiceServicer_to_server(requests, services)
+        customers = CustomersServicer(view, pipeline, barrier, guard, admission)
+        customers_pb2_grpc.add_CustomersServiceServicer_to_server(customers, services)
         held = ReviewQueue(self._store, self._tariffs, thresholds)
         review = ReviewServicer(
             held, admission, barrier, guard, view, pipeline, Verdicts(self._store, admission, thresholds),
@@ -341,7 +345,7 @@ class Node:
 
 
 def _service_names() -> tuple[str, ...]:
-    files = (ledger_pb2, payments_pb2, review_pb2, config_pb2, feed_pb2, bulk_pb2, admin_pb2)
+    files = (ledger_pb2, payments_pb2, customers_pb2, review_pb2, config_pb2, feed_pb2, bulk_pb2, admin_pb2)
     names = (service.full_name for file in files for service in file.DESCRIPTOR.services_by_name.values())
     return (*names, health.SERVICE_NAME, reflection.SERVICE_NAME)
 

@@ -6,24 +6,20 @@ from datetime import UTC, datetime
 from typing import Any
 
 import click
+from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller, CallError
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
 from cluster.commands.secret import HOW, SECRET
-from cluster.ids import fixed_id, new_id
+from cluster.ids import new_id
 from cluster.money import currency_of
 from cluster.operations import proposals
 from cluster.operations.accounts import AccountNameError, find_account, handle_of
+from cluster.operations.customers import open_account, registration_lines
 from cluster.setup.config_files import OPERATOR
-from cluster.vocabulary import (
-    COMMAND_DONE,
-    COMMAND_WAITS,
-    DEBITS_MUST_NOT_EXCEED_CREDITS,
-    AccountKind,
-)
+from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from node.ledger.columns import AccountFlag
-from node.ledger.currencies import CURRENCIES
 
 _AT = click.DateTime(["%Y-%m-%dT%H:%M:%S", "%Y-%m-%dT%H:%M", "%Y-%m-%d"])
 _ACCOUNT = click.argument("account")
@@ -41,26 +37,41 @@ def account() -> None:
 @IN_CURRENCY
 def register(msisdn: str, name: str, tier: int, currency: str) -> None:
     """An account for the phone number MSISDN (254712000001). Its PIN comes with `kibubu account reset-pin`."""
-    ledger = CURRENCIES[currency].number
     with caller_as(OPERATOR, AccountNameError) as caller:
-        number = handle_of(msisdn, currency).value
-        new = ledger_pb2.NewAccount(
-            request_id=fixed_id(f"account {currency} msisdn:{number}"),
-            ledger=ledger,
-            kind=int(AccountKind.CUSTOMER),
-            flags=DEBITS_MUST_NOT_EXCEED_CREDITS,
-            name=name,
-            tier=tier,
-            handles=[ledger_pb2.Handle(key="msisdn", value=number, ledger=ledger)],
-        )
-        answer = caller.leader(
-            lambda channel: ledger_pb2_grpc.LedgerServiceStub(channel).CreateAccounts,
-            ledger_pb2.CreateAccountsRequest(accounts=[new]),
-        )
-    (result,) = answer.results
+        result = open_account(caller, handle_of(msisdn, currency).value, name, tier, currency)
     if result.status not in COMMAND_DONE:
         raise click.ClickException(f"refused: {result.status_name}")
     click.echo(f"{name} (#{result.account_number}) at position {result.position}")
+
+
+@account.command()
+@_ACCOUNT
+@IN_CURRENCY
+def registration(account: str, currency: str) -> None:
+    """The ID, who saw it, and a PIN reset that waits; also of a phone that has not chosen its first PIN yet."""
+    with caller_as(OPERATOR, AccountNameError) as caller:
+        click.echo("\n".join(registration_lines(caller, account, currency)))
+
+
+@account.command("record-id")
+@_ACCOUNT
+@click.option("--number", type=SECRET, prompt="ID number", help=f"Asked for when left out; {HOW}")
+@click.option("--born", required=True, help="The date of birth, as 1990-12-31.")
+@click.option("--kind", default="", help="national_id, passport, ...; the usual one when left out.")
+@AS
+def record_id(account: str, number: str, born: str, kind: str, person: str) -> None:
+    """The ID that a customer has shown, or its correction. It ends a PIN reset that waits; the tier stays."""
+    identity = customers_pb2.Identity(id_kind=kind, id_number=number, birth_date=born)
+    with caller_as(person, AccountNameError) as caller:
+        found = find_account(caller, account)
+        answer = caller.leader(
+            lambda channel: customers_pb2_grpc.CustomersServiceStub(channel).RecordId,
+            customers_pb2.RecordIdRequest(request_id=new_id(), account_number=found.account_number, identity=identity),
+        )
+    if answer.status and not answer.proposal_id:
+        raise click.ClickException(f"refused: {answer.status_name}")
+    who = f"{found.name or account} (#{found.account_number})"
+    click.echo(proposals.waits(who, answer.proposal_id) if answer.proposal_id else f"{who}: the ID is recorded")
 
 
 @account.command()

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from cluster.calls import Caller
+from cluster.calls import Caller, CallError, NotAppliedError, UnknownOutcomeError
 from cluster.ids import fixed_id
 from cluster.setup.first_accounts import ISSUANCE as ISSUANCE
 from cluster.setup.first_accounts import LEDGER_UGX as LEDGER_UGX
@@ -22,6 +22,7 @@ OPENING_MINOR = 1_000_000  # KES 10,000.00
 FLOAT_MINOR = 10_000_000
 LIQUIDITY_UGX_MINOR = 50_000_000
 TIER_OF_KENYA = 1
+CUSTOMERS_FILE = TIERS_FILE.with_name("customers.toml")
 DemoAccount = FirstAccount
 
 # Uganda, for money that goes there: its shilling has no cents, so a minor unit is one of them.
@@ -66,6 +67,21 @@ def seed(caller: Caller) -> None:
     create_accounts(caller, [*SYSTEM_ACCOUNTS, *CUSTOMERS, *MERCHANTS, *AGENTS])
     create_accounts(caller, [*ABROAD])
     _put_rate(caller, *RATE)
+    _offer_registration(caller)
+
+
+def _offer_registration(caller: Caller) -> None:
+    """The first version alone: an operator's own stays."""
+    request = config_pb2.PutDocumentRequest(
+        request_id=fixed_id("customers"), kind="customers", body=CUSTOMERS_FILE.read_bytes(), author="demo",
+        replaces_version=0,
+    )  # fmt: skip
+    try:
+        caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
+    except (NotAppliedError, UnknownOutcomeError):
+        raise
+    except CallError:
+        return  # a demo that an older release began lacks the lowest tier, and stays as it was
 
 
 def _put_rate(caller: Caller, pair: str, body: bytes) -> None:

@@ -10,6 +10,7 @@ import click
 from cluster.cli import main
 from node.ledger.statuses import CommandStatus, PaymentStatus, Status
 from node.payments.gsma import GSMA
+from node.service.customers.statuses import CustomerStatus
 from tests.architecture.settings_tables import with_fresh_tables
 from ussd_edge.menu import texts
 
@@ -62,7 +63,11 @@ def outcomes() -> str:
     for status in PaymentStatus:
         name = status.name.lower()
         lines.append(f"| {status} | `{name}` | {said.get(name, '')} | {GSMA[status].code} |")
-    for title, statuses in (("Transfers", Status), ("Commands", CommandStatus)):
+    for title, statuses in (
+        ("Registering and PINs", CustomerStatus),
+        ("Transfers", Status),
+        ("Commands", CommandStatus),
+    ):
         lines += ["", f"## {title}", "", "| | status |", "|---|---|"]
         lines += [f"| {status} | `{status.name.lower()}` |" for status in statuses]
     return "\n".join(lines) + "\n"

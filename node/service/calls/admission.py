@@ -158,6 +158,10 @@ class Admission:
             if item.payments or item.scored
         ]
 
+    def commands_on_their_way(self) -> list[raft_pb2.Command]:
+        """That this node has taken in, and does not know to be applied or lost."""
+        return [command for item in chain(*self._proposed.values(), self._waiting) for command in item.commands]
+
     async def submit(
         self,
         *,

@@ -1,7 +1,7 @@
 """Who may call what: the role in the caller's certificate decides, before a request is even read.
 
-An edge faces the internet's side of the operator, so it may make payments and nothing else: it cannot create money,
-change accounts or steer nodes.
+An edge faces the internet's side of the operator, so it may do what a phone may and nothing else: it cannot create
+money, read IDs or steer nodes.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ _ALLOWED: Mapping[str, frozenset[str]] = {
     "kibubu.ledger.v1.LedgerService": frozenset({"operator"}),
     "kibubu.payments.v1.PaymentsService": frozenset({"operator", "edge"}),
     "kibubu.payments.v1.PayRequestsService": frozenset({"operator", "edge"}),
+    "kibubu.customers.v1.CustomersService": frozenset({"operator", "edge"}),
     "kibubu.review.v1.ReviewService": frozenset({"operator"}),
     "kibubu.config.v1.ConfigService": frozenset({"operator"}),
     "kibubu.bulk.v1.BulkService": frozenset({"operator"}),
@@ -36,9 +37,12 @@ _ALLOWED: Mapping[str, frozenset[str]] = {
 
 
 _REVIEW = "/kibubu.review.v1.ReviewService/"
-# Some methods of a service are for others, too. The analysts' page reads, and cannot decide: who decides is the name in
+_CUSTOMERS = "/kibubu.customers.v1.CustomersService/"
+# Some methods have callers of their own. The analysts' page reads, and cannot decide: who decides is the name in
 # a certificate, an operator's or an analyst's own.
 _ALLOWED_BY_METHOD: Mapping[str, frozenset[str]] = {
+    _CUSTOMERS + "GetRegistration": frozenset({"operator"}),
+    _CUSTOMERS + "RecordId": frozenset({"operator"}),
     _REVIEW + "ListHeldPayments": frozenset({"operator", "review", "analyst"}),
     _REVIEW + "GetHeldPayment": frozenset({"operator", "review", "analyst"}),
     _REVIEW + "ListLabels": frozenset({"operator", "review"}),

@@ -14,10 +14,12 @@ from dataclasses import dataclass
 from typing import Any
 
 import grpc
+from kibubu.customers.v1 import customers_pb2 as c
 from kibubu.payments.v1 import payments_pb2 as p
 
 from node.ledger.statuses import PaymentStatus
 from node.service.calls.errors import NOT_APPLIED_KEY
+from node.service.customers.statuses import CustomerStatus
 from node.service.metrics import NodeMetrics
 
 _SLOTS = 1 << 20
@@ -164,6 +166,10 @@ def _payer(request: Any) -> tuple[str]:
 
 # Whose names, payments or settings are told or changed without a PIN.
 _PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
+    c.GetStandingRequest: _msisdn,
+    c.RegisterRequest: _msisdn,
+    c.CheckIdNumberRequest: _msisdn,
+    c.CancelRequest: _msisdn,
     p.QuotePaymentRequest: lambda request: _of_payment(request.payment),
     p.QuotePaymentsRequest: _of_payments,
     p.ListReturnableRequest: _msisdn,
@@ -190,6 +196,18 @@ def _own(request: Any, response: Any) -> tuple[tuple[str, int]]:
     return ((request.msisdn, response.status),)
 
 
+def _of_agent(request: c.RegisterRequest, response: c.CustomerResponse) -> tuple[tuple[str, int]]:
+    is_compared = request.agent_msisdn and not request.validate_only and not response.duplicate
+    return ((request.agent_msisdn, response.status if is_compared else -1),)
+
+
+def _of_id_number(request: c.CheckIdNumberRequest, response: c.CustomerResponse) -> tuple[tuple[str, int]]:
+    """A wrong one counts like a wrong PIN, also under the id of a right one. A right one is no secret and proves
+    nothing."""
+    is_wrong = response.status in (CustomerStatus.ID_NUMBER_WRONG, PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
+    return ((request.msisdn, PaymentStatus.PIN_WRONG if is_wrong and not response.duplicate else -1),)
+
+
 # Whose PIN was tried, and what came of it.
 _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     p.MakePaymentRequest: lambda request, response: (_paid(request, response.outcome),),
@@ -200,6 +218,9 @@ _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     ),
     p.CheckBalanceRequest: _own,
     p.ChangePinRequest: _own,
+    c.CheckPinRequest: _own,
+    c.RegisterRequest: _of_agent,
+    c.CheckIdNumberRequest: _of_id_number,
     p.BlockAccountRequest: _own,
     p.SetRepeatRuleRequest: lambda request, response: ((request.business, response.status),),
     p.RequestPaymentRequest: lambda request, response: (

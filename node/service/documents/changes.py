@@ -20,6 +20,7 @@ from node.payments import billers
 from node.payments.rates import PERCENT_UNUSUAL, Rate, parse_rate
 from node.payments.tariff_changes import Changes, compare_clocks, jumps, tariff_changes
 from node.payments.tariffs import Tariff, tariff_of
+from node.service.customers import settings as customer_settings
 from node.service.documents import refused_certificates
 from node.service.documents.tariffs import KIND as TARIFF
 from node.service.documents.tariffs import TariffsInForce
@@ -49,6 +50,7 @@ class DocumentChanges:
             tiers.KIND: self._of_tiers,
             fraud_rules.KIND: self._of_fraud_rules,
             refused_certificates.KIND: self._of_certificates,
+            customer_settings.KIND: self._of_customers,
             billers.KIND: self._of_biller,
             review_labels.KIND: self._of_label,
         }
@@ -166,6 +168,10 @@ class DocumentChanges:
         if currency is None or not self._store.account_by_handle(currency.number, handle, number):
             changes.add(f"there is no {handle} {number} in {letters} yet, so nobody is meant by it")
         return changes
+
+    def _of_customers(self, put: raft_pb2.PutDocument) -> Changes:
+        customer_settings.check_tiers(customer_settings.settings_from(put.body), self._store.tiers)
+        return self._of_table(put)
 
     def _of_label(self, put: raft_pb2.PutDocument) -> Changes:
         changes = self._of_table(put)

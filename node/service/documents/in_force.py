@@ -24,11 +24,15 @@ class InForce(Generic[Setting]):
         self._store, self._kind, self._key, self._parse = store, kind, key, parse
         self._default = self._now = default
         self._seen = -1
+        self._document: Document | None = None
 
     def __call__(self) -> Setting:
         if self._seen != self._store.documents_version:
             self._seen = self._store.documents_version
             document = self._store.document(self._kind, self._key)
+            if document == self._document:  # most new documents are some customer's
+                return self._now
+            self._document = document
             try:
                 self._now = self._default if document is None else self._parse(document)
             except ValueError as error:

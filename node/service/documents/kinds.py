@@ -18,6 +18,7 @@ from node.payments import billers, reversal_fees
 from node.payments.rates import check_pair, parse_rate
 from node.payments.tariff_changes import circle_text
 from node.payments.tariffs import TariffError, tariff_of
+from node.service.customers import settings as customer_settings
 from node.service.documents import refused_certificates, two_persons
 from node.service.fraud import rules as fraud_rules
 from node.service.fraud import thresholds as fraud_thresholds
@@ -61,6 +62,7 @@ def _two_persons(key: str, body: bytes) -> str:
 KINDS: dict[str, Rule] = {
     billers.KIND: billers.check_document,
     reversal_fees.KIND: reversal_fees.check_document,
+    customer_settings.KIND: customer_settings.check_document,
     "rates": _rate,
     "tiers": _tiers,
     "tariff": _tariff,

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from datetime import date
 from functools import lru_cache
 
+from node.ledger.history import Document
 from node.payments.tariffs import DatedTariffs, Tariff, tariff_of
 from node.storage.books.ledger_store import LedgerStore
 
@@ -21,26 +22,32 @@ class TariffsInForce:
         self._store = store
         self._files = files
         self._version = -1
+        self._documents: list[Document] = []
         self._current, self._agreed = files, list[Tariff]()
         self._sources: dict[tuple[int, int], str] = {}  # (ledger, version of the tariff) -> where it is from
 
     def _now(self) -> DatedTariffs:
         version = self._store.documents_version
         if version != self._version:
-            self._current, self._version = self._read(), version
+            if (documents := self._stored()) != self._documents:  # most new documents are some customer's
+                self._current, self._documents = self._read(documents), documents
+            self._version = version
         return self._current
 
-    def _read(self) -> DatedTariffs:
+    def _stored(self) -> list[Document]:
+        documents: list[Document] = []
+        while page := self._store.documents(KIND, documents[-1].key if documents else ""):
+            documents += page
+        return documents
+
+    def _read(self, documents: Sequence[Document]) -> DatedTariffs:
         found: list[Tariff] = []
         self._sources.clear()
-        key = ""
-        while page := self._store.documents(KIND, key):
-            for document in page:
-                tariff = _parsed(document.body, f"tariff {document.key} version {document.version}")
-                source = f"document {document.key}, version {document.version} by {document.author}"
-                self._sources[tariff.ledger, tariff.version] = source
-                found.append(tariff)
-            key = page[-1].key
+        for document in documents:
+            tariff = tariff_of(document.body, f"tariff {document.key} version {document.version}")
+            source = f"document {document.key}, version {document.version} by {document.author}"
+            self._sources[tariff.ledger, tariff.version] = source
+            found.append(tariff)
         self._agreed = found
         return self._with_files(found)
 

@@ -142,7 +142,9 @@ class FeedReader:
         for offset, notice in enumerate(entry_notices, base):
             if offset < first:
                 continue
-            if isinstance(notice, feed_pb2.AccountEvent):
+            if isinstance(notice, feed_pb2.AccountEvent) and notice.change >= feed_pb2.ACCOUNT_CHANGE_REGISTERED:
+                yield _event(opened.batch, offset, customer=notice)
+            elif isinstance(notice, feed_pb2.AccountEvent):
                 yield _event(opened.batch, offset, account=notice)
             elif isinstance(notice, StoredPayment):
                 event = _event(opened.batch, offset)

@@ -9,7 +9,11 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from node.ledger.columns import Column
+from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import CommandStatus
+from node.service.customers.notices import customer_notice
+from node.service.customers.records import Answer
 from node.service.payments import disputes
 from node.service.payments.requests import REQUEST, PayRequests
 from node.service.payments.view import LedgerView
@@ -24,7 +28,9 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Itera
     payments, position = opened.entry.payments, opened.batch.position
     ids = zip(payments["id_hi"].tolist(), payments["id_lo"].tolist(), strict=True)
     by_pin = {high << 64 | low for high, low in ids}
-    for command in raft_pb2.Commands.FromString(opened.entry.commands).commands:
+    commands = raft_pb2.Commands.FromString(opened.entry.commands).commands
+    # Those that older nodes do not tell come last, so that all nodes give the others the same offsets.
+    for command in sorted(commands, key=lambda one: one.put_document.kind == Answer.KIND):
         notice = _notice(command, view, by_owner=int.from_bytes(command.request_id, "big") in by_pin)
         if notice is not None:
             remembered = store.remembered(command.request_id)
@@ -42,6 +48,8 @@ def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> N
         request.merchant_name = PayRequests(view).merchant_name(request)
         language = view.parties.language_of(PayRequests(view).account_of(request))
         return feed_pb2.PayRequestEvent(request=request, payer_language=language)
+    if command.put_document.kind == Answer.KIND:
+        return customer_notice(command.put_document, view)
     is_temporary = command.set_pin_verifier.temporary
     if command.HasField("set_pin_verifier") and (by_owner or is_temporary):
         change = feed_pb2.ACCOUNT_CHANGE_PIN_RESET if is_temporary else feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED
@@ -53,4 +61,7 @@ def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> N
 
 def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: LedgerView) -> feed_pb2.AccountEvent:
     msisdn, language = view.parties.handle_of(number, "msisdn"), view.parties.language_of(number)
-    return feed_pb2.AccountEvent(account_number=number, change=change, msisdn=msisdn, language=language)
+    event = feed_pb2.AccountEvent(account_number=number, change=change, msisdn=msisdn, language=language)
+    if msisdn and (currency := BY_NUMBER.get(int(view.store.columns[number, Column.LEDGER]))):
+        event.currency = currency.letters
+    return event

@@ -20,6 +20,9 @@ from node.service.calls.codec import id_from_bytes
 from node.service.calls.errors import InvalidRequestError, ServiceError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
+from node.service.customers import blocks
+from node.service.customers.new_pin import is_too_easy
+from node.service.customers.records import Customer, read
 from node.service.limits import RECENT_PAYMENTS_MAX
 from node.service.payments.habits.servicer import HabitsServicer, check_count
 from node.service.payments.kinds import own_account, vouchers
@@ -226,7 +229,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             account = self._view.parties.customer(request.currency, request.msisdn)
             change = raft_pb2.SetPinVerifier(pin_verifier=pin_rules.verifier(self._pin_key, account, request.new_pin))
             problem = PaymentStatus.OK
-            if pin_rules.problem_with(request.new_pin):
+            if is_too_easy(request.new_pin, read(self._view.store, Customer, account)):
                 problem = PaymentStatus.NEW_PIN_TOO_EASY
             elif request.new_pin == request.pin:
                 problem = PaymentStatus.NEW_PIN_IS_THE_OLD_ONE
@@ -237,7 +240,13 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
     ) -> payments_pb2.OwnAccountResponse:
         async with self._guard.call("BlockAccount", context, leader_only=True):
             command = raft_pb2.Command(block_account=raft_pb2.BlockAccount())
-            return await self._own_account(request, command, PaymentStatus.OK)
+            response = await self._own_account(request, command, PaymentStatus.OK)
+            # A thief's guesses have locked it, so no PIN is compared; its holder must still be able to keep it shut.
+            store, account = self._view.store, command.block_account.account_number
+            is_refused = response.status in (PaymentStatus.PIN_LOCKED, PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)
+            if is_refused and blocks.is_locked(store, account) and not blocks.is_blocked(store, account):
+                await self._admission.submit(commands=[blocks.mark_of(store, account)])
+            return response
 
     async def _own_account(
         self,

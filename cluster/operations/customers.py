@@ -1,0 +1,88 @@
+"""Opens a customer's account, and tells a registration in lines for the operator."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+
+from cluster.calls import Caller
+from cluster.ids import fixed_id
+from cluster.operations.accounts import AccountNameError, find_account, handle_of
+from cluster.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from kibubu_process.country_clock import clock_of
+from node.ledger.currencies import BY_NUMBER, CURRENCIES
+from node.ledger.statuses import CommandStatus
+
+
+def open_account(caller: Caller, msisdn: str, name: str, tier: int, currency: str) -> ledger_pb2.CommandResult:
+    """Said again, it is the same account. The request's id follows from the number, so the ids that its earlier holders
+    have used are passed over."""
+    handle = ledger_pb2.Handle(key="msisdn", value=msisdn, ledger=CURRENCIES[currency].number)
+    new = ledger_pb2.NewAccount(
+        ledger=handle.ledger, kind=int(AccountKind.CUSTOMER), flags=DEBITS_MUST_NOT_EXCEED_CREDITS, name=name,
+        tier=tier, handles=[handle],
+    )  # fmt: skip
+    purpose = f"account {currency} msisdn:{msisdn}"
+    while True:
+        new.request_id = fixed_id(purpose)
+        request = ledger_pb2.CreateAccountsRequest(accounts=[new])
+        result = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts, request).results[0]
+        if not result.status or not _is_outdated(caller, result, handle):
+            return result
+        purpose += " again"
+
+
+def _is_outdated(caller: Caller, result: ledger_pb2.CommandResult, handle: ledger_pb2.Handle) -> bool:
+    request = ledger_pb2.LookupAccountsRequest(handles=[handle])
+    (holder,) = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
+    if result.status == CommandStatus.EXISTS:
+        return result.account_number != holder.account_number
+    if result.status == CommandStatus.HANDLE_USED_BY_ANOTHER_ACCOUNT:
+        return not holder.account_number or holder.create_time_ns > result.timestamp_ns
+    return result.status == CommandStatus.REQUEST_ID_USED_FOR_ANOTHER_REQUEST
+
+
+def registration_lines(caller: Caller, name: str, currency: str) -> Iterator[str]:
+    """`name`: a phone number, which needs no account yet, or #12. Raises AccountNameError."""
+    if name.startswith("#"):
+        account = find_account(caller, name)
+        currency = BY_NUMBER.get(account.ledger, CURRENCIES[currency]).letters
+        request = customers_pb2.GetRegistrationRequest(account_number=account.account_number)
+    else:
+        request = customers_pb2.GetRegistrationRequest(msisdn=handle_of(name, currency).value, currency=currency)
+    found = caller.leader(lambda c: customers_pb2_grpc.CustomersServiceStub(c).GetRegistration, request)
+    if not found.found and found.account_number:
+        raise AccountNameError(f"{name} has no ID on record: see `kibubu account record-id`")
+    if not found.found:
+        raise AccountNameError(f"{name} has no account in {currency}, and no registration waits")
+    one, identity = found.registration, found.registration.identity
+    number = f"#{found.account_number}" if found.account_number else "no account yet"
+    yield f"{one.name} ({number}), {one.msisdn}"
+    yield f"  ID          {identity.id_kind} {identity.id_number}{', photo missing' if one.photo_is_missing else ''}"
+    yield f"  born        {identity.birth_date}"
+    yield f"  recorded    {_time(one.register_time_ns, currency)} by {_registrar(caller, one)}, tier {one.tier}"
+    yield f"  PIN         {_pin(found, currency)}"
+
+
+def _registrar(caller: Caller, registration: customers_pb2.Registration) -> str:
+    if number := registration.agent_account:
+        return f"agent {find_account(caller, f'#{number}').name} (#{number})"
+    return registration.operator or "the customer alone: nobody has seen the ID"
+
+
+def _pin(found: customers_pb2.GetRegistrationResponse, currency: str) -> str:
+    one, standing = found.registration, found.standing
+    if one.expire_time_ns:
+        return f"to be chosen by {_time(one.expire_time_ns, currency)}; wrong ID numbers: {one.wrong_tries}"
+    if not standing.pin_state:
+        return "the account has no phone"
+    state = customers_pb2.PinState.Name(standing.pin_state).removeprefix("PIN_STATE_").lower().replace("_", " ")
+    if standing.reset_ready_time_ns:
+        return f"{state}; a new one was asked for, from {_time(standing.reset_ready_time_ns, currency)}"
+    return state
+
+
+def _time(time_ns: int, currency: str) -> str:
+    return f"{clock_of(currency).local(time_ns):%Y-%m-%d %H:%M}"

@@ -1,0 +1,96 @@
+"""What operators see of a registration, and the ID that they record for an account."""
+
+from __future__ import annotations
+
+from kibubu.customers.v1 import customers_pb2
+from msgspec.structs import asdict
+
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.currencies import BY_NUMBER
+from node.ledger.usage import TIER_MASK
+from node.service.calls.errors import InvalidRequestError
+from node.service.customers import blocks
+from node.service.customers.decisions import Decision, putting, refused
+from node.service.customers.identity import ID_KINDS, read_birth_date, read_id_number
+from node.service.customers.records import Answer, Customer, Identity
+from node.service.customers.standing import Phone, Standings
+from node.service.customers.statuses import CustomerStatus
+from node.service.documents.proposals import Proposals
+from node.service.documents.two_persons import TwoPersonRules
+from node.service.limits import AGE_YEARS_MAX, ID_CHARACTERS_MAX, ID_CHARACTERS_MIN
+from node.service.payments.order import OK
+
+
+class BackOffice:
+    """Raises InvalidRequestError."""
+
+    def __init__(self, standings: Standings, proposals: Proposals) -> None:
+        self._standings, self._store, self._proposals = standings, standings.store, proposals
+        self._two_persons = TwoPersonRules(standings.store)
+
+    def registration(self, request: customers_pb2.GetRegistrationRequest) -> customers_pb2.GetRegistrationResponse:
+        standings, account = self._standings, request.account_number
+        if bool(account) == bool(request.msisdn):
+            raise InvalidRequestError("account_number: either it or msisdn, and not both")
+        phone = self._phone_of(account) if account else standings.phone(request.currency, request.msisdn)
+        waiting = standings.registration(phone)
+        customer = waiting.customer if waiting is not None else standings.customer(phone.account)
+        response = customers_pb2.GetRegistrationResponse(
+            found=customer is not None,
+            registration=_message(customer) if customer is not None else None,
+            account_number=phone.account,
+            standing=standings.of(phone.currency, phone.msisdn) if phone.msisdn else None,
+        )
+        if waiting is not None:
+            response.registration.expire_time_ns = waiting.expire_time_ns
+            response.registration.wrong_tries = waiting.wrong_tries
+        return response
+
+    def record_id(self, request: customers_pb2.RecordIdRequest, registration_id: bytes, person: str) -> Decision:
+        standings, account = self._standings, request.account_number
+        phone, is_closed = self._phone_of(account), standings.column(account, Column.FLAGS) & AccountFlag.CLOSED
+        if is_closed or standings.column(account, Column.KIND) != AccountKind.CUSTOMER:
+            raise InvalidRequestError("account_number: must be a customer's open account")
+        customer = Customer(
+            registration_id=registration_id,
+            msisdn=phone.msisdn,
+            name=standings.view.parties.name_of(account),
+            identity=self._identity(request.identity, phone.currency),
+            tier=standings.column(account, Column.TIER) & TIER_MASK,
+            register_time_ns=standings.view.time_ns(),
+            operator=person,
+        )
+        if standings.id_is_used(phone.currency, customer, but_by=account):
+            return refused(CustomerStatus.ID_USED_BEFORE)
+        answer, command = Answer(OK), putting(account, customer, person)
+        if self._two_persons.of_later_pin(account):  # who chooses the ID chooses what resets the PIN
+            proposal_id, command = self._proposals.proposing(person, [command])
+            answer = Answer(CustomerStatus.WAITS_FOR_ANOTHER_PERSON, proposal_id=proposal_id)
+        # Older releases did not mark their blocks, so what is locked when it gets its first ID may have been stolen.
+        is_doubtful = blocks.is_locked(self._store, account) and standings.customer(account) is None
+        marks = [blocks.mark_of(self._store, account)] if is_doubtful else []
+        return Decision(answer, [standings.with_claim(phone.currency, customer, account)], [command, *marks])
+
+    def _phone_of(self, account: int) -> Phone:
+        ledger = self._standings.column(account, Column.LEDGER) if account <= self._store.accounts_total else 0
+        if ledger not in BY_NUMBER:
+            raise InvalidRequestError("account_number: there is no such account in a known currency")
+        return Phone(BY_NUMBER[ledger].letters, self._standings.view.parties.handle_of(account, "msisdn"), account)
+
+    def _identity(self, shown: customers_pb2.Identity, currency: str) -> Identity:
+        kind = shown.id_kind or self._standings.settings(currency).usual_id_kind
+        if kind not in ID_KINDS:
+            raise InvalidRequestError(f"identity.id_kind: must be one of {', '.join(ID_KINDS)}")
+        if not (number := read_id_number(shown.id_number)):
+            raise InvalidRequestError(
+                f"identity.id_number: {ID_CHARACTERS_MIN} to {ID_CHARACTERS_MAX} digits, or digits and letters"
+            )
+        if (born := read_birth_date(shown.birth_date, self._standings.today(currency))) is None:
+            raise InvalidRequestError(f"identity.birth_date: a day of the last {AGE_YEARS_MAX} years, as 1990-12-31")
+        return Identity(kind, number, born.isoformat())
+
+
+def _message(customer: Customer) -> customers_pb2.Registration:
+    fields = asdict(customer) | {"identity": asdict(customer.identity)}
+    del fields["format"]
+    return customers_pb2.Registration(**fields)

@@ -1,0 +1,52 @@
+"""Names, ID numbers and dates of birth as people type them, each in its one form."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from datetime import date
+
+from node.service.limits import AGE_YEARS_MAX, ID_CHARACTERS_MAX, ID_CHARACTERS_MIN, NAME_BYTES_MAX
+
+ID_KINDS = ("national_id", "passport", "alien_id", "refugee_id", "voter_card", "driving_licence")
+_BETWEEN = re.compile(r"[\s./-]")
+_ID_NUMBER = re.compile(rf"(?=.*[0-9])[0-9A-Za-z]{{{ID_CHARACTERS_MIN},{ID_CHARACTERS_MAX}}}")
+_DATES = (
+    re.compile(r"(?P<day>[0-9]{2})(?P<month>[0-9]{2})(?P<year>[0-9]{4})"),
+    re.compile(r"(?P<day>[0-9]{1,2})[ ./-](?P<month>[0-9]{1,2})[ ./-](?P<year>[0-9]{4})"),
+    re.compile(r"(?P<year>[0-9]{4})-(?P<month>[0-9]{2})-(?P<day>[0-9]{2})"),
+)
+
+
+def read_id_number(text: str) -> str:
+    """Empty = it is none. Cards print leading zeros that people leave out."""
+    compact = _BETWEEN.sub("", text).lstrip("0")
+    return compact.upper() if _ID_NUMBER.fullmatch(compact) else ""
+
+
+def read_name(text: str) -> str:
+    """Empty = not two names or more. Others read it in their SMS, so it holds no amount, phone number or link."""
+    names = unicodedata.normalize("NFC", text).replace("\u2019", "'").split()
+    whole = " ".join(names)
+    return whole if len(names) > 1 and len(whole.encode()) <= NAME_BYTES_MAX and all(map(_is_name, names)) else ""
+
+
+def _is_name(word: str) -> bool:
+    rest = word.removesuffix(".")  # of an initial
+    return word[0].isalpha() and all(one in "'-" or unicodedata.category(one)[0] in "LM" for one in rest)
+
+
+def read_birth_date(text: str, today: date) -> date | None:
+    """None = no day on which somebody who lives was born."""
+    parts = next((found for form in _DATES if (found := form.fullmatch(text.strip()))), None)
+    if parts is None:
+        return None
+    try:
+        born = date(int(parts["year"]), int(parts["month"]), int(parts["day"]))
+    except ValueError:
+        return None
+    return born if 0 <= age_years(born, today) <= AGE_YEARS_MAX else None
+
+
+def age_years(born: date, today: date) -> int:
+    return today.year - born.year - ((today.month, today.day) < (born.month, born.day))

@@ -1,0 +1,25 @@
+"""What the feed tells of registrations and PINs: the phone and what happened, never a name or anything of an ID."""
+
+from __future__ import annotations
+
+from kibubu.feed.v1 import feed_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from node.service.customers.records import Answer, decoded
+from node.service.payments.view import LedgerView
+
+
+def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.AccountEvent | None:
+    """Of an Answer's document."""
+    notice = decoded(put.body, Answer).notice
+    if notice is None:
+        return None
+    return feed_pb2.AccountEvent(
+        account_number=notice.account,
+        change=feed_pb2.AccountChange.ValueType(notice.change),
+        # As of now: a number that has left its account is somebody else's.
+        msisdn=view.parties.handle_of(notice.account, "msisdn") if notice.account else notice.msisdn,
+        language=view.parties.language_of(notice.account) or notice.language,
+        due_time_ns=notice.due_time_ns,
+        currency=notice.currency,
+    )
