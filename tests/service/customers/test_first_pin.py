@@ -16,6 +16,7 @@ from tests.service.customers.counter import (
     OTHER_PHONE,
     PHONE,
     AbortedError,
+    Context,
     Counter,
 )
 from tests.service.one_node import raw
@@ -35,6 +36,13 @@ async def test_the_holder_of_a_mistyped_number_gets_neither_account_nor_deposit(
     assert (await counter.show_id(msisdn=OTHER_PHONE)).status_name == "id_tries_used_up"
     await counter.join()
     assert await _deposit(counter, PHONE) == "ok"
+
+
+async def test_the_next_dial_knows_that_a_pin_is_due_and_in_which_language(counter: Counter) -> None:
+    await counter.register(language="sw")
+    request = payments_pb2.GetProfilesRequest(phones=[payments_pb2.Phone(msisdn=PHONE, currency="KES")])
+    (profile,) = (await counter.payments.GetProfiles(request, Context())).profiles
+    assert (profile.standing.pin_state, profile.language) == (customers_pb2.PIN_STATE_FIRST_DUE, "sw")
 
 
 async def test_a_registration_expires(counter: Counter) -> None:

@@ -7,6 +7,7 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.usage import LAST_OUT
 from node.payments import pin as pin_rules
+from node.service.customers.standing import Standings
 from node.service.payments.view import LedgerView
 
 _LOCKED, _TEMPORARY = int(AccountFlag.PIN_LOCKED), int(AccountFlag.PIN_TEMPORARY)
@@ -18,10 +19,13 @@ def moment_ns(view: LedgerView) -> int:
     return max(view.time_ns() - 1, view.store.last_timestamp_ns)
 
 
-def profile_of(view: LedgerView, phone: payments_pb2.Phone, as_of_ns: int) -> payments_pb2.Profile:
+def profile_of(standings: Standings, phone: payments_pb2.Phone, as_of_ns: int) -> payments_pb2.Profile:
+    view, standing = standings.view, standings.of(phone.currency, phone.msisdn)
     account = view.parties.customer(phone.currency, phone.msisdn)
     if not account:
-        return payments_pb2.Profile(as_of_ns=as_of_ns)
+        waiting = standings.registration(standings.phone(phone.currency, phone.msisdn))
+        language = waiting.customer.language if waiting is not None else ""
+        return payments_pb2.Profile(as_of_ns=as_of_ns, standing=standing, language=language)
     row = view.store.columns[account, : LAST_OUT + 1].tolist()
     kind = row[Column.KIND]
     return payments_pb2.Profile(
@@ -33,6 +37,7 @@ def profile_of(view: LedgerView, phone: payments_pb2.Phone, as_of_ns: int) -> pa
         has_reserved=row[Column.DEBITS_PENDING] > 0,
         last_pay_time_ns=row[LAST_OUT],
         as_of_ns=as_of_ns,
+        standing=standing,
         repeat_window_s=view.repeats.rule_s(account, kind),
     )
 

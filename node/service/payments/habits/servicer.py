@@ -20,6 +20,7 @@ from node.service.calls.codec import id_from_bytes
 from node.service.calls.errors import InvalidRequestError, NotAppliedError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
+from node.service.customers.standing import Standings
 from node.service.limits import HABITS_IN_CALL_MAX, PAYMENTS_IN_CALL_MAX, REPEAT_WINDOW_S_MAX
 from node.service.payments import disputes, repeats
 from node.service.payments.habits import billers
@@ -41,6 +42,7 @@ class HabitsServicer:
     def __init__(
         self, view: LedgerView, pipeline: PaymentPipeline, barrier: ReadBarrier, guard: Guard, admission: Admission
     ) -> None:
+        self._standings = Standings(view)
         self._view = view
         self._pipeline = pipeline
         self._barrier = barrier
@@ -53,7 +55,8 @@ class HabitsServicer:
         async with self._guard.call("GetProfiles", context, leader_only=True):
             check_count("phones", len(request.phones))
             as_of_ns = moment_ns(self._view)
-            return p.GetProfilesResponse(profiles=[profile_of(self._view, one, as_of_ns) for one in request.phones])
+            profiles = [profile_of(self._standings, one, as_of_ns) for one in request.phones]
+            return p.GetProfilesResponse(profiles=profiles)
 
     async def IdentifyNumbers(  # noqa: N802
         self, request: p.IdentifyNumbersRequest, context: Any
