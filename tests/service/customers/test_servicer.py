@@ -13,12 +13,6 @@ from kibubu.feed.v1 import feed_pb2
 from node.service.calls.edge_watch import EdgeLimits, EdgeWatch
 from node.service.feed.events import FeedReader
 from tests.service.customers.counter import DAY_S, ID_NUMBER, OTHER_PHONE, OWN_PIN, PHONE, AbortedError, Counter
-    ID_NUMBER,
-    OTHER_PHONE,
-    PHONE,
-    AbortedError,
-    Counter,
-)
 from tests.service.served import ServedNode, running
 
 
