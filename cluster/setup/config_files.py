@@ -147,6 +147,7 @@ def sms_config(layout: Layout) -> str:
 book_file = {_quoted(layout.data_dir(SMS) / "outbox.sqlite")}
 start = "beginning"
 service_code = {_quoted(SERVICE_CODE)}
+customer_care = {_quoted(CUSTOMER_CARE)}
 
 [gateway]
 kind = "file"

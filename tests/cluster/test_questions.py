@@ -67,7 +67,7 @@ def test_the_answer_counts_once_though_the_leader_that_asked_is_dead(
     assert len(told | {dial(cluster, payer, f"{to_pin}*{right}", session)}) == 1
     wait_for(lambda: any(f"Ksh{amount}.00 sent to Kamau" in text for _, text in texts_to(cluster, payer)))
     texts = [text for _, text in texts_to(cluster, payer) if f"Ksh{amount}.00 " in text]
-    assert ["waits for your answer" in text for text in texts].count(True) == 1
+    assert ["is not paid yet" in text for text in texts].count(True) == 1
     assert ["Confirmed" in text for text in texts].count(True) == 1
 
 

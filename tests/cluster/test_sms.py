@@ -104,7 +104,7 @@ def test_who_got_a_wrong_send_reads_what_to_dial_and_gives_it_back(
     assert number, listed
     assert "The money is reserved" in dial(cluster, payer, f"9*2*{number[1]}*{DEMO_PIN}", secrets.token_hex(8))
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 4)
-    (asked,) = [text for to, text in texts_to(cluster, payee) if "sent to you by mistake" in text]
+    (asked,) = [text for to, text in texts_to(cluster, payee) if "was sent by mistake" in text]
     assert "KES 700.00 went back to Njeri" in dialled(cluster, payee, asked)
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 6)
     assert "was returned to you by Kamau" in texts_to(cluster, payer)[-1][1]

@@ -49,8 +49,8 @@ HAS = {  # in the beginning, in shillings
     ABROAD: 5_000_000,
 }  # fmt: skip
 _KINDS = {SHOP: AccountKind.TILL, BUSINESS: AccountKind.PAYBILL} | dict.fromkeys(AGENTS, AccountKind.AGENT)
-_BALANCE = re.compile(r"New Kibubu balance is \D*([0-9,]+(?:\.[0-9]+)?)")
-_WORDS, _STYLE = load_sentences(), Style(utc_offset=timedelta(hours=3))
+_BALANCE = re.compile(r"(?:New Kibubu balance is|Balance) \D*([0-9,]+(?:\.[0-9]+)?)")
+_WORDS, _STYLE = load_sentences(), Style()
 _SUMS = [Column.CREDITS_POSTED, Column.DEBITS_POSTED, Column.DEBITS_PENDING]
 SECOND_NS = 1_000_000_000
 GROWS_OLD_NS = 100 * 366 * 24 * 3_600 * SECOND_NS

@@ -45,6 +45,6 @@ async def test_screen_charge_and_sms_agree(uganda: Streets) -> None:
     store, view = uganda.town.node.store, uganda.town.leader.view
     page = FeedReader(store, view).read(1, 0, store.applied_position, payments=True, transfers=False)
     told = [sms.text for event in page.events for sms in texts_of(event, load_sentences(), Style())]
-    assert "Confirmed. USh5,000 sent to Mukasa +256772000002 on " in told[-2]
+    assert "Confirmed. USh5,000 sent to Mukasa 0772000002 on " in told[-2]
     assert "New Kibubu balance is USh94,943. Transaction cost, USh57." in told[-2]
     assert "You have received USh5,000 from Nakato +256772000001" in told[-1]

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -12,8 +13,10 @@ from msgspec import Meta
 
 from kibubu_client import TlsFiles
 from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.country_clock import HOME, OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
 from kibubu_process.settings import (
     Address,
+    CustomerCare,
     FilePath,
     Listen,
     Nodes,
@@ -33,10 +36,12 @@ from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
 from ussd_edge.sms.limits import AGE_S_DEFAULT, BINDS_MAX, SENDERS_DEFAULT, SENDERS_MAX, WINDOW_DEFAULT, WINDOW_MAX
 from ussd_edge.sms.outbox import OutboxSettings
 from ussd_edge.sms.seam import SmsGateway
-from ussd_edge.sms.writing import Style
+from ussd_edge.sms.writing import GRAMMARS, SHORT, Style
 
 _MakeGateway = Callable[[Callable[[str], None]], SmsGateway]  # is given what counts delivery reports
 _START_RULE = "now, beginning or a time as 2026-12-19T14:05"
+_OFFSET = between(OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX)
+_log = logging.getLogger("kibubu.sms")
 
 
 class FileGateway(Table, frozen=True, tag="file"):
@@ -74,8 +79,14 @@ class SmsFile(Table, frozen=True):
     ] = AGE_S_DEFAULT
     brand: Annotated[Text, 'as in "New Kibubu balance is ..."'] = "Kibubu"
     default_language: Annotated[str, one_of(LANGUAGES), "for customers who have chosen none"] = "en"
-    utc_offset_minutes: Annotated[int, between(-720, 840), "of the times in texts, and of `start`"] = 180
+    utc_offset_minutes: Annotated[
+        Annotated[int, _OFFSET] | None,
+        Meta(title=_OFFSET.title),
+        "of all times in texts, and of `start`; without it each reader's country, and UTC+3 for `start`",
+    ] = None
     service_code: Annotated[Text, "so that texts can say what to dial"] = ""
+    customer_care: CustomerCare = ""
+    grammar: Annotated[str, one_of(GRAMMARS), "of receipts: one SMS, or as bookkeeping programs read them"] = SHORT
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +102,7 @@ class SmsConfig:
 def load_config(path: Path, start: str = "") -> SmsConfig:
     """Raises ConfigError. `start` overrides the file's own."""
     with reading(path, SmsFile) as file:
-        return SmsConfig(
+        config = SmsConfig(
             metrics_address=host_and_port(file.listen.metrics),
             tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
             nodes=file.nodes,
@@ -99,19 +110,24 @@ def load_config(path: Path, start: str = "") -> SmsConfig:
             settings=_settings(file, start or file.start),
             make_gateway=_gateway(file),
         )
+    if not file.customer_care:
+        _log.warning("%s: customer_care is not set: texts send people to an agent and name no number to call", path)
+    return config
 
 
 def _settings(file: SmsFile, start: object) -> OutboxSettings:
     style = Style(
         brand=file.brand,
         default_language=file.default_language,
-        utc_offset=timedelta(minutes=file.utc_offset_minutes),
+        clock=None if file.utc_offset_minutes is None else Clock(file.utc_offset_minutes),
         service_code=file.service_code,
+        customer_care=file.customer_care,
+        grammar=file.grammar,
     )
     return OutboxSettings(
         style,
         from_beginning=start == "beginning",
-        from_ns=_time_ns(start, style.utc_offset) if start not in ("now", "beginning") else 0,
+        from_ns=_time_ns(start, style.clock or HOME) if start not in ("now", "beginning") else 0,
         age_s_max=file.age_s_max,
         senders=_senders(file),
     )
@@ -123,14 +139,13 @@ def _senders(file: SmsFile) -> int:
     return min(file.senders, gateway.binds * gateway.window) if isinstance(gateway, SmppGateway) else file.senders
 
 
-def _time_ns(value: object, utc_offset: timedelta) -> int:
+def _time_ns(value: object, clock: Clock) -> int:
     """A local time, unless it says how far it is from UTC."""
     try:
         moment = datetime.fromisoformat(str(value))
     except ValueError as error:
         raise ConfigError(f"start: must be {_START_RULE}, is {value!r}") from error
-    moment = moment if moment.tzinfo is not None else moment.replace(tzinfo=timezone(utc_offset))
-    return int(moment.timestamp()) * 1_000_000_000
+    return clock.timestamp_ns(moment)
 
 
 def _gateway(file: SmsFile) -> _MakeGateway:

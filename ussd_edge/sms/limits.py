@@ -11,6 +11,7 @@ REFUSED_IN_A_ROW_MAX = 5  # phones that the provider gives up on; with more, the
 ACCOUNT_PAUSE_S_MIN, ACCOUNT_PAUSE_S_MAX = 1.0, 30.0
 TEXTS_PER_SECOND_MIN = 5.0  # an account that allows fewer is slowed by its pauses
 IN_ORDER_ATTEMPTS = 3  # then a phone's next text no longer waits for the one that fails
+ONE_SMS_SEPTETS_MAX = 160
 TEXT_SEPTETS_MAX = 306  # two parts of 153
 NAME_SEPTETS_MAX = 24
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 300.0

@@ -1,49 +1,57 @@
-"""What a customer reads that is no payment: a business asks for one, the PIN is another, the account is blocked."""
+"""What a customer reads that is no payment: a business asks for one, or something happens to the account or its PIN."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from kibubu.feed.v1 import feed_pb2
+from kibubu.payments.v1 import payments_pb2
 
-from ussd_edge.menu.journeys import PAY_A_REQUEST
-from ussd_edge.menu.texts import N_, Sentences
-from ussd_edge.septets import shortened
-from ussd_edge.sms.limits import NAME_SEPTETS_MAX
-from ussd_edge.sms.seam import Sms
-from ussd_edge.sms.writing import Style, dial, moment, money
+from ussd_edge.menu.journeys import PAY_A_REQUEST, path_to
+from ussd_edge.menu.texts import N_
+from ussd_edge.sms.writing import Writer, joined, readable
 
 _ASKS = N_("{name} asks you to pay {amount}. Pay only what you have ordered.")
-_TO_PAY = N_("To pay, dial {code}.")
-_ACCOUNT = {
-    feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED: N_(
-        "Your {brand} PIN was changed on {date} at {time}. If it was not you, call customer care at once."
-    ),
+_TO_PAY, _TO_CANCEL = N_("To pay, dial {code}."), N_("To cancel, dial {code}.")
+_CHANGES = {
+    feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED: N_("Your {brand} PIN was changed on {date} at {time}. Not you? {help}"),
     feed_pb2.ACCOUNT_CHANGE_PIN_RESET: N_(
-        "You have a temporary {brand} PIN: choose your own now. If you did not ask for it, call customer care at once."
+        "You have a temporary {brand} PIN. Dial {menu} and choose your own. You did not ask for it? {help}"
     ),
     feed_pb2.ACCOUNT_CHANGE_BLOCKED: N_(
-        "Your {brand} account was blocked on {date} at {time}. Nothing can be paid from it until customer care opens it"
-        "."
+        "Your {brand} account was locked on {date} at {time}. Nothing can be paid from it. Want it opened? {help}"
+    ),
+    # Without a name: the agent may have mistyped the number.
+    feed_pb2.ACCOUNT_CHANGE_REGISTERED: N_(
+        "An agent registered you with {brand}. Before {day} {time} dial {menu}, give your ID number and choose a PIN. "
+        "Not you? Ignore this."
+    ),
+    feed_pb2.ACCOUNT_CHANGE_OPENED: N_(
+        "Welcome to {brand}. Your account is open: dial {menu}. Tell nobody your PIN, not even us. Questions? {help}"
+    ),
+    feed_pb2.ACCOUNT_CHANGE_PIN_RESET_ASKED: N_(
+        "You asked for a new {brand} PIN. You can choose it after {day} {time}. Not you? {cancel} {help}"
+    ),
+    feed_pb2.ACCOUNT_CHANGE_PIN_RESET_CANCELLED: N_(
+        "The request for a new {brand} PIN was cancelled. Your PIN stays as it is. Questions? {help}"
     ),
 }
 
 
-def requested(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style) -> Sms:
+def requested(request: payments_pb2.PayRequest, writer: Writer) -> str:
     """To a customer whom a business asks to pay."""
-    request, language = event.pay_request.request, event.pay_request.payer_language
-    words = words_of[language if language in words_of else style.default_language]
-    name = shortened(request.merchant_name or request.merchant, NAME_SEPTETS_MAX)
-    text = words(_ASKS).format(name=name, amount=money(request.amount_minor, request.currency))
-    text += dial(_TO_PAY, PAY_A_REQUEST, request.number, words, style)
-    return Sms(f"{event.position}.{event.offset}.payer", request.payer_msisdn, text, event.timestamp_ns)
-
-
-def changed(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style) -> Sms:
-    """Tells the owner that the PIN or state of the account changed, in case a thief did it."""
-    account = event.account
-    language = account.language if account.language in words_of else style.default_language
-    text = words_of[language](_ACCOUNT[account.change]).format(
-        brand=style.brand, **moment(event.timestamp_ns, language, style)
+    name = readable(request.merchant_name) or request.merchant
+    return joined(
+        writer.say(_ASKS, name=name, amount=writer.money(request.amount_minor)),
+        writer.dial(_TO_PAY, (*path_to(PAY_A_REQUEST), str(request.number))),
     )
-    return Sms(f"{event.position}.{event.offset}.owner", account.msisdn, text, event.timestamp_ns)
+
+
+def changed(account: feed_pb2.AccountEvent, timestamp_ns: int, writer: Writer) -> str:
+    """To the owner, in case a thief did it. Empty for a change that only a newer node knows."""
+    if account.change not in _CHANGES:
+        return ""
+    return writer.say(
+        _CHANGES[account.change],
+        help=writer.where_to_get_help(),
+        cancel=writer.dial(_TO_CANCEL, ("9", "8")),
+        **writer.moment(account.due_time_ns or timestamp_ns),
+    )

@@ -1,16 +1,21 @@
-"""How an SMS writes what it tells: money, numbers, moments, and what to dial."""
+"""How an SMS writes what it tells: money, names, moments, what to dial and whom to call."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
 
+from kibubu_client import phones
 from kibubu_client.currencies import currency_of
-from ussd_edge.menu.journeys import Journey, path_to
-from ussd_edge.menu.texts import Sentences
+from kibubu_process.country_clock import Clock, clock_of
+from ussd_edge.menu.texts import N_, Sentences
+from ussd_edge.septets import shortened, to_gsm
+from ussd_edge.sms.limits import NAME_SEPTETS_MAX
 
+GRAMMARS = SHORT, MPESA = "short", "mpesa"
 _CURRENCY_SIGNS = {"KES": "Ksh", "UGX": "USh", "TZS": "TSh", "ZAR": "R", "USD": "$"}
 _CLOCK_OF_24_HOURS = frozenset({"fr", "pt"})
+_CALL_US, _GO_TO_AN_AGENT = N_("Call us: {number}."), N_("Go to an agent.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,22 +24,58 @@ class Style:
 
     brand: str = "Kibubu"
     default_language: str = "en"
-    utc_offset: timedelta = timedelta(hours=3)
-    service_code: str = ""  # *384*100#; without it, no text says what to dial
+    clock: Clock | None = None  # None = that of each reader's country
+    service_code: str = ""  # *384*100#
+    customer_care: str = ""
+    grammar: str = SHORT
 
 
-def moment(timestamp_ns: int, language: str, style: Style) -> dict[str, str]:
-    local = datetime.fromtimestamp(timestamp_ns // 1_000_000_000, UTC) + style.utc_offset
-    return {
-        "date": f"{local.day}/{local.month}/{local:%y}",
-        "time": local.strftime("%H:%M") if language in _CLOCK_OF_24_HOURS else f"{local:%I:%M %p}".lstrip("0"),
-    }
+class Writer:
+    """For one reader: in that language, and in the money, numbering and time of that account's country."""
+
+    def __init__(self, words_of: Mapping[str, Sentences], style: Style, language: str, currency: str) -> None:
+        self.style, self.currency = style, currency
+        self.language = language if language in words_of else style.default_language
+        self._words = words_of[self.language]
+        self._clock = style.clock or clock_of(currency)
+
+    def say(self, sentence: str, **fields: str) -> str:
+        style = self.style
+        text = self._words(sentence).format(brand=style.brand, menu=style.service_code or style.brand, **fields)
+        return " ".join(text.split())  # an empty field leaves no gap, and a name begins no new line
+
+    def money(self, minor: int) -> str:
+        return money(minor, self.currency)
+
+    def number(self, msisdn: str) -> str:
+        return phones.national(msisdn, self.currency)
+
+    def moment(self, timestamp_ns: int) -> dict[str, str]:
+        local = self._clock.local(timestamp_ns)
+        return {
+            "day": f"{local.day}/{local.month}",
+            "date": f"{local.day}/{local.month}/{local:%y}",
+            "time": f"{local:%H:%M}" if self.language in _CLOCK_OF_24_HOURS else f"{local:%I:%M %p}".lstrip("0"),
+        }
+
+    def dial(self, sentence: str, keys: Sequence[str]) -> str:
+        """The sentence with a code that leads straight to that place of the menu; nothing without a service code."""
+        code = self.style.service_code
+        return self.say(sentence, code="*".join((code.rstrip("#"), *keys)) + "#") if code else ""
+
+    def where_to_get_help(self) -> str:
+        """Never "call customer care" alone: who has to ask for its number is answered by swindlers."""
+        number = self.style.customer_care
+        return self.say(_CALL_US, number=number) if number else self.say(_GO_TO_AN_AGENT)
 
 
-def dial(sentence: str, journey: Journey, number: int, words: Sentences, style: Style) -> str:
-    """The sentence with a code to dial that leads straight to the PIN prompt."""
-    code = "*".join((style.service_code.rstrip("#"), *path_to(journey), str(number)))
-    return f" {words(sentence).format(code=f'{code}#')}" if style.service_code else ""
+def joined(*sentences: str) -> str:
+    return " ".join(filter(None, sentences))
+
+
+def readable(name: str) -> str:
+    """Empty where phones would show question marks for its letters."""
+    return shortened(name, NAME_SEPTETS_MAX) if to_gsm(name).count("?") == name.count("?") else ""
 
 
 def money(minor: int, letters: str) -> str:

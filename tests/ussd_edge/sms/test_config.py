@@ -10,7 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from cluster.layout import Layout
+from cluster.setup.config_files import sms_config
 from kibubu_process.config import ConfigError
+from kibubu_process.country_clock import Clock
 from ussd_edge.sms.config import load_config
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
@@ -49,7 +52,7 @@ def written(folder: Path, text: str) -> Path:
 async def test_each_gateway(tmp_path: Path, gateway: str, kind: type) -> None:
     config = load_config(written(tmp_path, GOOD + gateway))
     assert config.settings.style.brand == "PESA"
-    assert config.settings.style.utc_offset == timedelta(hours=1)
+    assert config.settings.style.clock == Clock(60)
     assert not config.settings.from_beginning
     assert config.book_file == tmp_path / "outbox.sqlite"
     made = config.make_gateway(print)
@@ -67,6 +70,8 @@ async def test_each_gateway(tmp_path: Path, gateway: str, kind: type) -> None:
         (GOOD.replace("= 60", "= true") + FILE, "utc_offset_minutes"),
         ('start = "soon"\n' + GOOD + FILE, "start"),
         ('start = "2026-13-01"\n' + GOOD + FILE, "start"),
+        *((f'customer_care = "{bad}"\n' + GOOD + FILE, "customer_care") for bad in ("ask us", "12", "1" * 14)),
+        ('grammar = "latin"\n' + GOOD + FILE, "grammar"),
         ("age_s_max = 1\n" + GOOD + FILE, "age_s_max"),
         ("senders = 0\n" + GOOD + FILE, "senders"),
         (GOOD + SMPP + f"window = {WINDOW_MAX + 1}\n", "gateway.window"),
@@ -101,6 +106,16 @@ def test_an_outbox_may_begin_at_a_local_time(tmp_path: Path, line: str) -> None:
 @pytest.mark.parametrize(("lines", "senders"), [("", 10), ("binds = 3\nwindow = 2", 6), (f"window = {WINDOW_MAX}", 32)])
 def test_no_more_texts_are_on_their_way_than_the_windows_hold(tmp_path: Path, lines: str, senders: int) -> None:
     assert load_config(written(tmp_path, GOOD + SMPP + lines)).settings.senders == senders
+
+
+def test_without_customer_care_it_starts_and_warns(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    as_up_writes_it = load_config(written(tmp_path, sms_config(Layout(home=tmp_path, port_base=23_000)))).settings.style
+    assert (as_up_writes_it.customer_care, as_up_writes_it.clock, as_up_writes_it.grammar) == ("234", None, "short")
+    chosen = load_config(written(tmp_path, 'customer_care = "+2348001234567"\ngrammar = "mpesa"\n' + GOOD + FILE))
+    assert (chosen.settings.style.customer_care, chosen.settings.style.grammar) == ("+2348001234567", "mpesa")
+    assert not caplog.records
+    assert load_config(written(tmp_path, GOOD + FILE)).settings.style.customer_care == ""
+    assert "customer_care is not set" in caplog.text
 
 
 def test_a_secret_that_others_can_read_is_refused(tmp_path: Path) -> None:

@@ -34,7 +34,7 @@ from ussd_edge.sms.seam import (
     ignore,
 )
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
-from ussd_edge.sms.texts import Style
+from ussd_edge.sms.writing import Style
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 

@@ -3,47 +3,22 @@
 from __future__ import annotations
 
 import re
-from datetime import timedelta
 
 import pytest
 from kibubu.feed.v1 import feed_pb2
 
+from kibubu_process.country_clock import Clock
 from tests.ussd_edge.phone import KES
-from ussd_edge.catalogues import load_sentences
-from ussd_edge.menu.abroad import national
+from tests.ussd_edge.sms.events import DAY_NS, MADE_NS, STYLE, WITH_NUMBERS, WORDS_OF, both, disputed, event
 from ussd_edge.menu.session import dialled_inputs
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.septets import length
 from ussd_edge.sms.limits import NAME_SEPTETS_MAX, TEXT_SEPTETS_MAX
-from ussd_edge.sms.texts import SENTENCES, texts_of
-from ussd_edge.sms.writing import Style, money
+from ussd_edge.sms.sides import SENTENCES
+from ussd_edge.sms.texts import texts_of
+from ussd_edge.sms.writing import MPESA, Style, Writer, money
 
-WORDS_OF = load_sentences()
-STYLE = Style(utc_offset=timedelta(hours=3))
-MADE_NS = 1_720_274_580 * 10**9  # 2024-07-06 14:03 UTC
-STATE = feed_pb2.PaymentState
 OTHER_ENDS = ("HELD", "CANCELLED", "EXPIRED", "REFUSED")
-
-
-def event(
-    kind: int = 1, *, state: str = "DONE", status: str = "ok", payee: str = "", **changes: object
-) -> feed_pb2.Event:
-    made = feed_pb2.Event(position=7, offset=2, timestamp_ns=MADE_NS)
-    told = made.payment
-    told.state = STATE.Value(f"PAYMENT_STATE_{state}")
-    told.payer_name, told.payee_msisdn = "WANJIKU", "254712345678"
-    told.payer_available_minor, told.payee_available_minor = 120_000, 40_000
-    told.payment.kind, told.payment.currency = kind, "KES"  # type: ignore[assignment]
-    told.payment.payer_msisdn, told.payment.payee = "254712000001", payee
-    told.outcome.receipt, told.outcome.amount_minor, told.outcome.fee_minor = "SG632NMUAB", 50_000, 700
-    told.outcome.status_name, told.outcome.payee_name = status, "JOHN DOE"
-    for name, value in changes.items():
-        setattr(told, name, value)
-    return made
-
-
-def both(made: feed_pb2.Event) -> list[str]:
-    return [sms.text for sms in texts_of(made, WORDS_OF, STYLE)]
 
 
 def test_money_that_was_sent() -> None:
@@ -112,7 +87,7 @@ def test_money_for_somebody_without_an_account() -> None:
     sender, other = texts_of(
         event(6, state="HELD", status="voucher_waits", payee="254799000001", payee_msisdn=""), WORDS_OF, STYLE
     )
-    assert "Ksh500.00 waits for 0799000001, who has no account." in sender.text
+    assert "Ksh500.00 waits for 0799000001. It comes back if not collected." in sender.text
     assert (other.msisdn, other.text) == (
         "254799000001",
         "SG632NMUAB WANJIKU 0712000001 sent you Ksh500.00. Show this code to an agent, with the secret from the"
@@ -124,7 +99,7 @@ def test_money_for_somebody_without_an_account() -> None:
 
 def test_a_reversal_that_waits_for_an_answer() -> None:
     receiver, sender = both(event(12, state="HELD", status="reversal_is_reserved"))
-    assert receiver.startswith("SG632NMUAB JOHN DOE 0712345678 asks Ksh500.00 back, sent to you by mistake.")
+    assert receiver.startswith("SG632NMUAB JOHN DOE says Ksh500.00 was sent by mistake. It is reserved.")
     assert sender == ("SG632NMUAB Ksh500.00 that you sent to WANJIKU is reserved while we ask. We will tell you.")
 
 
@@ -195,13 +170,13 @@ def test_every_text_is_whole_within_two_parts(language: str) -> None:
             told.outcome.payee_name, told.payment.reference = "Ngũgĩ wa Thiong'o wa Kamĩrĩĩthũ", "W" * 20
             told.outcome.amount_minor = told.outcome.fee_minor = 9_999_999_999_99
             told.payment.payee = "254712345678"
-            for text in both(made):
+            for text in both(made) + both(made, Style(grammar=MPESA)):
                 assert length(text) < TEXT_SEPTETS_MAX - 2, text
                 assert "{" not in text
                 assert "?" not in text
 
 
-@pytest.mark.parametrize("language", ["en", "sw", "fr", "pt"])
+@pytest.mark.parametrize("language", list(LANGUAGES))
 def test_an_ordinary_text_is_one_part(language: str) -> None:
     for text in both(event(payer_language=language, payee_language=language)):
         assert length(text) <= 160, text
@@ -245,7 +220,7 @@ def test_an_agent_reads_the_cash_that_changes_hands_and_the_commission_apart() -
     deposited = event(7)
     for made in (withdrawn, redeemed, deposited):
         made.payment.outcome.commission_minor = 800
-    redeemed.payment.payment.payer_msisdn = ""
+    redeemed.payment.payment.payer_msisdn, deposited.payment.outcome.fee_minor = "", 0
     customer, agent = both(withdrawn)
     assert "commission" not in customer
     assert "Pay out Ksh500.00 to WANJIKU 0712000001. New" in agent
@@ -267,7 +242,7 @@ def test_who_is_asked_for_money_reads_what_to_dial() -> None:
     assert told.text == (
         "Mama Mboga asks you to pay Ksh300.00. Pay only what you have ordered. To pay, dial *384*100*9*3*4#."
     )
-    assert "To give it back, dial *384*100*9*2*417#. New" in texts_of(back, WORDS_OF, with_code)[0].text
+    assert "To agree or refuse, dial *384*100*9*2*417#." in texts_of(back, WORDS_OF, with_code)[0].text
     assert "dial" not in "".join(sms.text for made in (asked, back) for sms in texts_of(made, WORDS_OF, STYLE))
     for code in ("9*3*4", "9*2*417"):
         tail = code.split("*")
@@ -291,12 +266,15 @@ def test_the_owner_hears_that_the_account_was_changed(change: int) -> None:
 def test_an_agent_whose_float_runs_out_hears_of_it_in_time() -> None:
     low, enough = event(7), event(7, payer_available_minor=50_000)
     low.payment.payer_available_minor = 49_999
-    assert "Your float is too small for another deposit" in both(low)[0]
-    assert "float" not in "".join((*both(enough), both(low)[1]))
+    assert both(low)[0].endswith("Float is low.")
+    assert "float is too small" in both(event(7, state="REFUSED", status="insufficient_funds"))[0]
+    assert "float" not in both(event(7, state="REFUSED", status="day_limit_exceeded", payer_available_minor=0))[0]
+    assert "float" not in "".join((*both(enough), both(low)[1])).lower()
 
 
 def test_numbers_and_money_as_at_home() -> None:
-    assert [national(n) for n in ("254712000001", "255712000001", "123456", "", "99999999999999")] == [
+    writer = Writer(WORDS_OF, STYLE, "en", "KES")
+    assert [writer.number(n) for n in ("254712000001", "255712000001", "123456", "", "99999999999999")] == [
         "0712000001", "+255712000001", "123456", "", "99999999999999",
     ]  # fmt: skip
     assert [money(m, c) for m, c in ((5, "KES"), (123_456_789, "NGN"), (-150, "ZAR"))] == [
@@ -312,9 +290,64 @@ def test_the_longest_name_and_one_letter_more() -> None:
 
 def test_the_longest_text_and_one_letter_more() -> None:
     def text(brand_letters: int) -> str:
-        return texts_of(event(), WORDS_OF, Style(brand="Z" * brand_letters))[0].text
+        return texts_of(event(), WORDS_OF, Style(brand="Z" * brand_letters, grammar=MPESA))[0].text
 
     room = TEXT_SEPTETS_MAX - length(text(1)) + 1
     assert length(text(room)) == length(text(room + 1)) == TEXT_SEPTETS_MAX
     assert text(room).endswith("Ksh7.00.")
     assert text(room + 1).endswith("..")
+
+
+def test_both_know_by_when_a_reversal_is_decided_and_how_it_ended() -> None:
+    asked = event(12, state="HELD", return_number=417, decide_by_time_ns=MADE_NS + 3 * DAY_NS)
+    assert both(asked, WITH_NUMBERS) == [
+        "SG632NMUAB JOHN DOE says Ksh500.00 was sent by mistake. It is reserved. We decide by 9/7. To agree or refuse,"
+        " dial *384*100*9*2*417#.",
+        "SG632NMUAB Ksh500.00 that you sent to WANJIKU is reserved while we ask. We decide by 9/7.",
+    ]
+    assert both(disputed(asked)) == [
+        "SG632NMUAB You say Ksh500.00 from JOHN DOE is yours. It stays reserved. We decide by 9/7.",
+        "SG632NMUAB WANJIKU does not agree to give Ksh500.00 back. It stays reserved. We decide by 9/7.",
+    ]
+    for state in ("CANCELLED", "EXPIRED"):
+        kept, lost = both(event(12, state=state), WITH_NUMBERS)
+        assert kept.startswith("SG632NMUAB Ksh500.00 from JOHN DOE stays with you. It is no longer reserved.")
+        assert lost == "SG632NMUAB Ksh500.00 that you sent to WANJIKU was not returned. Call us: 234."
+    given, with_the_fee = both(event(12, state="RELEASED", payee_amount_minor=50_700))
+    assert "Ksh500.00 was returned to JOHN DOE" in given
+    assert "Ksh507.00 was returned to you" in with_the_fee
+
+
+def test_a_voucher_s_sender_reads_where_its_secret_is_and_nobody_the_secret() -> None:
+    made = event(6, state="HELD", payee="254799000001")
+    made.payment.outcome.voucher_secret = "807439"
+    sender, receiver = both(made, WITH_NUMBERS)
+    assert "For its secret, dial *384*100*9*9#." in sender
+    assert "807439" not in sender + receiver
+
+
+def test_a_payment_that_waits_for_an_answer_says_what_to_dial() -> None:
+    assert both(event(state="CHALLENGED"), WITH_NUMBERS) == [
+        "Ksh500.00 to JOHN DOE is not paid yet. To go on, dial *384*100# and answer. Did a stranger tell you to pay?"
+        " Then don't."
+    ]
+
+
+def test_the_number_stands_for_a_name_that_says_nothing() -> None:
+    assert "Ksh500.00 from 0712000001 on " in both(event(payer_name="王小明"))[1]
+    airtime = event(4, state="CANCELLED", payee="254712000003")
+    airtime.payment.outcome.payee_name = "KES/airtime"
+    assert "Ksh500.00 to 0712000003 was not made" in both(airtime)[0]
+
+
+def test_each_reads_the_time_of_the_own_country() -> None:
+    to_lagos = event(14, payee_currency="NGN", payee_amount_minor=600_000, payee_msisdn="2348031234567")
+    midnight_ns = 1_720_306_800 * 10**9  # 2024-07-06 23:00 UTC
+
+    def times(timestamp_ns: int, style: Style = STYLE) -> list[str]:
+        to_lagos.timestamp_ns = timestamp_ns
+        return re.findall(r" on (.*?M)\.", "".join(both(to_lagos, style)))
+
+    assert times(midnight_ns - 1) == ["7/7/24 at 1:59 AM", "6/7/24 at 11:59 PM"]
+    assert times(midnight_ns) == ["7/7/24 at 2:00 AM", "7/7/24 at 12:00 AM"]
+    assert times(midnight_ns, Style(clock=Clock(0))) == ["6/7/24 at 11:00 PM"] * 2

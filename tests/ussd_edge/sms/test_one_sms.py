@@ -1,0 +1,98 @@
+"""Every text of every language is one SMS with ordinary names and sums. The exception is M-PESA's grammar."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from dataclasses import replace
+
+import pytest
+from kibubu.feed.v1 import feed_pb2
+
+from tests.ussd_edge.catalogue_sources import stored
+from tests.ussd_edge.sms.events import WITH_NUMBERS, WORDS_OF, both, change, disputed, event
+from ussd_edge.catalogues import SMS_DOMAIN
+from ussd_edge.menu.texts import Sentences
+from ussd_edge.septets import length
+from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
+from ussd_edge.sms.sides import SENTENCES
+from ussd_edge.sms.texts import texts_of
+from ussd_edge.sms.writing import MPESA, Style
+
+NAME = "Peter Otieno Ouma"  # 17 letters
+WIDEST_NS = 1_795_550_580 * 10**9  # 24/11/26 at 11:03 PM
+STYLES = [replace(WITH_NUMBERS, customer_care=number) for number in ("0800720234", "")]
+ENDS = [
+    *((state, "ok") for state in ("DONE", "HELD", "CHALLENGED", "CANCELLED", "EXPIRED")),
+    ("HELD", "held_for_review"), ("CANCELLED", "may_still_be_stopped"), ("REFUSED", "insufficient_funds"),
+    *(("REFUSED", f"{limit}_limit_exceeded") for limit in ("day", "week", "month", "payee_balance")),
+]  # fmt: skip
+PAYEES = {2: "1234567", 3: "888880", 8: "200001", 9: "200001", 11: "200001"}
+
+
+def payment(kind: int, state: str = "DONE", status: str = "ok", **changes: object) -> feed_pb2.Event:
+    """Of 2,500.00, with 12,500.00 left."""
+    fields = {
+        "payer_name": NAME, "payer_available_minor": 12_500_00, "payee_available_minor": 12_500_00,
+        "payer_left_today_minor": 2_000_00, "return_number": 417, "decide_by_time_ns": WIDEST_NS,
+    }  # fmt: skip
+    if kind == 14:
+        fields |= {"payee_currency": "UGX", "payee_amount_minor": 71_125, "payee_msisdn": "256772000001"}
+    made = event(kind, state=state, status=status, payee=PAYEES.get(kind, "254712345678"), **(fields | changes))
+    made.payment.payment.reference, outcome = "54401234567", made.payment.outcome
+    outcome.payee_name, outcome.amount_minor, outcome.commission_minor = NAME, 2_500_00, 12_00
+    outcome.fee_minor, outcome.payee_fee_minor = 0 if kind == 7 else 33_00, 12_50 if kind in (2, 3, 15) else 0
+    outcome.stop_until_ns = WIDEST_NS if status == "may_still_be_stopped" else 0
+    return made
+
+
+def every_event() -> Iterator[feed_pb2.Event]:
+    for kind, end in itertools.product(SENTENCES, ENDS):
+        yield payment(kind, *end)
+    yield payment(7, payer_available_minor=2_000_00)  # the float runs out
+    yield payment(12, "HELD", decide_by_time_ns=0)
+    yield disputed(payment(12, "HELD"))
+    own_airtime = payment(4)
+    own_airtime.payment.payment.payee = own_airtime.payment.payment.payer_msisdn
+    yield own_airtime
+    yield from map(change, feed_pb2.AccountChange.keys())
+    asked = feed_pb2.Event()
+    request = asked.pay_request.request
+    request.merchant_name, request.payer_msisdn, request.currency = NAME, "254712000001", "KES"
+    request.amount_minor, request.number = 2_500_00, 417
+    yield asked
+
+
+@pytest.mark.parametrize("language", list(WORDS_OF))
+def test_every_text_is_one_sms(language: str) -> None:
+    used: set[str] = set()
+
+    def translate(sentence: str) -> str:
+        used.add(sentence)
+        return WORDS_OF[language](sentence)
+
+    words_of, texts = {language: Sentences(translate)}, set()
+    for made, style in itertools.product(every_event(), STYLES):
+        made.timestamp_ns = WIDEST_NS
+        texts |= {sms.text for sms in texts_of(made, words_of, replace(style, default_language=language))}
+    assert {text: length(text) for text in texts if length(text) > ONE_SMS_SEPTETS_MAX} == {}
+    assert used == {message.id for message in stored("sw", SMS_DOMAIN) if message.id}
+
+
+def test_a_payer_s_receipt_in_m_pesa_s_grammar_is_two() -> None:
+    sent, received = both(payment(1, payer_can_send_today_minor=497_500_00), Style(grammar=MPESA))
+    assert length(sent) > ONE_SMS_SEPTETS_MAX >= length(received)
+
+
+def test_the_ending_is_shortened_only_where_the_full_one_needs_a_second_part() -> None:
+    room = ONE_SMS_SEPTETS_MAX - length(both(event(), Style(brand="Z"))[0]) + 1
+    full, short = (both(event(), Style(brand="Z" * letters))[0] for letters in (room, room + 1))
+    assert length(full) == ONE_SMS_SEPTETS_MAX
+    assert full.endswith("Z balance is Ksh1,200.00. Transaction cost, Ksh7.00.")
+    assert short.endswith("5:03 PM. Balance Ksh1,200.00. Fee Ksh7.00.")
+
+
+def test_no_cost_is_not_told() -> None:
+    free = event()
+    free.payment.outcome.fee_minor = 0
+    assert both(free)[0].endswith("balance is Ksh1,200.00.")

@@ -1,0 +1,62 @@
+"""Receipts in M-PESA's grammar, for the bookkeeping programs that were written for it. They read English only.
+
+The missing spaces, and which time has a full stop, are M-PESA's: strict programs insist on them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kibubu.feed.v1 import feed_pb2
+
+from kibubu_client.currencies import currency_of
+from ussd_edge.sms import sentences
+from ussd_edge.sms.sides import Side
+from ussd_edge.sms.writing import Writer, joined
+
+_BALANCE = "New {brand} balance is {balance}."
+_SENT = "{receipt} Confirmed. {amount} sent to {name} {number} on {date} at {time}. " + _BALANCE
+_RECEIVED = "{receipt} Confirmed. You have received {amount} from {name} {number} on {date} at {time} " + _BALANCE
+_AIRTIME = "{receipt} confirmed.You bought {amount} of airtime"
+_RECEIPTS = {
+    sentences.SENT: _SENT,
+    sentences.RECEIVED: _RECEIVED,
+    sentences.PAID: "{receipt} Confirmed. {amount} paid to {name}. on {date} at {time}." + _BALANCE,
+    sentences.BILL: (
+        "{receipt} Confirmed. {amount} sent to {name} for account {reference} on {date} at {time} " + _BALANCE
+    ),
+    sentences.AIRTIME: _AIRTIME + " on {date} at {time}." + _BALANCE,
+    sentences.AIRTIME_FOR: _AIRTIME + " for {number} on {date} at {time}." + _BALANCE,
+    sentences.WITHDRAWN: "{receipt} Confirmed.on {date} at {time}Withdraw {amount} from {number} - {name} " + _BALANCE,
+    sentences.DEPOSITED: "{receipt} Confirmed. On {date} at {time} Give {amount} cash to {name} " + _BALANCE,
+    # Few programs know M-PESA's words for these. As money sent and received they are in everybody's books.
+    sentences.RETURNED: _SENT,
+    sentences.GOT_BACK: _RECEIVED,
+    sentences.FLOAT: _SENT,
+    sentences.COLLECTED: _SENT.replace("{name} {number}", "{number}"),
+    sentences.SENT_ABROAD: _SENT,
+    sentences.BILL_RECEIVED: _RECEIVED,
+}
+# What those words have no place for stands at the end, where programs pass over M-PESA's advertisements.
+_REMARKS = {
+    sentences.RETURNED: "This payment was a return.",
+    sentences.GOT_BACK: "This payment was a return.",
+    sentences.COLLECTED: "The voucher was collected.",
+    sentences.SENT_ABROAD: "The receiver gets {gets}.",
+    sentences.BILL_RECEIVED: "Account Number {reference}",
+}
+
+
+def has_words_for(side: Side) -> bool:
+    return side.sentence in _RECEIPTS
+
+
+def receipt(details: feed_pb2.PaymentEvent, side: Side, fields: Mapping[str, str], writer: Writer) -> str:
+    balance = writer.money(side.available_minor or 0)
+    parts = [writer.say(_RECEIPTS[side.sentence], balance=balance, **fields)]
+    if side.is_payer or side.fee_minor:
+        parts.append(f"Transaction cost, {writer.money(side.fee_minor)}.")
+    if side.is_payer and details.HasField("payer_can_send_today_minor"):
+        left = currency_of(writer.currency).plain(details.payer_can_send_today_minor)
+        parts.append(f"Amount you can transact within the day is {left}.")
+    return joined(*parts, writer.say(_REMARKS.get(side.sentence, ""), **fields))

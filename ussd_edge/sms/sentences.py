@@ -1,0 +1,74 @@
+"""The sentences of an SMS about a payment, in English. The other languages are in locale/*/LC_MESSAGES/sms.po."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ussd_edge.menu.texts import N_
+
+RECEIVED = N_("{receipt} Confirmed. You have received {amount} from {name} {number} on {date} at {time}.")
+SENT = N_("{receipt} Confirmed. {amount} sent to {name} {number} on {date} at {time}.")
+SENT_ABROAD = N_("{receipt} Confirmed. {amount} sent to {name} {number}, who gets {gets}, on {date} at {time}.")
+PAID = N_("{receipt} Confirmed. {amount} paid to {name}. on {date} at {time}.")
+BILL = N_("{receipt} Confirmed. {amount} sent to {name} for account {reference} on {date} at {time}.")
+BILL_RECEIVED = N_("{receipt} Confirmed. {amount} received from {name} {number} for {reference} on {date} at {time}.")
+AIRTIME = N_("{receipt} Confirmed. You bought {amount} of airtime on {date} at {time}.")
+AIRTIME_FOR = N_("{receipt} Confirmed. You bought {amount} of airtime for {number} on {date} at {time}.")
+WITHDRAWN = N_("{receipt} Confirmed. on {date} at {time} Withdraw {amount} from {number} - {name}.")
+DEPOSITED = N_("{receipt} Confirmed. on {date} at {time} Give {amount} cash to {name}.")
+AGENT_PAYS = N_("{receipt} Confirmed. on {date} at {time} Pay out {amount} to {name} {number}.")
+AGENT_TAKES = N_("{receipt} Confirmed. on {date} at {time} Take {amount} from {name} {number}.")
+VOUCHER_PAID = N_("{receipt} Confirmed. on {date} at {time} Pay out {amount} in cash for the voucher.")
+FLOAT = N_("{receipt} Confirmed. Float of {amount} sent to {number} - {name} on {date} at {time}.")
+RETURNED = N_("{receipt} Confirmed. {amount} was returned to {name} {number} on {date} at {time}.")
+GOT_BACK = N_("{receipt} Confirmed. {amount} was returned to you by {name} {number} on {date} at {time}.")
+HELD = N_("{receipt} Your payment of {amount} to {name} is being checked; the money is reserved. We will tell you.")
+UNDER_WAY = N_("{receipt} Your payment of {amount} to {name} is under way; the money is reserved. We will tell you.")
+VOUCHER = N_("{receipt} Confirmed. {amount} waits for {number}. It comes back if not collected.")
+VOUCHER_FOR_YOU = N_(
+    "{receipt} {name} {number} sent you {amount}. Show this code to an agent, with the secret from the sender."
+)
+COLLECTED = N_("{receipt} Confirmed. {amount} sent to {number} was collected on {date} at {time}.")
+WANTED_BACK = N_("{receipt} {name} says {amount} was sent by mistake. It is reserved.")
+SOON_BACK = N_("{receipt} {amount} that you sent to {name} is reserved while we ask.")
+YOU_DISPUTE = N_("{receipt} You say {amount} from {name} is yours. It stays reserved.")
+DISPUTED = N_("{receipt} {name} does not agree to give {amount} back. It stays reserved.")
+KEPT = N_("{receipt} {amount} from {name} stays with you. It is no longer reserved.")
+NOT_RETURNED = N_("{receipt} {amount} that you sent to {name} was not returned. {help}")
+FREED = N_("{receipt} Your payment of {amount} to {name} was not made. The money is yours again.")
+CHALLENGE = N_(
+    "{amount} to {name} is not paid yet. To go on, dial {menu} and answer. Did a stranger tell you to pay? Then don't."
+)
+STOPPED = N_("{receipt} You stopped your payment of {amount} to {name}. The money is yours again.")
+FAILED = N_("Your payment of {amount} to {name} was not made. No money was taken.")
+OVER_DAY = N_(
+    "Your payment of {amount} to {name} was not made: it is over your limit of a day. Today you can pay {left}."
+)
+OVER_WEEK = N_(
+    "Your payment of {amount} to {name} was not made: it is over your limit of a week. Today you can pay {left}."
+)
+OVER_MONTH = N_(
+    "Your payment of {amount} to {name} was not made: it is over your limit of a month. Today you can pay {left}."
+)
+OVER_BALANCE = N_("Your payment of {amount} to {name} was not made: the receiver's account cannot hold so much.")
+
+# What may follow one of the above.
+TO_ANSWER = N_("To agree or refuse, dial {code}.")
+TO_SEE_THE_SECRET = N_("For its secret, dial {code}.")
+DECIDED_BY, WE_WILL_TELL = N_("We decide by {day}."), N_("We will tell you.")
+
+
+class Ending(NamedTuple):
+    balance: str
+    cost: str
+    commission: str
+    low_float: str
+
+
+FULL_ENDING = Ending(
+    N_("New {brand} balance is {balance}."),
+    N_("Transaction cost, {fee}."),
+    N_("Your commission, {commission}."),
+    N_("Your float is too small for another deposit like this one."),
+)
+SHORT_ENDING = Ending(N_("Balance {balance}."), N_("Fee {fee}."), N_("Earned {commission}."), N_("Float is low."))

@@ -1,0 +1,125 @@
+"""Which party of a payment is told what, by its kind and by how it ended."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from kibubu.feed.v1 import feed_pb2
+
+from ussd_edge.sms import sentences
+
+_BULK_KIND = 16
+# By the number of kibubu.payments.v1.PaymentKind: what the payer reads and what the payee reads; "" = nothing.
+SENTENCES: Mapping[int, tuple[str, str]] = {
+    1: (sentences.SENT, sentences.RECEIVED),  # send money
+    2: (sentences.PAID, sentences.RECEIVED),  # till
+    3: (sentences.BILL, sentences.BILL_RECEIVED),
+    4: (sentences.AIRTIME_FOR, ""),
+    6: (sentences.COLLECTED, ""),  # a voucher, once it was collected
+    7: (sentences.AGENT_TAKES, sentences.DEPOSITED),  # cash in: the agent pays in e-money what it takes in cash
+    8: (sentences.WITHDRAWN, sentences.AGENT_PAYS),  # cash out
+    9: (sentences.FLOAT, sentences.RECEIVED),
+    10: (sentences.SENT, sentences.RECEIVED),  # a merchant pays out
+    11: ("", sentences.RECEIVED),  # a voucher is redeemed
+    12: (sentences.RETURNED, sentences.GOT_BACK),  # reversal
+    13: (sentences.RETURNED, sentences.GOT_BACK),  # refund
+    14: (sentences.SENT_ABROAD, sentences.RECEIVED),
+    15: (sentences.PAID, sentences.RECEIVED),  # a request to pay, approved
+    _BULK_KIND: ("", sentences.RECEIVED),  # thousands at once: what became of them is told by the batch
+}
+_OTHERWISE = (sentences.SENT, sentences.RECEIVED)
+_VOUCHER_KIND = 6
+_AIRTIME_KIND, _REDEEMED_KIND, _REVERSAL_KIND = 4, 11, 12
+_AGENT_IS_PAYER, _AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
+# Refusals that a person should hear of even when the screen was gone; a wrong PIN or number is told by the screen.
+_NOTIFIED_REFUSALS = {
+    "insufficient_funds": sentences.FAILED,
+    "refused_by_fraud_check": sentences.FAILED,
+    "refused_by_ledger": sentences.FAILED,
+    "operator_has_not_the_money": sentences.FAILED,
+    "day_limit_exceeded": sentences.OVER_DAY,
+    "week_limit_exceeded": sentences.OVER_WEEK,
+    "month_limit_exceeded": sentences.OVER_MONTH,
+    "payee_balance_limit_exceeded": sentences.OVER_BALANCE,
+}
+_DONE, _RELEASED = feed_pb2.PAYMENT_STATE_DONE, feed_pb2.PAYMENT_STATE_RELEASED
+
+
+@dataclass(frozen=True, slots=True)
+class Side:
+    name: str
+    msisdn: str
+    language: str
+    sentence: str
+    available_minor: int | None  # None = the text tells no balance
+    fee_minor: int = 0
+    commission_minor: int = 0
+
+    @property
+    def is_payer(self) -> bool:
+        return self.name == "payer"
+
+
+def sides_of_a_dispute(details: feed_pb2.PaymentEvent) -> Iterator[Side]:
+    """A reversal's payer is who received the money, and now says that it was no mistake."""
+    yield Side("payer", details.payment.payer_msisdn, details.payer_language, sentences.YOU_DISPUTE, None)
+    yield Side("payee", details.payee_msisdn, details.payee_language, sentences.DISPUTED, None)
+
+
+def sides_of(details: feed_pb2.PaymentEvent) -> Iterator[Side]:
+    outcome, payment = details.outcome, details.payment
+    payers, payees = SENTENCES.get(payment.kind, _OTHERWISE)
+    if payment.kind == _AIRTIME_KIND and payment.payee == payment.payer_msisdn:
+        payers = sentences.AIRTIME
+    if payment.kind == _REDEEMED_KIND and payment.payee:  # at an agent; else the number has an account by now
+        payees = sentences.VOUCHER_PAID
+    if details.state in (_DONE, _RELEASED):
+        yield Side(
+            "payer", payment.payer_msisdn, details.payer_language, payers, details.payer_available_minor,
+            outcome.fee_minor, outcome.commission_minor if payment.kind in _AGENT_IS_PAYER else 0,
+        )  # fmt: skip
+        yield Side(
+            "payee", details.payee_msisdn, details.payee_language, payees, details.payee_available_minor,
+            outcome.payee_fee_minor, outcome.commission_minor if payment.kind in _AGENT_IS_PAYEE else 0,
+        )  # fmt: skip
+        return
+    payers, payees, balance = _of_another_end(details)
+    yield Side("payer", payment.payer_msisdn, details.payer_language, payers, balance)
+    number = payment.payee if payment.kind == _VOUCHER_KIND else details.payee_msisdn
+    yield Side("payee", number, details.payee_language, payees, None)
+
+
+def _of_another_end(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
+    may_be_stopped = details.outcome.stop_until_ns > 0
+    if details.state == feed_pb2.PAYMENT_STATE_HELD and may_be_stopped:
+        return "", "", None  # the screen says it, and an SMS follows within seconds
+    if details.state == feed_pb2.PAYMENT_STATE_HELD:
+        return _while_reserved(details)
+    if details.state == feed_pb2.PAYMENT_STATE_CHALLENGED:
+        return sentences.CHALLENGE, "", None
+    if details.state in (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED):
+        return _when_freed(details)
+    if details.state == feed_pb2.PAYMENT_STATE_DECIDED:
+        return "", "", None
+    if details.payment.kind == _BULK_KIND:
+        return "", "", None
+    return _NOTIFIED_REFUSALS.get(details.outcome.status_name, ""), "", None
+
+
+def _while_reserved(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
+    if details.outcome.status_name == "held_for_review":
+        return sentences.HELD, "", details.payer_available_minor
+    if details.payment.kind == _REVERSAL_KIND:  # no room for a balance beside the day and what to dial
+        return sentences.WANTED_BACK, sentences.SOON_BACK, None
+    if details.payment.kind == _VOUCHER_KIND:
+        return sentences.VOUCHER, sentences.VOUCHER_FOR_YOU, details.payer_available_minor
+    return sentences.UNDER_WAY, "", details.payer_available_minor
+
+
+def _when_freed(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
+    is_cancelled = details.state == feed_pb2.PAYMENT_STATE_CANCELLED
+    available_minor = details.payer_available_minor if is_cancelled else None  # an expiry's event tells none
+    if details.payment.kind == _REVERSAL_KIND:
+        return sentences.KEPT, sentences.NOT_RETURNED, available_minor
+    return sentences.STOPPED if is_cancelled and details.outcome.stop_until_ns else sentences.FREED, "", available_minor
