@@ -33,7 +33,7 @@ _RECEIPTS = {
     sentences.RETURNED: _SENT,
     sentences.GOT_BACK: _RECEIVED,
     sentences.FLOAT: _SENT,
-    sentences.COLLECTED: _SENT.replace("{name} {number}", "{number}"),
+    sentences.COLLECTED: _SENT.replace("{name}", "VOUCHER"),  # some programs want a name before the number
     sentences.SENT_ABROAD: _SENT,
     sentences.BILL_RECEIVED: _RECEIVED,
 }
