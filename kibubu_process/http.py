@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import ssl
 from collections.abc import Callable
 from typing import Any
 
@@ -13,6 +14,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 REQUEST_S = 10.0  # from a connection's beginning, or a request's, until the request is whole
 HEAD_BYTES_MAX = 64 * 1_024  # of a request's first line and headers; uvicorn has no limit with this parser
 KEEP_ALIVE_S = 30.0  # between an answer and the next request; nor may a caller take longer to read an answer
+CLIENT_CERTIFICATE = "client_certificate"  # in a request's `state`: DER, as the TLS handshake verified it
 
 
 def serve(
@@ -22,6 +24,7 @@ def serve(
     connections_max: int,
     request_s: float = REQUEST_S,
     keep_alive_s: float = KEEP_ALIVE_S,
+    tls: ssl.SSLContext | None = None,
 ) -> None:
     """Until SIGTERM. Requests hold PINs and tokens, so that none is logged. A caller's address is the connection's own:
     what headers say of it is for `kibubu_process.addresses`."""
@@ -30,6 +33,7 @@ def serve(
         app, host=address[0], port=address[1], loop="uvloop", http=protocol, ws="none", lifespan="on",
         access_log=False, log_config=None, server_header=False, proxy_headers=False, limit_concurrency=connections_max,
         timeout_keep_alive=keep_alive_s, timeout_graceful_shutdown=3,  # type: ignore[arg-type]
+        ssl_context_factory=None if tls is None else lambda config, default: tls,
     )  # fmt: skip
 
 
@@ -51,6 +55,8 @@ class WholeAnswers(HttpToolsProtocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         gathering: Any = _Gathering(transport, self.loop, self._closing)
         super().connection_made(gathering)
+        if (tls := transport.get_extra_info("ssl_object")) is not None:
+            self.app_state = {**self.app_state, CLIENT_CERTIFICATE: tls.getpeercert(binary_form=True) or b""}
         self._silent[self] = None
         self._end_after(self._request_s)
         self._make_room()

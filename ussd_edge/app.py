@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Awaitable, Callable, Mapping, MutableMapping
+from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -15,12 +15,15 @@ from kibubu_client import Client
 from kibubu_client.currencies import currency_of
 from kibubu_process.addresses import Network, caller_address
 from ussd_edge import browser
+from ussd_edge.activity import is_active, note_activity
+from ussd_edge.asgi import Receive, Send, http_call, read_body, respond
 from ussd_edge.browser import BrowserPhone
 from ussd_edge.catalogues import LedgerLanguages, load_words
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.gateways.seam import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Showing, Step
-from ussd_edge.guard import Access, may_call
+from ussd_edge.guard import Access, ForbiddenError, Refusal, admitted
 from ussd_edge.limits import (
+    ACTIVITY_DEADLINE_S,
     ANSWER_MS_MAX,
     BODY_BYTES_MAX,
     GATEWAY_STEPS_PER_SECOND_MAX,
@@ -38,9 +41,6 @@ from ussd_edge.store import SessionStore
 PREFIX = "/ussd/"
 _SECONDS = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5)
 _log = logging.getLogger("kibubu.ussd")
-Message = MutableMapping[str, Any]
-Receive = Callable[[], Awaitable[Message]]
-Send = Callable[[Message], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class GatewaySettings:
     access: Access = field(default_factory=Access)
     steps_per_second_max: int = GATEWAY_STEPS_PER_SECOND_MAX
     answer_ms_max: int = ANSWER_MS_MAX  # the gateway's own patience, less what the network takes
-    screen_septets_max: int = 0  # 0 = the provider's own
+    screen_septets_max: int | None = None  # None = the provider's own
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +95,7 @@ class UssdApp:
         self._gateway_rates = {
             name: RateLimit(one.steps_per_second_max, 1.0, keys_max=1) for name, one in settings.gateways.items()
         }
-        self._has_warned_of_proxies = False
+        self._warned: set[tuple[str, Refusal]] = set()
         self._handset_rate = RateLimit(settings.handset_steps_per_minute_max, 60.0, keys_max=HANDSETS_MAX)
         self._steps = Counter("kibubu_ussd_steps", "USSD steps answered", ["gateway", "outcome"], registry=registry)
         self._endings = Counter(
@@ -139,82 +139,89 @@ class UssdApp:
         name, slash, rest = path.removeprefix(PREFIX).partition("/")
         gateway = self._gateways.get(name) if path.startswith(PREFIX) else None
         if path == "/livez" and method == "GET":
-            await _respond(send, 200, b"ok")
+            await respond(send, 200, b"ok")
         elif path == "/healthz" and method == "GET":
             reason = await self._readiness.reason() if self._readiness is not None else "starting"
-            await _respond(send, 503 if reason else 200, (reason or "ok").encode())
+            await respond(send, 503 if reason else 200, (reason or "ok").encode())
         elif gateway is None:
             phone = self._phone if method == "GET" else None
             page = phone.answer(path, bytes(scope["query_string"])) if phone is not None else None
             if page is None:
-                await _respond(send, 404, b"no such path")
+                await respond(send, 404, b"no such path")
             else:
-                await _respond(send, 200, page[0], browser.HEADERS, page[1])
+                await respond(send, 200, page[0], browser.HEADERS, page[1])
         elif method not in gateway.methods:
             allowed = ", ".join(sorted(gateway.methods))
-            await _respond(send, 405, f"only {allowed}".encode(), ((b"allow", allowed.encode()),))
+            await respond(send, 405, f"only {allowed}".encode(), ((b"allow", allowed.encode()),))
         else:
-            body = await _read(receive)
+            body = await read_body(receive)
             if body is None:
                 self._count(gateway, "bad_request")
-                await _respond(send, 413, f"body: at most {BODY_BYTES_MAX} bytes".encode())
+                await respond(send, 413, f"body: at most {BODY_BYTES_MAX} bytes".encode())
             else:
                 address = caller_address(scope, self._settings.trusted_proxies)
-                await self._call(gateway, _http_call(scope, slash + rest, body, address), send)
+                await self._call(gateway, http_call(scope, slash + rest, body, address), send)
 
     async def _call(self, gateway: Gateway, call: HttpCall, send: Send) -> None:
-        access = self._settings.gateways[gateway.name].access
-        if not may_call(access, gateway, call):
+        try:
+            call = admitted(self._settings.gateways[gateway.name].access, gateway, call)
+        except ForbiddenError as error:
             self._count(gateway, "forbidden")
-            if access.networks is not None and b"x-forwarded-for" in call.headers:
-                self._warn_of_proxies(gateway)
-            await _respond(send, 403, b"wrong gateway secret, signature or address")
-        elif not self._gateway_rates[gateway.name].allows("", time.monotonic()):
+            self._warn_once(gateway, error.refusal)
+            await respond(send, 403, b"wrong gateway secret, signature or address")
+            return
+        if not self._gateway_rates[gateway.name].allows("", time.monotonic()):
             self._count(gateway, "gateway_too_often")
-            await _respond(send, 429, b"too many requests", ((b"retry-after", b"1"),))
+            await respond(send, 429, b"too many requests", ((b"retry-after", b"1"),))
         else:
             await self._step(gateway, call, send)
 
-    def _warn_of_proxies(self, gateway: Gateway) -> None:
-        """Logs once that a proxy is not trusted, which an operator could not find out otherwise."""
-        if not (self._settings.trusted_proxies or self._has_warned_of_proxies):
-            self._has_warned_of_proxies = True
-            _log.warning(
-                "gateways.%s.allow refused a call that came through a proxy; if the proxy is yours, name its address "
-                "in trusted_proxies, so that the caller's own address counts", gateway.name,
-            )  # fmt: skip
+    def _warn_once(self, gateway: Gateway, refusal: Refusal) -> None:
+        """An operator could not find out otherwise which guard keeps the provider out."""
+        if (gateway.name, refusal) not in self._warned:
+            self._warned.add((gateway.name, refusal))
+            _log.warning("gateways.%s.%s", gateway.name, refusal.value)
 
     async def _step(self, gateway: Gateway, call: HttpCall, send: Send) -> None:
         started_at = time.perf_counter()
         try:
             step = gateway.parse(call, self._settings.service_code)
         except NoSuchPathError:
-            await _respond(send, 404, b"no such path")
+            await respond(send, 404, b"no such path")
             return
         except BadRequestError as error:
             self._count(gateway, "bad_request")
-            await _respond(send, 400, str(error).encode())
+            await respond(send, 400, str(error).encode())
             return
+        screen, token = await self._answer(gateway, step)
+        reply = gateway.render(step, Showing(screen.fitted, screen.ends, token))
+        await respond(send, 200, reply.body, reply.headers, reply.content_type)
+        self._count(gateway, screen.outcome)
+        self._seconds_of[gateway.name].observe(time.perf_counter() - started_at)
+
+    async def _answer(self, gateway: Gateway, step: Step) -> tuple[Screen, str]:
+        if self._open is None:
+            raise RuntimeError("the server did not announce its start")
+        _, store, steps = self._open
+        if step.phase is Phase.STATUS:
+            return Screen("", ends=not await is_active(store, gateway, step), outcome="status"), ""
         if step.phase is Phase.END:
             self._endings.labels(gateway.name, step.ending).inc()
             screen, token = Screen("", ends=True, outcome="ended"), ""
         else:
-            screen, token = await self._screen(gateway, step)
-        reply = gateway.render(step, Showing(screen.fitted, screen.ends, token))
-        await _respond(send, 200, reply.body, reply.headers, reply.content_type)
-        self._count(gateway, screen.outcome)
-        self._seconds_of[gateway.name].observe(time.perf_counter() - started_at)
+            screen, token = await self._screen(steps, gateway, step)
+        if gateway.asks_status:
+            await note_activity(store, gateway, step, ends=screen.ends)
+        return screen, token
 
-    async def _screen(self, gateway: Gateway, step: Step) -> tuple[Screen, str]:
-        if self._open is None:
-            raise RuntimeError("the server did not announce its start")
+    async def _screen(self, steps: Steps, gateway: Gateway, step: Step) -> tuple[Screen, str]:
         if step.tail is None and step.phase in (Phase.PATH, Phase.BEGIN):
             return Screen(self._words(texts.NOT_IN_USE), ends=True, outcome="unknown_service_code"), ""
         if not self._handset_rate.allows(step.msisdn, time.monotonic()):
             return Screen(self._words(texts.TOO_OFTEN), ends=True, outcome="handset_too_often"), ""
         try:
             within_s = self._settings.gateways[gateway.name].answer_ms_max / 1_000
-            return await self._open[2].take(gateway, step, within_s)
+            return await steps.take(gateway, step, within_s - ACTIVITY_DEADLINE_S if gateway.asks_status else within_s)
         except Exception as error:
             # The name of the error only: its text may hold what a person typed.
             _log.error("a step failed: %s", type(error).__name__)
@@ -225,39 +232,3 @@ class UssdApp:
         if counted is None:
             counted = self._steps_of[gateway.name, outcome] = self._steps.labels(gateway.name, outcome)
         counted.inc()
-
-
-def _http_call(scope: MutableMapping[str, Any], path: str, body: bytes, address: str) -> HttpCall:
-    return HttpCall(
-        scope["method"], path, bytes(scope["query_string"]), _first_of_each(scope["headers"]), body, address
-    )  # fmt: skip
-
-
-def _first_of_each(headers: Any) -> dict[bytes, bytes]:
-    return {bytes(name): bytes(value) for name, value in reversed(list(headers))}
-
-
-async def _read(receive: Receive) -> bytes | None:
-    """The whole body; None when it is larger than any gateway's."""
-    body = bytearray()
-    while True:
-        message = await receive()
-        if message["type"] != "http.request":
-            return None
-        body += message.get("body", b"")
-        if len(body) > BODY_BYTES_MAX:
-            return None
-        if not message.get("more_body", False):
-            return bytes(body)
-
-
-async def _respond(
-    send: Send,
-    status: int,
-    body: bytes,
-    more: tuple[tuple[bytes, bytes], ...] = (),
-    content_type: bytes = b"text/plain; charset=utf-8",
-) -> None:
-    headers = [(b"content-type", content_type), (b"content-length", str(len(body)).encode()), *more]
-    await send({"type": "http.response.start", "status": status, "headers": headers})
-    await send({"type": "http.response.body", "body": body})

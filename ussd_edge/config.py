@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import ssl
 from dataclasses import dataclass
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 from msgspec import Meta
+from redis.asyncio.connection import parse_url
 
 from kibubu_client import TlsFiles
 from kibubu_client.currencies import CURRENCIES
@@ -22,28 +24,23 @@ from kibubu_process.settings import (
     OptionalPath,
     Text,
     TlsPaths,
-    Url,
-    between,
     host_and_port,
     one_of,
-    secret_in,
 )
-from ussd_edge.app import EdgeSettings, GatewaySettings
+from ussd_edge.app import EdgeSettings
+from ussd_edge.gateway_config import GatewayTable, Rate, gateway_settings, unmet_without_proxy
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.guard import Access
-from ussd_edge.limits import (
-    ANSWER_MS_LEAST,
-    ANSWER_MS_MAX,
-    ANSWER_MS_MOST,
-    GATEWAY_STEPS_PER_SECOND_MAX,
-    HANDSET_STEPS_PER_MINUTE_MAX,
-    SCREEN_SEPTETS_MIN,
-)
+from ussd_edge.https import server_context
+from ussd_edge.limits import HANDSET_STEPS_PER_MINUTE_MAX
 from ussd_edge.menu.texts import LANGUAGES
-from ussd_edge.septets import SCREEN_SEPTETS_MAX
+from ussd_edge.redis_servers import Replication
 from ussd_edge.sessions import SessionKeyError, load_key
 
-_Rate = Annotated[int, between(1, 1_000_000)]
+_RedisUrl = Annotated[
+    str,
+    Meta(title="a text that begins with redis://, rediss:// or unix://", extra={"secret": True, "check": parse_url}),
+]
 
 
 class EdgeListen(Listen, frozen=True):
@@ -52,25 +49,20 @@ class EdgeListen(Listen, frozen=True):
 
 class Sessions(Table, frozen=True):
     key_file: Annotated[FilePath, "32 random bytes, mode 0400; the same on all edges"]
-    redis_url: Annotated[Url, "without it, sessions are kept in the process"] = ""
+    redis_url: Annotated[_RedisUrl, "without it, sessions are kept in the process"] = ""
+    redis_sentinels: Annotated[
+        tuple[_RedisUrl, ...],
+        Meta(title="a list of URLs", extra={"secret": True}),
+        "of Redis Sentinels; the host in `redis_url` is then their name for the primary",
+    ] = ()
+    redis_cluster: Annotated[
+        tuple[Address, ...], Meta(title="a list of host:port"), "nodes of the Redis Cluster of which `redis_url` is one"
+    ] = ()
 
 
-class Gateway(Table, frozen=True, forbid_unknown_fields=True):
-    secret_file: Annotated[OptionalPath, "holds the secret that the gateway sends with every call"] = None
-    hmac_key_file: Annotated[OptionalPath, "holds the key with which it signs every call"] = None
-    allow: Annotated[Networks, 'where its calls may come from, as `["203.0.113.0/24"]`'] = ()
-    open: Annotated[
-        Any,  # whatever is not `true` leaves it closed
-        Meta(title="true or false"),
-        "anybody may call; a gateway has either this, or one or more of the three guards above",
-    ] = False
-    steps_per_second_max: Annotated[_Rate, "of all its phones together"] = GATEWAY_STEPS_PER_SECOND_MAX
-    answer_ms_max: Annotated[
-        int, between(ANSWER_MS_LEAST, ANSWER_MS_MOST), "how long this gateway waits for an answer"
-    ] = ANSWER_MS_MAX
-    screen_septets_max: Annotated[
-        int, between(SCREEN_SEPTETS_MIN, SCREEN_SEPTETS_MAX), "characters on a screen; without it, the provider's own"
-    ] = 0
+class Https(Table, frozen=True, forbid_unknown_fields=True):
+    cert: Annotated[OptionalPath, "the certificate that gateways see, followed by its chain"] = None
+    key: Annotated[OptionalPath, "its private key"] = None
 
 
 class Development(Table, frozen=True):
@@ -86,14 +78,15 @@ class EdgeFile(Table, frozen=True):
     tls: TlsPaths
     sessions: Sessions
     gateways: Annotated[
-        dict[str, Gateway],
+        dict[str, GatewayTable],
         Meta(min_length=1, title="at least one table, as [gateways.africastalking]"),
         f"NAME is one of {', '.join(GATEWAYS)}",
     ]
     default_language: Annotated[str, one_of(LANGUAGES), "of the menu; a phone may choose another"] = "en"
     trusted_proxies: Annotated[Networks, "whose X-Forwarded-For says where a call comes from"] = ()
     behind_tls: Annotated[bool, "a TLS proxy or a VPN carries what gateways send, PINs included"] = False
-    handset_steps_per_minute_max: Annotated[_Rate, "of one phone"] = HANDSET_STEPS_PER_MINUTE_MAX
+    handset_steps_per_minute_max: Annotated[Rate, "of one phone"] = HANDSET_STEPS_PER_MINUTE_MAX
+    https: Annotated[Https, "with it, `listen.http` speaks TLS itself"] = Https()
     development: Annotated[Development, "for an edge that serves its own machine"] = Development()
 
 
@@ -106,6 +99,9 @@ class EdgeConfig:
     redis_url: str  # "" = the store embedded in the process
     settings: EdgeSettings
     takes_pins_in_clear: bool  # over a network, as far as the file says
+    redis_replication: Replication | None
+    https: ssl.SSLContext | None
+    unmet_guards: tuple[str, ...]  # unless a proxy meets them
 
 
 def load_config(path: Path) -> EdgeConfig:
@@ -115,6 +111,7 @@ def load_config(path: Path) -> EdgeConfig:
         settings = _settings(file)
         if file.behind_tls or file.trusted_proxies or not is_loopback(host):
             _check_guards(settings)
+        https = _https(file.https, settings)
         return EdgeConfig(
             http_address=(host, port),
             metrics_address=host_and_port(file.listen.metrics),
@@ -122,7 +119,10 @@ def load_config(path: Path) -> EdgeConfig:
             nodes=file.nodes,
             settings=settings,
             redis_url=file.sessions.redis_url,
-            takes_pins_in_clear=not (file.behind_tls or is_loopback(host)),
+            takes_pins_in_clear=not (https or file.behind_tls or is_loopback(host)),
+            redis_replication=_replication(file.sessions),
+            https=https,
+            unmet_guards=_unmet_guards(settings, host, ends_tls=https is not None),
         )
 
 
@@ -149,7 +149,7 @@ def _settings(file: EdgeFile) -> EdgeSettings:
     return EdgeSettings(
         currency=file.currency,
         service_code=file.service_code,
-        gateways={name: _gateway(name, gateway) for name, gateway in file.gateways.items()},
+        gateways={name: gateway_settings(name, gateway) for name, gateway in file.gateways.items()},
         session_key=session_key,
         default_language=file.default_language,
         browser_phone=file.development.browser_phone,
@@ -159,16 +159,41 @@ def _settings(file: EdgeFile) -> EdgeSettings:
     )
 
 
-def _gateway(name: str, gateway: Gateway) -> GatewaySettings:
-    key = f"gateways.{name}"
-    if name not in GATEWAYS:
-        raise ConfigError(f"{key}: is none of {', '.join(GATEWAYS)}")
-    access = Access(
-        secret=secret_in(gateway.secret_file, f"{key}.secret_file"),
-        hmac_key=secret_in(gateway.hmac_key_file, f"{key}.hmac_key_file"),
-        networks=tuple(map(ip_network, gateway.allow)) or None,
-    )
-    is_open, is_guarded = gateway.open is True, access != Access()
-    if is_open == is_guarded:
-        raise ConfigError(f"{key}: needs secret_file, hmac_key_file or allow, or open = true and none of them")
-    return GatewaySettings(access, gateway.steps_per_second_max, gateway.answer_ms_max, gateway.screen_septets_max)
+def _https(table: Https, settings: EdgeSettings) -> ssl.SSLContext | None:
+    clients = {name: one.access.client for name, one in settings.gateways.items() if one.access.client is not None}
+    if table == Https():
+        if clients:
+            raise ConfigError(
+                f"gateways.{min(clients)}.client_ca_file: the edge sees a certificate only where TLS ends at it; name "
+                "https.cert and https.key, or let your proxy check the certificate and add the secret of secret_file"
+            )
+        return None
+    if table.cert is None or table.key is None:
+        raise ConfigError("https: needs both cert and key")
+    try:
+        return server_context(table.cert, table.key, clients.values())
+    except OSError as error:
+        raise ConfigError(f"https: cert and key must be a pair in PEM, without a password: {error.strerror}") from error
+
+
+def _unmet_guards(settings: EdgeSettings, host: str, *, ends_tls: bool) -> tuple[str, ...]:
+    """Raises ConfigError where providers call the edge itself. In front of plain HTTP there may be a proxy that the
+    file does not name and that meets the guards, so there they are only reported."""
+    gateways = {} if settings.trusted_proxies else settings.gateways
+    unmet = tuple(why for name, one in gateways.items() for why in unmet_without_proxy(name, one.access, host))
+    if unmet and ends_tls:
+        raise ConfigError(unmet[0])
+    return unmet
+
+
+def _replication(sessions: Sessions) -> Replication | None:
+    if not (sessions.redis_sentinels or sessions.redis_cluster):
+        return None
+    if sessions.redis_sentinels and sessions.redis_cluster:
+        raise ConfigError("sessions: takes redis_sentinels or redis_cluster, not both")
+    if not (sessions.redis_url and parse_url(sessions.redis_url).get("host")):
+        host = "the Sentinels' name for the primary" if sessions.redis_sentinels else "a node of the Cluster"
+        raise ConfigError(f"sessions.redis_url: must be redis://HOST or rediss://HOST, where HOST is {host}")
+    if sessions.redis_cluster and parse_url(sessions.redis_url).get("db"):
+        raise ConfigError("sessions.redis_url: a Cluster has only database 0")
+    return Replication(sessions.redis_sentinels, tuple(map(host_and_port, sessions.redis_cluster)))

@@ -1,35 +1,72 @@
-"""Who may call as a gateway: by its shared secret, by an HMAC over what it sends, by its address; all that are
-configured must fit."""
+"""Who may call as a gateway: by its address, its certificate, its shared secret, an HMAC over what it sends; all that
+are configured must fit."""
 
 from __future__ import annotations
 
 import hashlib
 import hmac
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
+from enum import Enum
 
 from kibubu_process.addresses import Network, is_within
 from ussd_edge.gateways.seam import Gateway, HttpCall
+from ussd_edge.https import ClientIdentity, is_proved
 
 SIGNATURE_HEADER = b"x-kibubu-signature"
 
 
+class Refusal(Enum):
+    """The value tells the operator which setting refused a call. The caller is not told."""
+
+    ADDRESS = "allow refused a call from another address"
+    PROXY = (
+        "allow refused a call that came through a proxy; if the proxy is yours, name its address in trusted_proxies, "
+        "so that the caller's own address counts"
+    )
+    CERTIFICATE = "client_ca_file refused a call without a certificate that it issued to client_name"
+    SECRET = (
+        "secret_file refused a call without the secret; give a provider that sends no header of ours the callback "
+        "/ussd/NAME/SECRET"
+    )
+    SIGNATURE = "hmac_key_file refused a call without the right X-Kibubu-Signature"
+
+
+class ForbiddenError(Exception):
+    def __init__(self, refusal: Refusal) -> None:
+        super().__init__(refusal.value)
+        self.refusal = refusal
+
+
 @dataclass(frozen=True, slots=True)
 class Access:
-    """`secret` and `hmac_key`: empty = not asked for. `networks`: None = from anywhere."""
+    """What is empty or None is not asked for."""
 
-    secret: bytes = b""
-    hmac_key: bytes = b""
+    secret: bytes = field(default=b"", repr=False)
+    hmac_key: bytes = field(default=b"", repr=False)
     networks: tuple[Network, ...] | None = None
+    client: ClientIdentity | None = None
 
 
-def may_call(access: Access, gateway: Gateway, call: HttpCall) -> bool:
+def admitted(access: Access, gateway: Gateway, call: HttpCall) -> HttpCall:
+    """The call, without the secret in its path. Raises ForbiddenError."""
     if access.networks is not None and not is_within(access.networks, call.address):
-        return False
-    if access.secret and not hmac.compare_digest(access.secret, gateway.presented(call)):
-        return False
-    return not access.hmac_key or hmac.compare_digest(
+        raise ForbiddenError(Refusal.PROXY if b"x-forwarded-for" in call.headers else Refusal.ADDRESS)
+    if access.client is not None and not is_proved(access.client, call.certificate):
+        raise ForbiddenError(Refusal.CERTIFICATE)
+    if access.hmac_key and not hmac.compare_digest(
         signature(access.hmac_key, gateway.name, call), call.headers.get(SIGNATURE_HEADER, b"").lower()
-    )
+    ):
+        raise ForbiddenError(Refusal.SIGNATURE)
+    return _without_secret(access.secret, gateway, call) if access.secret else call
+
+
+def _without_secret(secret: bytes, gateway: Gateway, call: HttpCall) -> HttpCall:
+    path, prefix = call.path.encode(), b"/%s/" % secret
+    if hmac.compare_digest((path + b"/")[: len(prefix)], prefix):
+        return replace(call, path=path[len(prefix) - 1 :].decode())
+    if not hmac.compare_digest(secret, gateway.presented(call)):
+        raise ForbiddenError(Refusal.SECRET)
+    return call
 
 
 def signature(key: bytes, gateway_name: str, call: HttpCall) -> bytes:

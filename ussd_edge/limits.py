@@ -43,5 +43,9 @@ KEEPING_S_MAX = 0.5  # the part of that time that is reserved for storing the se
 LEDGER_DEADLINE_S = 4.0
 LANGUAGE_DEADLINE_S = LATELY_DEADLINE_S = 1.0
 STORE_TIMEOUT_S = 0.5
+STORE_CALL_S_MAX = 1.0  # of one try, with finding the primary and waiting for a connection
+STORE_PAUSE_S = 0.1  # between two tries while Redis fails over
+SENTINEL_ANSWER_S_MAX = 1.0  # how long a Sentinel's word about the primary is believed
+ACTIVITY_DEADLINE_S = 0.2  # for noting or telling whether a session goes on
 CONNECTIONS_MAX = 2_000
 STORE_CONNECTIONS_MAX = 50

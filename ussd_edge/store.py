@@ -7,10 +7,7 @@ import time
 from collections import OrderedDict
 from typing import NamedTuple, Protocol
 
-from redis.asyncio import BlockingConnectionPool, Redis
-from redis.exceptions import RedisError
-
-from ussd_edge.limits import SESSIONS_MAX, STORE_CONNECTIONS_MAX, STORE_TIMEOUT_S
+from ussd_edge.limits import SESSIONS_MAX
 
 
 class StoreDownError(Exception):
@@ -82,51 +79,3 @@ class EmbeddedStore:
 
     async def close(self) -> None:
         self._kept.clear()
-
-
-class RedisStore:
-    """`url` as redis-py takes it: redis://, rediss:// (TLS) or unix://."""
-
-    waits = True
-
-    def __init__(self, url: str) -> None:
-        pool = BlockingConnectionPool.from_url(
-            url, max_connections=STORE_CONNECTIONS_MAX, timeout=STORE_TIMEOUT_S, socket_timeout=STORE_TIMEOUT_S,
-            socket_connect_timeout=STORE_TIMEOUT_S, decode_responses=True,
-        )  # fmt: skip
-        self._redis = Redis(connection_pool=pool)
-
-    async def get(self, key: str) -> str | None:
-        try:
-            value = await self._redis.get(key)
-        except (RedisError, OSError) as error:
-            raise StoreDownError(type(error).__name__) from error
-        return value if isinstance(value, str) else None
-
-    async def put(self, key: str, value: str, seconds_max: int) -> None:
-        try:
-            await self._redis.set(key, value, ex=seconds_max)
-        except (RedisError, OSError) as error:
-            raise StoreDownError(type(error).__name__) from error
-
-    async def add(self, key: str, value: str, seconds_max: int) -> bool:
-        try:
-            return bool(await self._redis.set(key, value, ex=seconds_max, nx=True))
-        except (RedisError, OSError) as error:
-            raise StoreDownError(type(error).__name__) from error
-
-    async def drop(self, key: str) -> None:
-        try:
-            await self._redis.delete(key)
-        except (RedisError, OSError) as error:
-            raise StoreDownError(type(error).__name__) from error
-
-    async def get_session(self, key: str) -> Found:
-        return Found(await self.get(key))
-
-    async def put_session(self, key: str, value: str, seconds_max: int) -> None:
-        await self.put(key, value, seconds_max)
-
-    async def close(self) -> None:
-        await self._redis.aclose()
-        await self._redis.connection_pool.disconnect()

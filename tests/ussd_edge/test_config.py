@@ -14,6 +14,7 @@ from ussd_edge.__main__ import build_app
 from ussd_edge.config import load_config
 from ussd_edge.guard import Access
 from ussd_edge.limits import ANSWER_MS_MAX
+from ussd_edge.redis_servers import Replication
 
 GOOD = """
 nodes = ["127.0.0.1:1", "127.0.0.1:2"]
@@ -76,7 +77,23 @@ def test_with_redis(tmp_path: Path) -> None:
     assert load_config(write(tmp_path, text)).redis_url == "redis://127.0.0.1:6379/0"
 
 
+URL = '[sessions]\nredis_url = "redis://sessions/0"\n'
+SENTINELS, CLUSTER = 'redis_sentinels = ["redis://one:26379"]\n', 'redis_cluster = ["two:6379"]\n'
+
+
+@pytest.mark.parametrize(
+    ("more", "replication"),
+    [(SENTINELS, Replication(sentinel_urls=("redis://one:26379",))), (CLUSTER, Replication((), (("two", 6379),)))],
+)
+def test_with_a_redis_that_fails_over(tmp_path: Path, more: str, replication: Replication) -> None:
+    assert load_config(write(tmp_path, GOOD.replace("[sessions]", URL + more))).redis_replication == replication
+
+
 MISTAKES = [
+    ("[sessions]", URL + SENTINELS + CLUSTER, "sessions: takes redis_sentinels or redis_cluster, not both"),
+    ("[sessions]", "[sessions]\n" + SENTINELS, "HOST is the Sentinels' name for the primary"),
+    ("[sessions]", URL.replace("/0", "/1") + CLUSTER, "a Cluster has only database 0"),
+    ("[sessions]", URL + SENTINELS.replace("redis://", ""), "sessions.redis_sentinels[0]: must be a text that begins"),
     ('nodes = ["127.0.0.1:1", "127.0.0.1:2"]', "", "nodes: missing, must be a list"),
     ('nodes = ["127.0.0.1:1", "127.0.0.1:2"]', "nodes = []", "nodes: must be a list"),
     ('nodes = ["127.0.0.1:1", "127.0.0.1:2"]', "nodes = [1]", "nodes[0]: must be a text"),

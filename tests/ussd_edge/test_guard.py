@@ -7,10 +7,10 @@ from pathlib import Path
 
 import httpx
 import pytest
-from prometheus_client import CollectorRegistry
+from prometheus_client import CollectorRegistry, generate_latest
 
-from tests.ussd_edge.edge import Node, counted, running_edge
-from tests.ussd_edge.wires import AfricasTalking, Airtel, Arkesel, Mtn, Safaricom, Wire
+from tests.ussd_edge.edge import OPEN, PIN, Node, counted, running_edge
+from tests.ussd_edge.wires import WIRES, AfricasTalking, Airtel, Arkesel, Mtn, Safaricom, Wire
 from ussd_edge.app import GatewaySettings
 from ussd_edge.gateways.seam import HttpCall
 from ussd_edge.guard import Access, signature
@@ -42,6 +42,22 @@ async def test_each_gateway_shows_its_secret_in_its_own_place(node: Node, tmp_pa
         assert (await client.get("/ussd/airtel?userid=u&password=q&SessionID=s&MSISDN=254712000001")).status_code == 403
         assert (await client.get("/ussd/airtel?%ff")).status_code == 403
         assert await status(client, Safaricom()) == 404  # not configured, so not there
+
+
+@pytest.mark.parametrize("wire", WIRES)
+async def test_every_gateway_can_have_its_secret_in_the_path(
+    node: Node, tmp_path: Path, registry: CollectorRegistry, caplog: pytest.LogCaptureFixture, wire: type[Wire]
+) -> None:
+    gateways = dict.fromkeys(OPEN, GatewaySettings(Access(secret=b"s3cret/+=")))
+    caplog.set_level("DEBUG", "kibubu")
+    async with running_edge(tmp_path, node, gateways=gateways, registry=registry) as (_, client):
+        for wrong in ("", "s3cret", "s3cret/+=x", "S3CRET/+=", "x/s3cret/+=", "%ff"):
+            assert await status(client, wire(secret=wrong)) == 403
+        shown = await wire(secret="s3cret%2F%2B%3D").journey(client, "1", "0712000002", "500", PIN)
+    assert shown.text.startswith("Sent")
+    log = "".join(record.getMessage() for record in caplog.records if record.name.startswith("kibubu"))
+    assert log.count("/ussd/NAME/SECRET") == 1
+    assert "s3cret" not in log + generate_latest(registry).decode() + repr(gateways)
 
 
 async def test_a_signature_covers_all_that_is_sent(node: Node, tmp_path: Path) -> None:

@@ -2,81 +2,29 @@
 
 from __future__ import annotations
 
-import shutil
-import signal
-import socket
-import subprocess
-import time
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import redis
 
-from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
 from tests.ussd_edge.edge import OPEN, PIN, Clock, Node, running_edge
+from tests.ussd_edge.redis_servers import Server, held_port, running
 from tests.ussd_edge.wires import Arkesel, Hubtel, Shown
 from ussd_edge.app import GatewaySettings
 from ussd_edge.limits import ANSWER_MS_LEAST, PROMISE_S_MAX
 from ussd_edge.menu import texts
-from ussd_edge.store import RedisStore, StoreDownError
+from ussd_edge.redis_store import RedisStore
+from ussd_edge.store import StoreDownError
 
 SEND = ("1", "0712000002", "500")
 
 
-class Server:
-    """A redis-server of its own, nothing saved."""
-
-    def __init__(self, folder: Path) -> None:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
-        self.url = f"redis://127.0.0.1:{self.port}/0"
-        self._folder = folder
-        self._process: subprocess.Popen[bytes] | None = None
-
-    def start(self) -> None:
-        command = ["redis-server", "--port", str(self.port), "--bind", "127.0.0.1", "--save", "", "--daemonize", "no"]
-        self._process = subprocess.Popen(command, cwd=self._folder, stdout=subprocess.DEVNULL)
-        end_s = time.monotonic() + 30
-        while True:
-            try:
-                with redis.Redis(port=self.port) as client:
-                    client.ping()
-                return
-            except redis.ConnectionError:
-                assert time.monotonic() < end_s, "redis-server does not come up"
-                time.sleep(0.02)
-
-    def pause(self) -> None:
-        """It takes connections, and answers none."""
-        assert self._process is not None
-        self._process.send_signal(signal.SIGSTOP)
-
-    def resume(self) -> None:
-        assert self._process is not None
-        self._process.send_signal(signal.SIGCONT)
-
-    def stop(self) -> None:
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait(30)
-            self._process = None
-
-
-@pytest.fixture(scope="module")
-def packages() -> None:
-    ensure_packages(EDGE_TEST_PACKAGES)
-    if shutil.which("redis-server") is None:
-        pytest.skip("Debian's redis-server is not here and cannot be installed")
-
-
 @pytest.fixture
-def server(packages: None, tmp_path: Path) -> Iterator[Server]:
-    server = Server(tmp_path)
-    server.start()
-    yield server
-    server.stop()
+def server(tmp_path: Path) -> Iterator[Server]:
+    with running(tmp_path) as server:
+        yield server
 
 
 async def test_what_is_put_is_got_until_its_time_is_over(server: Server) -> None:
@@ -121,6 +69,10 @@ async def test_nothing_in_it_can_be_read_and_all_of_it_ends(server: Server, node
     with redis.Redis(port=server.port, decode_responses=True) as client:
         keys = client.keys("*")
         keys.remove("kibubu:ussd:since")  # when it began to remember
+        (stamp,) = client.keys("kibubu:ussd:stamp:*")  # which server took Arkesel's session, and when
+        assert re.fullmatch("[0-9]{16} [0-9a-f]{40}", client.get(stamp))
+        assert 0 < client.ttl(stamp) <= PROMISE_S_MAX
+        keys.remove(stamp)
         # Arkesel's session, and for each phone what it may go on with, the fee that it was told, and its language
         assert len(keys) == 7
         for key in keys:
@@ -168,9 +120,22 @@ async def test_a_store_that_is_silent_is_as_one_that_is_gone(server: Server, nod
         assert len(node.paid) == 1
 
 
-async def test_a_store_that_is_not_there_says_so(packages: None) -> None:
-    store = RedisStore("redis://127.0.0.1:1/0")
-    for call in (store.get("a"), store.put("a", "b", 1), store.drop("a")):
-        with pytest.raises(StoreDownError):
-            await call
+async def test_a_store_that_is_not_there_says_so() -> None:
+    with held_port() as port:
+        store = RedisStore(f"redis://127.0.0.1:{port}/0")
+        for call in (store.get("a"), store.put("a", "b", 1), store.drop("a"), store.get_session("a")):
+            with pytest.raises(StoreDownError):
+                await call
+        await store.close()
+
+
+@pytest.mark.parametrize("denied", ["-@scripting", "-@dangerous", "-time"])
+async def test_a_user_who_may_not_stamp_sessions_still_keeps_them(
+    server: Server, denied: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    server.ask("ACL", "SETUSER", "edge", "on", ">word", "~kibubu:ussd:*", "+@all", denied)
+    store = RedisStore(server.url.replace("//", "//edge:word@"))
+    await store.put_session("kibubu:ussd:a", "1", 60)
+    assert await store.get_session("kibubu:ussd:a") == ("1", False)
+    assert caplog.text.count("must allow EVAL, INFO and TIME") == 1
     await store.close()

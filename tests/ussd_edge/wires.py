@@ -28,6 +28,7 @@ class Wire(ABC):
 
     msisdn: str = "254712000001"
     session: str = "s1"
+    secret: str = ""  # in the callback's path
     sent: list[tuple[str, str, dict[str, Any]]] = field(default_factory=list)
     name = ""
 
@@ -41,7 +42,7 @@ class Wire(ABC):
     def read(self, reply: httpx.Response) -> Shown: ...
 
     def at(self, path: str = "") -> str:
-        return f"/ussd/{self.name}{path}"
+        return f"/ussd/{self.name}/{self.secret}".removesuffix("/") + path
 
     def dialled(self, tail: str) -> str:
         return f"{CODE.strip('*#')}*{tail}" if tail else CODE.strip("*#")
@@ -213,8 +214,9 @@ class Mtn(Wire):
         content = reply.json()
         data = content["data"]
         assert (content["statusCode"], data["msisdn"], data["serviceCode"]) == ("0000", self.msisdn, CODE)
-        assert data["userInputRequired"] == (data["messageType"] == "1")
-        return Shown(data["inboundResponse"], data["messageType"] == "2")
+        assert data["userInputRequired"] == (data["messageType"] == 1)
+        assert data["outboundResponse"] == data["inboundResponse"]
+        return Shown(data["inboundResponse"], data["messageType"] == 2)
 
 
 class Infobip(Wire):

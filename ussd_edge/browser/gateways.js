@@ -69,7 +69,7 @@ export const GATEWAYS = {
   mtn: {
     label: "MTN MADAPI",
     call: (s, typed) => json("/ussd/mtn/messages/ussd/inbound", {
-      sessionId: s.id, messageType: typed === null ? "0" : "1", msisdn: s.msisdn, serviceCode: `*${s.code}#`,
+      sessionId: s.id, messageType: typed === null ? 0 : 1, msisdn: s.msisdn, serviceCode: `*${s.code}#`,
       ussdString: typed ?? dialled(s),
     }),
     read: async (answer) => {

@@ -34,4 +34,4 @@ def render(step: Step, showing: Showing) -> Reply:
     return Reply(showing.text.encode(), headers=headers)
 
 
-GATEWAY = Gateway(NAME, frozenset({"GET"}), parse, render, presented)
+GATEWAY = Gateway(NAME, frozenset({"GET"}), parse, render, presented, shows_certificate=True)

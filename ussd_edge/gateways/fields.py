@@ -14,6 +14,7 @@ from ussd_edge.limits import FIELDS_MAX, QUERY_BYTES_MAX, SESSION_ID_CHARACTERS_
 Fields = Mapping[str, str]
 _SESSION = re.compile(rf"[0-9A-Za-z_.:-]{{1,{SESSION_ID_CHARACTERS_MAX}}}", re.ASCII)
 _PHONE = re.compile(r"\+?[1-9][0-9]{8,14}", re.ASCII)
+_OPERATION = re.compile(r"[0-9]{1,3}")
 _TRUE, _FALSE = frozenset({"true", "1", "yes"}), frozenset({"false", "0", "no"})
 
 
@@ -133,6 +134,27 @@ def tail_of(dialled: str, service_code: str) -> tuple[str, ...] | None:
     if typed in ("", own, own.replace("*", "")):
         return ()
     return split_path(typed[len(own) + 1 :]) if typed.startswith(f"{own}*") else None
+
+
+def tail_of_either(text: str, code: str, service_code: str) -> tuple[str, ...] | None:
+    """`tail_of`, for a gateway with one field for the code and one for the text. Either may hold all that was dialled,
+    or the text only what stood behind the code."""
+    of_text, of_code = tail_of(text, service_code), tail_of(code, service_code)
+    if not text.strip():
+        return of_code
+    if of_text is not None:
+        return of_text or of_code or ()
+    if code.strip() and of_code is not None and not text.lstrip().startswith("*"):
+        return of_code or split_path(text.strip().removesuffix("#"))
+    return None
+
+
+def operation_of(fields: Fields, name: str) -> int:
+    """SMPP's ussd_service_op, which some gateways pass on over HTTP."""
+    needed(fields, name)
+    if not _OPERATION.fullmatch(fields[name].strip()):
+        raise BadRequestError(f"{name}: must be a number of 1 to 3 digits")
+    return int(fields[name])
 
 
 def json_reply(content: Mapping[str, object], *headers: tuple[bytes, bytes]) -> Reply:

@@ -16,8 +16,10 @@ from ussd_edge.gateways.seam import BadRequestError, Gateway, HttpCall, NoSuchPa
 from ussd_edge.limits import TOKEN_CHARACTERS_MAX
 
 NAME = "hubtel"
+_SHORTCUTS = ("query", "favorite")  # they open the service like a dial, but their message need not be a code
 _TYPES = {
     "initiation": Phase.BEGIN, "response": Phase.INPUT, "release": Phase.END, "timeout": Phase.END,
+    **dict.fromkeys(_SHORTCUTS, Phase.BEGIN),
 }  # fmt: skip
 
 
@@ -27,9 +29,11 @@ def parse(call: HttpCall, service_code: str) -> Step:
     fields = json_fields(call.body, fold=True)
     phase: Phase = choice_of(fields, "type", _TYPES)
     session_id, msisdn = session_of(fields, "sessionid"), msisdn_of(fields, "mobile")
-    echo = {"SessionId": session_id}
+    kind, echo = fields["type"].strip().lower(), {"SessionId": session_id}
     if phase is Phase.END:
-        return Step(phase, session_id, msisdn, ending=fields["type"].strip().lower(), echo=echo)
+        return Step(phase, session_id, msisdn, ending=kind, echo=echo)
+    if kind in _SHORTCUTS:
+        return Step(phase, session_id, msisdn, tail=tail_of(fields.get("message", ""), service_code) or (), echo=echo)
     typed = input_of(fields, "message")
     if phase is Phase.BEGIN:
         return Step(phase, session_id, msisdn, tail=tail_of(typed[0], service_code), echo=echo)

@@ -1,19 +1,11 @@
-"""Infobip (classic): JSON posted or put to /session/{id}/start, response, end or status, one input at a time."""
+"""Infobip (classic): JSON posted or put to /session/{id}/start, response or end, one input at a time. A GET of
+/session/{id}/status asks whether the session goes on."""
 
 from __future__ import annotations
 
 import re
 
-from ussd_edge.gateways.fields import (
-    Fields,
-    input_of,
-    json_fields,
-    json_reply,
-    msisdn_of,
-    needed,
-    session_of,
-    tail_of,
-)  # fmt: skip
+from ussd_edge.gateways.fields import input_of, json_fields, json_reply, msisdn_of, session_of, tail_of_either
 from ussd_edge.gateways.seam import Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
 
 NAME = "infobip"
@@ -25,25 +17,23 @@ def parse(call: HttpCall, service_code: str) -> Step:
     if found is None:
         raise NoSuchPathError
     session_id = session_of({"session id": found[1]}, "session id")
-    fields = json_fields(call.body)
-    if found[2] in ("end", "status"):
-        msisdn = msisdn_of(fields, "msisdn") if "msisdn" in fields else ""
-        return Step(Phase.END, session_id, msisdn, ending=found[2])
+    if call.method == "GET" and found[2] != "status":
+        raise NoSuchPathError
+    fields = {} if call.method == "GET" else json_fields(call.body)
+    if found[2] == "status":
+        return Step(Phase.STATUS, session_id)
+    if found[2] == "end":
+        return Step(Phase.END, session_id, ending="end")
     msisdn = msisdn_of(fields, "msisdn")
     if found[2] == "response":
         return Step(Phase.INPUT, session_id, msisdn, input_of(fields, "text"))
-    return Step(Phase.BEGIN, session_id, msisdn, tail=_tail(fields, service_code))
-
-
-def _tail(fields: Fields, service_code: str) -> tuple[str, ...] | None:
-    """The whole dialled string is in `text`, or `text` is empty and `shortCode` names the code."""
-    if fields.get("text", "").strip():
-        return tail_of(fields["text"], service_code)
-    needed(fields, "shortCode")
-    return tail_of(fields["shortCode"], service_code)
+    tail = tail_of_either(fields.get("text", ""), fields.get("shortCode", ""), service_code)
+    return Step(Phase.BEGIN, session_id, msisdn, tail=tail)
 
 
 def render(step: Step, showing: Showing) -> Reply:
+    if step.phase is Phase.STATUS:
+        return json_reply({"sessionActive": not showing.ends, "responseExitCode": 200, "responseMessage": ""})
     if step.phase is Phase.END:
         return json_reply({"responseExitCode": 200, "responseMessage": ""})
     return json_reply(
@@ -51,4 +41,4 @@ def render(step: Step, showing: Showing) -> Reply:
     )
 
 
-GATEWAY = Gateway(NAME, frozenset({"POST", "PUT"}), parse, render)
+GATEWAY = Gateway(NAME, frozenset({"GET", "POST", "PUT"}), parse, render, asks_status=True)

@@ -1,25 +1,29 @@
-"""Korba and TxtGhana: JSON, one input at a time; `ussdServiceOp` 1 begins, 18 goes on."""
+"""Korba and TxtGhana: JSON, one input at a time; `ussdServiceOp` 1 begins, 18 goes on, 29 and above end the session."""
 
 from __future__ import annotations
 
-from ussd_edge.gateways.fields import choice_of, input_of, json_fields, json_reply, msisdn_of, session_of, tail_of
-from ussd_edge.gateways.seam import Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.gateways.fields import input_of, json_fields, json_reply, msisdn_of, operation_of, session_of, tail_of
+from ussd_edge.gateways.seam import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
 
 NAME = "korba"
-_BEGIN, _GO_ON, _ASK, _END = "1", "18", 2, 17
-_OPERATIONS = {_BEGIN: Phase.BEGIN, _GO_ON: Phase.INPUT}
+_BEGIN, _GO_ON, _ASK, _END = 1, 18, 2, 17
+_ABORTS_FROM = 29
 
 
 def parse(call: HttpCall, service_code: str) -> Step:
     if call.path:
         raise NoSuchPathError
     fields = json_fields(call.body)
-    phase: Phase = choice_of(fields, "ussdServiceOp", _OPERATIONS)
+    operation = operation_of(fields, "ussdServiceOp")
     session_id, msisdn = session_of(fields, "sessionID"), msisdn_of(fields, "msisdn")
+    if operation >= _ABORTS_FROM:
+        return Step(Phase.END, session_id, msisdn, ending="abort")
     typed = input_of(fields, "ussdString")
-    if phase is Phase.BEGIN:
-        return Step(phase, session_id, msisdn, tail=tail_of(typed[0], service_code))
-    return Step(phase, session_id, msisdn, typed)
+    if operation == _BEGIN:
+        return Step(Phase.BEGIN, session_id, msisdn, tail=tail_of(typed[0], service_code))
+    if operation == _GO_ON:
+        return Step(Phase.INPUT, session_id, msisdn, typed)
+    raise BadRequestError(f"ussdServiceOp: must be {_BEGIN}, {_GO_ON}, or {_ABORTS_FROM} and above")
 
 
 def render(step: Step, showing: Showing) -> Reply:

@@ -1,9 +1,17 @@
-"""MTN MADAPI: JSON posted to /messages/ussd/inbound, one input at a time, `messageType` tells the phases; its key comes
-in the header x-api-key."""
+"""MTN MADAPI: JSON posted to /messages/ussd/inbound, one input at a time, `messageType` tells the phases; a key, where
+one is sent, comes in the header x-api-key."""
 
 from __future__ import annotations
 
-from ussd_edge.gateways.fields import choice_of, input_of, json_fields, json_reply, msisdn_of, session_of, tail_of
+from ussd_edge.gateways.fields import (
+    choice_of,
+    input_of,
+    json_fields,
+    json_reply,
+    msisdn_of,
+    session_of,
+    tail_of_either,
+)
 from ussd_edge.gateways.seam import Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
 
 NAME = "mtn"
@@ -25,15 +33,16 @@ def parse(call: HttpCall, service_code: str) -> Step:
         return Step(phase, session_id, msisdn, ending=ending, echo=echo)
     typed = input_of(fields, "ussdString")
     if phase is Phase.BEGIN:
-        dialled = typed[0].strip() or fields.get("serviceCode", "")
-        return Step(phase, session_id, msisdn, tail=tail_of(dialled, service_code), echo=echo)
+        tail = tail_of_either(typed[0], fields.get("serviceCode", ""), service_code)
+        return Step(phase, session_id, msisdn, tail=tail, echo=echo)
     return Step(phase, session_id, msisdn, typed, echo=echo)
 
 
 def render(step: Step, showing: Showing) -> Reply:
+    """MTN's specification describes `inboundResponse` and requires `outboundResponse`: the screen is in both."""
     data = {
-        "inboundResponse": showing.text, "userInputRequired": not showing.ends,
-        "messageType": "2" if showing.ends else "1", **step.echo,
+        "inboundResponse": showing.text, "outboundResponse": showing.text, "userInputRequired": not showing.ends,
+        "messageType": 2 if showing.ends else 1, **step.echo,
     }  # fmt: skip
     return json_reply(
         {
@@ -44,5 +53,10 @@ def render(step: Step, showing: Showing) -> Reply:
 
 
 GATEWAY = Gateway(
-    NAME, frozenset({"POST"}), parse, render, presented=lambda call: call.headers.get(b"x-api-key", b"")
-)  # fmt: skip
+    NAME,
+    frozenset({"POST"}),
+    parse,
+    render,
+    presented=lambda call: call.headers.get(b"x-api-key", b""),
+    shows_certificate=True,
+)

@@ -31,4 +31,4 @@ def render(step: Step, showing: Showing) -> Reply:
     return Reply(f"{'END' if showing.ends else 'CON'} {showing.text}".encode())
 
 
-GATEWAY = Gateway(NAME, frozenset({"GET"}), parse, render, screen_septets_max=160)
+GATEWAY = Gateway(NAME, frozenset({"GET"}), parse, render, screen_septets_max=160, shows_certificate=True)

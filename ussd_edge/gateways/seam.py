@@ -28,6 +28,7 @@ class Phase(Enum):
     BEGIN = "begin"  # `tail` holds what was dialled behind the service code
     INPUT = "input"  # `inputs` holds the last one
     END = "end"  # the session is over; `ending` says how
+    STATUS = "status"  # the gateway asks whether the session goes on
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +41,7 @@ class HttpCall:
     headers: Mapping[bytes, bytes]
     body: bytes
     address: str = ""
+    certificate: bytes = b""  # the caller's, in DER
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,3 +91,5 @@ class Gateway:
     is_unique: Callable[[str], bool] = lambda session_id: False
     numbers_come_again: bool = False
     screen_septets_max: int = SCREEN_SEPTETS_MAX  # some providers carry less than the network does
+    asks_status: bool = False
+    shows_certificate: bool = False  # a network's own gateway is set up by agreement; an aggregator takes only a URL

@@ -4,12 +4,21 @@ stands for it."""
 
 from __future__ import annotations
 
-from ussd_edge.gateways.fields import input_of, json_fields, json_reply, msisdn_of, needed, session_of, tail_of
+from ussd_edge.gateways.fields import (
+    input_of,
+    json_fields,
+    json_reply,
+    msisdn_of,
+    needed,
+    operation_of,
+    session_of,
+    tail_of_either,
+)
 from ussd_edge.gateways.seam import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
 
 NAME = "smpp"
-PSSR_INDICATION, USSR_CONFIRM, USSN_CONFIRM, USER_ABORT = 1, 18, 19, 0x81
-_ENDINGS = {str(USSN_CONFIRM): "notified", str(USER_ABORT): "abort"}
+PSSR_INDICATION, USSR_CONFIRM, USSN_CONFIRM = 1, 18, 19
+_VENDORS_FROM = 32  # the standard has no abort or time-out, so vendors number their own from here
 
 
 def parse(call: HttpCall, service_code: str) -> Step:
@@ -18,15 +27,16 @@ def parse(call: HttpCall, service_code: str) -> Step:
     fields = json_fields(call.body)
     needed(fields, "op", "text", "code")
     session_id = session_of(fields, "session") if fields.get("session", "") else ""
-    msisdn, op = msisdn_of(fields, "msisdn"), fields["op"]
-    if op in _ENDINGS:
-        return Step(Phase.END, session_id, msisdn, ending=_ENDINGS[op])
-    if op == str(PSSR_INDICATION):
-        dialled = fields["text"].strip() or fields["code"]
-        return Step(Phase.BEGIN, session_id, msisdn, tail=tail_of(dialled, service_code))
-    if op == str(USSR_CONFIRM):
+    msisdn, op = msisdn_of(fields, "msisdn"), operation_of(fields, "op")
+    if op == USSN_CONFIRM or op >= _VENDORS_FROM:
+        return Step(Phase.END, session_id, msisdn, ending="notified" if op == USSN_CONFIRM else "abort")
+    if op == PSSR_INDICATION:
+        return Step(Phase.BEGIN, session_id, msisdn, tail=tail_of_either(fields["text"], fields["code"], service_code))
+    if op == USSR_CONFIRM:
         return Step(Phase.INPUT, session_id, msisdn, input_of(fields, "text"))
-    raise BadRequestError(f"op: must be one of {PSSR_INDICATION}, {USSR_CONFIRM}, {USSN_CONFIRM}, {USER_ABORT}")
+    raise BadRequestError(
+        f"op: must be {PSSR_INDICATION}, {USSR_CONFIRM}, {USSN_CONFIRM}, or {_VENDORS_FROM} and above"
+    )
 
 
 def render(step: Step, showing: Showing) -> Reply:

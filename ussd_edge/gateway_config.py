@@ -1,0 +1,103 @@
+"""A gateway's table in the edge's configuration, and whether its provider can meet the guards that it names."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from ipaddress import ip_network
+from typing import Annotated, Any
+
+from msgspec import Meta
+
+from kibubu_process.addresses import is_loopback, is_within
+from kibubu_process.config import ConfigError, Table
+from kibubu_process.settings import Networks, OptionalPath, Text, between, secret_in
+from ussd_edge.app import GatewaySettings
+from ussd_edge.gateways import GATEWAYS
+from ussd_edge.guard import Access
+from ussd_edge.https import ClientIdentity, issuers_in
+from ussd_edge.limits import (
+    ANSWER_MS_LEAST,
+    ANSWER_MS_MAX,
+    ANSWER_MS_MOST,
+    GATEWAY_STEPS_PER_SECOND_MAX,
+    SCREEN_SEPTETS_MIN,
+)
+from ussd_edge.septets import SCREEN_SEPTETS_MAX
+
+Rate = Annotated[int, between(1, 1_000_000)]
+_ScreenSize = Annotated[int, between(SCREEN_SEPTETS_MIN, SCREEN_SEPTETS_MAX)]
+
+
+class GatewayTable(Table, frozen=True, forbid_unknown_fields=True):
+    secret_file: Annotated[
+        OptionalPath, "holds the secret of every call: in its path, `/ussd/NAME/SECRET`, or a header"
+    ] = None
+    hmac_key_file: Annotated[OptionalPath, "holds the key with which a proxy of yours signs every call"] = None
+    allow: Annotated[Networks, 'where its calls may come from, as `["203.0.113.0/24"]`'] = ()
+    client_ca_file: Annotated[OptionalPath, "the authorities (PEM) that directly issue its certificate"] = None
+    client_name: Annotated[Text, "the common name or a DNS name in that certificate"] = ""
+    open: Annotated[
+        Any,  # whatever is not `true` leaves it closed
+        Meta(title="true or false"),
+        "anybody may call; a gateway has either this, or one or more of the guards above",
+    ] = False
+    steps_per_second_max: Annotated[Rate, "of all its phones together"] = GATEWAY_STEPS_PER_SECOND_MAX
+    answer_ms_max: Annotated[
+        int, between(ANSWER_MS_LEAST, ANSWER_MS_MOST), "how long this gateway waits for an answer"
+    ] = ANSWER_MS_MAX
+    screen_septets_max: Annotated[
+        _ScreenSize | None,
+        Meta(title=f"{SCREEN_SEPTETS_MIN} to {SCREEN_SEPTETS_MAX}"),
+        "characters on a screen; without it, [the provider's own](ussd.md#gateways)",
+    ] = None
+
+
+def gateway_settings(name: str, table: GatewayTable) -> GatewaySettings:
+    """Raises ConfigError."""
+    key = f"gateways.{name}"
+    if name not in GATEWAYS:
+        raise ConfigError(f"{key}: is none of {', '.join(GATEWAYS)}")
+    access = Access(
+        secret=secret_in(table.secret_file, f"{key}.secret_file"),
+        hmac_key=secret_in(table.hmac_key_file, f"{key}.hmac_key_file"),
+        networks=tuple(map(ip_network, table.allow)) or None,
+        client=_client(key, table),
+    )
+    is_open, is_guarded = table.open is True, access != Access()
+    if is_open == is_guarded:
+        raise ConfigError(
+            f"{key}: needs secret_file, hmac_key_file, allow or client_ca_file, or open = true and none of them"
+        )
+    return GatewaySettings(access, table.steps_per_second_max, table.answer_ms_max, table.screen_septets_max)
+
+
+def _client(key: str, table: GatewayTable) -> ClientIdentity | None:
+    if (table.client_ca_file is None) != (not table.client_name):
+        raise ConfigError(f"{key}: needs both client_ca_file and client_name, or neither")
+    if table.client_ca_file is None:
+        return None
+    try:
+        return ClientIdentity(issuers_in(table.client_ca_file), table.client_name)
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"{key}.client_ca_file: {table.client_ca_file}: must hold certificates in PEM") from error
+
+
+def unmet_without_proxy(name: str, access: Access, listen_host: str) -> Iterator[str]:
+    """Why the provider itself could never pass these guards, each time with the way out."""
+    key = f"gateways.{name}"
+    way_out = (
+        f"use secret_file with the callback /ussd/{name}/SECRET, or allow; "
+        "if a proxy of yours does it, name that in trusted_proxies"
+    )
+    if access.hmac_key:
+        yield f"{key}.hmac_key_file: {name} does not sign its calls; {way_out}"
+    if access.client is not None and not GATEWAYS[name].shows_certificate:
+        yield f"{key}.client_ca_file: {name} shows no certificate; {way_out}"
+    if access.secret.decode(errors="ignore").encode() != access.secret:
+        yield f"{key}.secret_file: must hold text, to stand in a callback; make one with `openssl rand -hex 24`"
+    networks = access.networks
+    if networks and is_loopback(listen_host) and not any(is_within(networks, own) for own in ("127.0.0.1", "::1")):
+        yield (
+            f"NOBODY CAN CALL AS {name}: only this machine reaches listen.http, and {key}.allow does "
+            'not have it. If a proxy here passes the calls on, say trusted_proxies = ["127.0.0.1"]'
+        )
