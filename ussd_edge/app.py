@@ -160,7 +160,8 @@ class UssdApp:
                 await respond(send, 413, f"body: at most {BODY_BYTES_MAX} bytes".encode())
             else:
                 address = caller_address(scope, self._settings.trusted_proxies)
-                await self._call(gateway, http_call(scope, slash + rest, body, address), send)
+                call = http_call(scope, slash + rest, body, address, self._settings.currency)
+                await self._call(gateway, call, send)
 
     async def _call(self, gateway: Gateway, call: HttpCall, send: Send) -> None:
         try:

@@ -14,10 +14,10 @@ Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 
 
-def http_call(scope: Message, path: str, body: bytes, address: str) -> HttpCall:
+def http_call(scope: Message, path: str, body: bytes, address: str, currency: str) -> HttpCall:
     query, headers = bytes(scope["query_string"]), _first_of_each(scope["headers"])
     certificate = scope.get("state", {}).get(CLIENT_CERTIFICATE, b"")
-    return HttpCall(scope["method"], path, query, headers, body, address, certificate)
+    return HttpCall(scope["method"], path, query, headers, body, address, certificate, currency)
 
 
 def _first_of_each(headers: Any) -> dict[bytes, bytes]:

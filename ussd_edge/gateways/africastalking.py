@@ -15,21 +15,21 @@ _ENDINGS = {"success": "success", "incomplete": "incomplete", "failed": "failed"
 
 def parse(call: HttpCall, service_code: str) -> Step:
     if call.path == "/events":
-        return _event(call.body)
+        return _event(call)
     if call.path:
         raise NoSuchPathError
     form = form_fields(call.body)
     needed(form, "sessionId", "serviceCode", "phoneNumber", "text")
-    session_id, msisdn = session_of(form, "sessionId"), msisdn_of(form, "phoneNumber")
+    session_id, msisdn = session_of(form, "sessionId"), msisdn_of(form, "phoneNumber", call.currency)
     tail = () if form["serviceCode"] == service_code else None
     return Step(Phase.PATH, session_id, msisdn, split_path(form["text"]), tail)
 
 
-def _event(body: bytes) -> Step:
+def _event(call: HttpCall) -> Step:
     """Cost, hops and the last screen are in it too; of interest here is only how the session ended."""
-    form = form_fields(body)
+    form = form_fields(call.body)
     ending = choice_of(form, "status", _ENDINGS)
-    return Step(Phase.END, session_of(form, "sessionId"), msisdn_of(form, "phoneNumber"), ending=ending)
+    return Step(Phase.END, session_of(form, "sessionId"), msisdn_of(form, "phoneNumber", call.currency), ending=ending)
 
 
 def render(step: Step, showing: Showing) -> Reply:

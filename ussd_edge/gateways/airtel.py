@@ -13,7 +13,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     if call.path:
         raise NoSuchPathError
     query = query_fields(call.query, fold=True)  # SessionID in one document, sessionid on the wire
-    session_id, msisdn = session_of(query, "sessionid"), msisdn_of(query, "msisdn")
+    session_id, msisdn = session_of(query, "sessionid"), msisdn_of(query, "msisdn", call.currency)
     if "clean" in query:
         return Step(Phase.END, session_id, msisdn, ending="clean")
     typed = input_of(query, "input")

@@ -12,7 +12,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     if call.path:
         raise NoSuchPathError
     fields = json_fields(call.body)
-    session_id, msisdn = session_of(fields, "sessionID"), msisdn_of(fields, "msisdn")
+    session_id, msisdn = session_of(fields, "sessionID"), msisdn_of(fields, "msisdn", call.currency)
     typed = input_of(fields, "userData")
     echo = {"sessionID": session_id, "userID": fields.get("userID", ""), "msisdn": fields["msisdn"]}
     if truth_of(fields, "newSession"):

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import parse_qsl
 
+from kibubu_client.phones import normalised
 from ussd_edge.gateways.seam import BadRequestError, Reply
 from ussd_edge.limits import FIELDS_MAX, QUERY_BYTES_MAX, SESSION_ID_CHARACTERS_MAX, TEXT_CHARACTERS_MAX
 
@@ -89,12 +90,15 @@ def session_of(fields: Fields, name: str) -> str:
     return value
 
 
-def msisdn_of(fields: Fields, name: str) -> str:
-    """A + that was not escaped arrives as a space."""
+def msisdn_of(fields: Fields, name: str, currency: str) -> str:
+    """E.164 digits. A + that was not escaped arrives as a space. What is no known mobile number passes in its
+    international form, for sandboxes dial from such numbers and new ranges come before the library's data."""
     needed(fields, name)
     value = fields[name].strip()
+    if currency and (msisdn := normalised(value, currency)):
+        return msisdn
     if not _PHONE.fullmatch(value):
-        raise BadRequestError(f"{name}: must be an international number of 9 to 15 digits")
+        raise BadRequestError(f"{name}: must be a mobile number, or an international number of 9 to 15 digits")
     return value.lstrip("+")
 
 

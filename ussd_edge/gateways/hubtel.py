@@ -28,7 +28,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
         raise NoSuchPathError
     fields = json_fields(call.body, fold=True)
     phase: Phase = choice_of(fields, "type", _TYPES)
-    session_id, msisdn = session_of(fields, "sessionid"), msisdn_of(fields, "mobile")
+    session_id, msisdn = session_of(fields, "sessionid"), msisdn_of(fields, "mobile", call.currency)
     kind, echo = fields["type"].strip().lower(), {"SessionId": session_id}
     if phase is Phase.END:
         return Step(phase, session_id, msisdn, ending=kind, echo=echo)

@@ -24,7 +24,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
         return Step(Phase.STATUS, session_id)
     if found[2] == "end":
         return Step(Phase.END, session_id, ending="end")
-    msisdn = msisdn_of(fields, "msisdn")
+    msisdn = msisdn_of(fields, "msisdn", call.currency)
     if found[2] == "response":
         return Step(Phase.INPUT, session_id, msisdn, input_of(fields, "text"))
     tail = tail_of_either(fields.get("text", ""), fields.get("shortCode", ""), service_code)

@@ -15,7 +15,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
         raise NoSuchPathError
     fields = json_fields(call.body)
     operation = operation_of(fields, "ussdServiceOp")
-    session_id, msisdn = session_of(fields, "sessionID"), msisdn_of(fields, "msisdn")
+    session_id, msisdn = session_of(fields, "sessionID"), msisdn_of(fields, "msisdn", call.currency)
     if operation >= _ABORTS_FROM:
         return Step(Phase.END, session_id, msisdn, ending="abort")
     typed = input_of(fields, "ussdString")

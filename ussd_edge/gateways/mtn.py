@@ -27,7 +27,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
         raise NoSuchPathError
     fields = json_fields(call.body)
     phase, ending = choice_of(fields, "messageType", _TYPES)
-    session_id, msisdn = session_of(fields, "sessionId"), msisdn_of(fields, "msisdn")
+    session_id, msisdn = session_of(fields, "sessionId"), msisdn_of(fields, "msisdn", call.currency)
     echo = {"serviceCode": fields.get("serviceCode", ""), "msisdn": fields["msisdn"]}
     if phase is Phase.END:
         return Step(phase, session_id, msisdn, ending=ending, echo=echo)

@@ -13,7 +13,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     if call.path:
         raise NoSuchPathError
     fields = json_fields(call.body, fold=True)
-    msisdn = msisdn_of(fields, "msisdn")
+    msisdn = msisdn_of(fields, "msisdn", call.currency)
     session_id = session_of(fields, "sessionid") if fields.get("sessionid", "").strip() else ""
     typed = input_of(fields, "userdata")
     echo = {"USERID": fields.get("userid", ""), "MSISDN": fields["msisdn"]}

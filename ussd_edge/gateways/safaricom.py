@@ -15,7 +15,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     query = query_fields(call.query)
     needed(query, "ORIG", "DEST", "SESSION_ID", "USSD_PARAMS")
     inputs = _inputs(query["DEST"].strip(), query["USSD_PARAMS"], service_code)
-    session_id, msisdn = session_of(query, "SESSION_ID"), msisdn_of(query, "ORIG")
+    session_id, msisdn = session_of(query, "SESSION_ID"), msisdn_of(query, "ORIG", call.currency)
     return Step(Phase.PATH, session_id, msisdn, inputs or (), () if inputs is not None else None)
 
 

@@ -42,6 +42,7 @@ class HttpCall:
     body: bytes
     address: str = ""
     certificate: bytes = b""  # the caller's, in DER
+    currency: str = ""  # in whose country a national number is read; "" = only international ones
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,7 +27,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     fields = json_fields(call.body)
     needed(fields, "op", "text", "code")
     session_id = session_of(fields, "session") if fields.get("session", "") else ""
-    msisdn, op = msisdn_of(fields, "msisdn"), operation_of(fields, "op")
+    msisdn, op = msisdn_of(fields, "msisdn", call.currency), operation_of(fields, "op")
     if op == USSN_CONFIRM or op >= _VENDORS_FROM:
         return Step(Phase.END, session_id, msisdn, ending="notified" if op == USSN_CONFIRM else "abort")
     if op == PSSR_INDICATION:

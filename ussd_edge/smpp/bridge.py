@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import logging
+import time
 
 import httpx
 from prometheus_client import CollectorRegistry, Counter, Gauge
+from smpplib import consts
 
 from ussd_edge.gateways.seam import SECRET_HEADER
 from ussd_edge.smpp import ussd
 from ussd_edge.smpp.connection import LinkError
-from ussd_edge.smpp.link import SmppLink
-from ussd_edge.smpp.ussd import Answer, Delivered, LinkSettings
+from ussd_edge.smpp.link import NotBoundError, SmppLink
+from ussd_edge.smpp.ussd import IN_FLIGHT_MAX, Answer, Delivered, LinkSettings
 
-IN_FLIGHT_MAX = 500  # beyond it a step is dropped: its phone shows the network's own time-out
 EDGE_TIMEOUT_S = 10.0
+SCREEN_S_MAX = 10.0  # for handing a screen to the centre: after that the network has given up on it
+THROTTLED_PAUSE_S = 0.5
+_TOO_FAST = (consts.SMPP_ESME_RTHROTTLED, consts.SMPP_ESME_RMSGQFUL)
 _log = logging.getLogger("kibubu.smpp")
 
 
@@ -40,6 +45,8 @@ class Bridge:
             limits=httpx.Limits(max_connections=IN_FLIGHT_MAX),
         )  # fmt: skip
         self._tasks: set[asyncio.Task[None]] = set()
+        self._window = asyncio.Semaphore(settings.window)
+        self._paused_until_s = 0.0
         self._link = SmppLink(settings, lambda pdu: self._take(ussd.delivered(pdu, settings.session_field)))
         metrics.bound.set_function(lambda: self._link.is_bound)
         metrics.last_contact.set_function(self._link.last_contact_s)
@@ -80,12 +87,26 @@ class Bridge:
         elif answer["silent"]:
             self._metrics.steps.labels("ended").inc()
         else:
-            self._answer(Answer(delivered, answer["text"], bool(answer["ends"])))
+            is_shown = await self._show(Answer(delivered, answer["text"], bool(answer["ends"])))
+            self._metrics.steps.labels("answered" if is_shown else "lost").inc()
 
-    def _answer(self, answer: Answer) -> None:
+    async def _show(self, answer: Answer) -> bool:
+        """Sends a screen again only if it surely was not taken: shown twice, it would be answered twice."""
+        fields = ussd.submitted(answer, self._settings)
+        with contextlib.suppress(LinkError, TimeoutError):
+            async with asyncio.timeout(SCREEN_S_MAX), self._window:
+                while (status := await self._submit(fields)) in (*_TOO_FAST, consts.SMPP_ESME_RINVBNDSTS):
+                    pass
+                return not status
+        return False
+
+    async def _submit(self, fields: dict[str, object]) -> int:
+        """The centre's status. "Too fast" is about the account, so all screens pause."""
+        await asyncio.sleep(max(0.0, self._paused_until_s - time.monotonic()))
         try:
-            self._link.post(**ussd.submitted(answer, self._settings))
-        except LinkError:
-            self._metrics.steps.labels("lost").inc()  # as a phone that hung up loses it
-        else:
-            self._metrics.steps.labels("answered").inc()
+            status = (await self._link.submit(**fields)).status
+        except NotBoundError:
+            return int(consts.SMPP_ESME_RINVBNDSTS)
+        if status in _TOO_FAST:
+            self._paused_until_s = time.monotonic() + THROTTLED_PAUSE_S
+        return status

@@ -19,7 +19,7 @@ from kibubu_process.settings import (
     one_of,
     secret_in,
 )
-from ussd_edge.smpp.ussd import PSSR_RESPONSE, LinkSettings
+from ussd_edge.smpp.ussd import IN_FLIGHT_MAX, PSSR_RESPONSE, LinkSettings
 
 SESSION_FIELDS = ("user_message_reference", "its_session_info", "none")
 
@@ -40,6 +40,7 @@ class Centre(Table, frozen=True):
     system_type: Annotated[Text, "where the centre asks for one, such as USSD"] = ""
     session_field: Annotated[str, one_of(SESSION_FIELDS), "in which the centre names a session"] = SESSION_FIELDS[0]
     end_op: Annotated[int, between(1, 255), "ends a session; 23 for centres that write 17 as hex"] = PSSR_RESPONSE
+    window: Annotated[int, between(1, IN_FLIGHT_MAX), "screens sent and not yet acknowledged"] = IN_FLIGHT_MAX
 
 
 class BridgeFile(Table, frozen=True):
@@ -77,4 +78,5 @@ def _link(centre: Centre) -> LinkSettings:
         system_type=centre.system_type,
         session_field="" if centre.session_field == "none" else centre.session_field,
         end_op=centre.end_op,
+        window=centre.window,
     )

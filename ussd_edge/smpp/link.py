@@ -58,10 +58,6 @@ class SmppLink:
             self._binding = asyncio.create_task(self._stay_bound())
         return self._binding
 
-    def post(self, **fields: object) -> None:
-        """A submit_sm that goes now or never, and whose answer nobody waits for. Raises LinkError."""
-        self._connection().post("submit_sm", **fields)
-
     async def submit(self, **fields: object) -> Response:
         """Without a connection it waits for the next bind and does not hasten it, for centres lock out who binds too
         often. Raises LinkError."""

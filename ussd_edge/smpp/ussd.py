@@ -11,6 +11,7 @@ from ussd_edge.smpp.link import Login
 
 USSR_REQUEST, PSSR_RESPONSE, USER_ABORT = 2, 17, 0x81
 MESSAGE_BYTES_MAX = 254
+IN_FLIGHT_MAX = 500  # beyond it a step is dropped: its phone shows the network's own time-out
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +21,7 @@ class LinkSettings(Login):
 
     session_field: str = "user_message_reference"
     end_op: int = PSSR_RESPONSE
+    window: int = IN_FLIGHT_MAX  # screens that the centre has not acknowledged yet
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,15 +63,15 @@ def encoded(text: str) -> tuple[bytes, int]:
 
 
 def delivered(pdu: Any, session_field: str) -> Delivered:
-    """A deliver_sm, which is of USSD only if it has a ussd_service_op; 0 = it has none."""
-    raw = bytes(pdu.short_message or b"")
+    """A deliver_sm, which is of USSD only if it has a ussd_service_op or ends a session; else `op` is 0."""
+    raw = bytes(pdu.short_message or pdu.message_payload or b"")
     text = raw.decode("utf-16-be" if pdu.data_coding == consts.SMPP_ENCODING_ISO10646 else "ascii", "replace")
     session = getattr(pdu, session_field, None) if session_field else None
     op, unit = int(pdu.ussd_service_op or 0), 0
     if session is not None and session_field == "its_session_info":
         session, rest = divmod(session, 1 << 8)
         unit, is_over = divmod(rest, 2)
-        op = USER_ABORT if op and is_over else op
+        op = USER_ABORT if is_over else op
     return Delivered(_text(pdu.source_addr).lstrip("+"), _text(pdu.destination_addr), op, session, text, unit)
 
 

@@ -10,7 +10,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.ussd_edge.edge import PAYER, PIN, Node, running_edge
-from tests.ussd_edge.wires import CODE, Hubtel, Infobip, Korba, Mtn
+from tests.ussd_edge.wires import CODE, WIRES, Hubtel, Infobip, Korba, Mtn
 from ussd_edge.gateways.fields import tail_of_either
 
 
@@ -74,3 +74,18 @@ async def test_operations_that_end_a_session(edge: httpx.AsyncClient, registry: 
 
 async def test_korbas_29_is_an_operation_and_no_count_of_steps(edge: httpx.AsyncClient) -> None:
     assert (await Korba().journey(edge, *["1", "0"] * 14, "1", "0712000002", "500", PIN)).text.startswith("Sent")
+
+
+async def test_a_caller_is_the_same_however_the_number_is_written(edge: httpx.AsyncClient, node: Node) -> None:
+    wires = [wire for wire in WIRES if wire.name != "africastalking"]  # which always writes a plus
+    for wire in wires:
+        phone = wire(msisdn="0712000001")
+        await phone.dial(edge)
+        for phone.msisdn, text in (
+            ("712000001", "1"),
+            ("+254 712 000001", "0712000002"),
+            (PAYER, "500"),
+            (f"00{PAYER}", PIN),
+        ):
+            await phone.type(edge, text)
+    assert [payment.payer_msisdn for payment in node.paid] == [PAYER] * len(wires)

@@ -14,6 +14,7 @@ class Centre(MessageCentre):
     submitted: asyncio.Queue[Submitted] = field(default_factory=asyncio.Queue)
     acknowledged: asyncio.Queue[int] = field(default_factory=asyncio.Queue)  # sequence numbers of deliver_sm
     is_bound: asyncio.Event = field(default_factory=asyncio.Event)
+    statuses: list[int] = field(default_factory=list)  # for the next submit_sm, instead of taking them
     _writer: asyncio.StreamWriter | None = None
     _sequence: int = 0
 
@@ -45,5 +46,7 @@ class Centre(MessageCentre):
             self.acknowledged.put_nowait(sequence)
 
     def submit(self, submitted: Submitted) -> tuple[int, bytes]:
+        if self.statuses:
+            return self.statuses.pop(0), b""
         self.submitted.put_nowait(submitted)
         return OK, b"id\0"

@@ -17,7 +17,7 @@ from cluster.setup.certificates import tls_paths
 from kibubu_client import Client, TlsFiles
 from kibubu_process.config import ConfigError
 from tests.ussd_edge.edge import KEY, PIN, Node, running_node
-from tests.ussd_edge.message_centre import MESSAGE_REFERENCE, SESSION_INFO, Submitted
+from tests.ussd_edge.message_centre import HANGS_UP, MESSAGE_REFERENCE, SESSION_INFO, SILENT, Submitted
 from tests.ussd_edge.phone import HOME
 from tests.ussd_edge.smpp.centre import Centre
 from tests.ussd_edge.wires import CODE
@@ -25,7 +25,7 @@ from ussd_edge.app import EdgeSettings, GatewaySettings, UssdApp
 from ussd_edge.guard import Access
 from ussd_edge.smpp.bridge import Bridge, BridgeMetrics
 from ussd_edge.smpp.config import load_config
-from ussd_edge.smpp.ussd import LinkSettings, encoded
+from ussd_edge.smpp.ussd import Answer, Delivered, LinkSettings, encoded
 from ussd_edge.store import EmbeddedStore
 
 BEGIN, INPUT, ABORT = 1, 18, 0x81
@@ -123,10 +123,11 @@ async def test_a_centre_that_counts_the_units_of_a_dialogue(world: World) -> Non
         assert len(world.node.paid) == 1
 
 
-async def test_a_phone_that_hangs_up_in_its_session_info_gets_no_answer(world: World) -> None:
+@pytest.mark.parametrize("op", [INPUT, 0], ids=["with an operation", "without"])
+async def test_a_phone_that_hangs_up_in_its_session_info_gets_no_answer(world: World, op: int) -> None:
     async with world.bridge(session_field="its_session_info"):
         await world.say(BEGIN, "*384*100#", session=0x5A00, tag=SESSION_INFO)
-        await world.centre.deliver(INPUT, "", more={SESSION_INFO: b"\x5a\x03"})
+        await world.centre.deliver(op, "", more={SESSION_INFO: b"\x5a\x03"})
         while not world.count("ended"):
             await asyncio.sleep(0.01)
         assert (await world.say(BEGIN, "*384*100#", session=0x5A00, tag=SESSION_INFO)).message.decode() == HOME
@@ -159,6 +160,50 @@ async def test_it_binds_anew_when_the_centre_is_gone(world: World) -> None:
         assert world.centre.binds >= 3
 
 
+@pytest.mark.parametrize(
+    ("status", "binds", "outcome"),
+    [(0x58, 1, "answered"), (0x14, 1, "answered"), (0x04, 2, "answered"), (0x0B, 1, "lost"), (HANGS_UP, 1, "lost")],
+    ids=["throttled", "queue full", "not bound", "no such phone", "unknown"],
+)
+async def test_a_screen_is_sent_again_only_after_a_refusal_that_passes(
+    world: World, monkeypatch: pytest.MonkeyPatch, status: int, binds: int, outcome: str
+) -> None:
+    monkeypatch.setattr("ussd_edge.smpp.bridge.THROTTLED_PAUSE_S", 0)
+    monkeypatch.setattr("ussd_edge.smpp.link.PAUSE_S_MIN", 0)
+    world.centre.statuses = [status]
+    async with world.bridge():
+        await world.centre.is_bound.wait()
+        await world.centre.deliver(BEGIN, CODE, more={})
+        while not world.count("answered") + world.count("lost"):
+            await asyncio.sleep(0.01)
+    assert (world.count(outcome), world.centre.submitted.qsize()) == (1, outcome == "answered")
+    assert world.centre.binds >= binds
+
+
+@pytest.mark.parametrize(("window", "shown"), [(1, 0), (2, 1)])
+async def test_a_screen_waits_for_room_in_the_window(world: World, window: int, shown: int) -> None:
+    async with world.bridge(window=window) as bridge:
+        await world.say(BEGIN, CODE)
+        while not world.count("answered"):
+            await asyncio.sleep(0.01)
+        world.centre.statuses = [SILENT]
+        answer = Answer(Delivered("254712000001", "384", INPUT, 7, ""), "a screen", ends=False)
+        showing = [asyncio.ensure_future(bridge._show(answer)) for _ in range(2)]
+        while world.centre.statuses:
+            await asyncio.sleep(0.01)
+        await bridge._link._connection().ask("enquire_link")  # so the centre has read all that was sent
+        assert world.centre.submitted.qsize() == shown
+        showing[0].cancel()
+        assert await showing[1]
+
+
+async def test_an_input_may_come_as_message_payload(world: World) -> None:
+    async with world.bridge():
+        await world.say(BEGIN, CODE)
+        await world.centre.deliver(INPUT, "", more={MESSAGE_REFERENCE: b"\x00\x07", 0x0424: b"1"})
+        assert b"Enter phone number" in (await world.centre.submitted.get()).message
+
+
 def test_a_text_that_no_gsm_phone_has_goes_as_ucs_2() -> None:
     assert encoded("Fee €5") == (b"Fee \x1be5", 0)
     assert encoded("ẹ") == (b"\x1e\xb9", 8)
@@ -185,6 +230,8 @@ password_file = "smpp.secret"
         ('address = "10.1.0.1:2775"', 'address = "10.1.0.1"', "centre.address: must be host:port"),
         ("[centre]", '[centre]\nsession_field = "x"', "centre.session_field: must be one of"),
         ("[centre]", "[centre]\nend_op = 256", "centre.end_op: must be 1 to 255"),
+        ("[centre]", "[centre]\nwindow = 500", ""),
+        ("[centre]", "[centre]\nwindow = 501", "centre.window: must be 1 to 500"),
         ("smpp.secret", "none", "centre.password_file"),
         ('url = "http', 'url = "ftp', "edge.url: must be a URL that begins with http://"),
         ('[edge]\nurl = "http://127.0.0.1:2/ussd/smpp"', "edge = 5", "edge.url"),

@@ -39,7 +39,7 @@ async def test_status_4_binds_again_also_where_nobody_waits_for_the_answer(ends:
     centre, link = ends
     line = await centre.bound()
     assert await line.is_idle()
-    link.post(short_message=b"a screen")
+    link._connection().post("submit_sm", short_message=b"a screen")
     line.write(SUBMIT | RESPONSE, await line.read(SUBMIT), status=4)
     assert await (await centre.bound()).is_idle()
 
@@ -89,7 +89,7 @@ async def test_no_more_waits_unsent_than_the_maximum(ends: Ends, monkeypatch: py
     monkeypatch.setattr("ussd_edge.smpp.connection.UNSENT_BYTES_MAX", 33 + 100)  # an empty submit_sm has 33
     centre, link = ends
     assert await (await centre.bound()).is_idle()
-    link.post(short_message=b"x" * 100)
+    link._connection().post("submit_sm", short_message=b"x" * 100)
     with pytest.raises(LinkError):
-        link.post(short_message=b"x" * 101)
+        link._connection().post("submit_sm", short_message=b"x" * 101)
     assert await (await centre.bound()).is_idle()
