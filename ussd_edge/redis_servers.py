@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 from urllib.parse import urlsplit
 
-from redis.asyncio import ConnectionPool, Redis
+from redis.asyncio import BlockingConnectionPool, Redis
 from redis.asyncio.cluster import ClusterNode, RedisCluster
 from redis.asyncio.connection import parse_url
 from redis.asyncio.retry import Retry
@@ -55,7 +55,7 @@ def servers_at(url: str, replication: Replication | None) -> Servers:
 
 
 def _client(url: str, **instead: Any) -> Redis:
-    return Redis.from_pool(ConnectionPool(**{**_OPTIONS, **parse_url(url), **instead}))
+    return Redis.from_pool(BlockingConnectionPool(**{**_OPTIONS, **parse_url(url), **instead}))
 
 
 class _OneAddress:

@@ -67,7 +67,8 @@ class Connection:
     async def ask(self, name: str, **fields: object) -> Response:
         """Many may wait at once, and the centre may answer in any order. Raises LinkError."""
         pdus_read, sequence = self._pdus_read, self.post(name, **fields)
-        awaited = self._awaited[sequence] = asyncio.get_running_loop().create_future()
+        awaited: asyncio.Future[Response | None] = asyncio.get_running_loop().create_future()
+        self._awaited[sequence] = awaited
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 response = await awaited
