@@ -47,4 +47,4 @@ async def test_screen_charge_and_sms_agree(uganda: Streets) -> None:
     told = [sms.text for event in page.events for sms in texts_of(event, load_sentences(), Style())]
     assert "Confirmed. USh5,000 sent to Mukasa 0772000002 on " in told[-2]
     assert "New Kibubu balance is USh94,943. Transaction cost, USh57." in told[-2]
-    assert "You have received USh5,000 from Nakato +256772000001" in told[-1]
+    assert "You have received USh5,000 from Nakato 0772000001" in told[-1]

@@ -71,7 +71,7 @@ class Connection:
         self._awaited[sequence] = awaited
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                response = await awaited
+                response: Response | None = await awaited
         except TimeoutError as error:
             if self._pdus_read == pdus_read:  # to end a connection that lives would lose the others' answers too
                 self._writer.transport.abort()
