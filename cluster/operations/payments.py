@@ -49,7 +49,7 @@ def payment_of(
     original: str, to: str,
 ) -> payments_pb2.Payment:  # fmt: skip
     """Raises CallError and AccountNameError."""
-    handle = handle_of(payer)
+    handle = handle_of(payer, currency)
     payment = _P.Payment(
         payment_id=payment_id, kind=KINDS[kind], payee=payee, amount_minor=amount_minor, currency=currency,
         reference=reference, payee_currency=to,
