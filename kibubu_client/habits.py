@@ -10,6 +10,7 @@ from kibubu.payments.v1 import payments_pb2 as p
 from kibubu_client.batching import DueBatcher
 from kibubu_client.calls import Calls
 from kibubu_client.channels import TlsFiles
+from kibubu_client.errors import NotAppliedError
 from kibubu_client.payments import PAYMENTS_IN_CALL_MAX, READ_CALLS_IN_FLIGHT_MAX
 
 HABITS_IN_CALL_MAX = 64
@@ -40,7 +41,10 @@ class HabitCalls(Calls):
 
     async def habits(self, msisdn: str, currency: str, as_of_ns: int = 0) -> p.Habits:
         query = p.HabitsQuery(msisdn=msisdn, currency=currency, as_of_ns=as_of_ns)
-        return await self._habits.submit(query, time.monotonic() + self._deadline_s)
+        habits = await self._habits.submit(query, time.monotonic() + self._deadline_s)
+        if habits.is_busy:
+            raise NotAppliedError("the leader is busy with payments; nothing was read")
+        return habits
 
     async def _send_habits(self, queries: list[p.HabitsQuery], left_s: float) -> list[p.Habits]:
         return list((await self._payment("GetHabits", p.GetHabitsRequest(queries=queries), left_s)).habits)

@@ -57,6 +57,7 @@ VOUCHERS_SHOWN_MAX = 10
 LAST_PAYEES_MAX = 3
 SAVED_BILLERS_MAX = 8
 HABITS_IN_CALL_MAX = 64
+HABITS_SHARE, HABITS_BURST_S = 0.1, 0.25  # of the leader's time while payments wait; and how far ahead of it
 REPEAT_WINDOW_S, REPEAT_WINDOW_S_MAX = 300, 3_600  # the same payment within it is a repeat; at most, by a rule
 REPEAT_WALK_MAX = 1_000  # transfers of the quieter side that are looked at for it
 FEED_WALK_MAX = 12  # transfers of a payer since an event, up to which the event tells what was left of the day

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import TypeVar
 
@@ -21,6 +22,7 @@ from node.ledger.state import LedgerState
 from node.ledger.statuses import PaymentStatus
 from node.storage.books import closings
 from node.storage.books.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
+from node.storage.books.debits import Step, steps_in
 from node.storage.books.held_chains import HeldChain, held_chain_in
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.memtable import Memtable
@@ -260,6 +262,14 @@ class LedgerReader:
             stored = self._stored(reference)
             yield stored
             reference = self._previous(stored, account_number)
+
+    def debits(self, account_number: int, reference: int, count: int) -> Iterator[Step]:
+        """What the account paid or reserved among so many of its transfers from this one on, newest first."""
+        while reference and count > 0:
+            steps = self._copied(reference, partial(steps_in, account_number, count))
+            yield from (step for step in steps if step.payee)
+            reference = steps[-1].previous if steps else self._previous(self._stored(reference), account_number)
+            count -= len(steps) or 1
 
     def behind(self, reference: int, account_number: int) -> int:
         """The account's previous transfer, 0 = none. Raises UnknownReferenceError for another account's transfer."""

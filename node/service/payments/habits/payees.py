@@ -9,6 +9,7 @@ from itertools import islice
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger import layout
+from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind
 from node.ledger.tiers import NS
@@ -37,16 +38,14 @@ class Payees:
 
     def habits(self) -> payments_pb2.Habits:
         habits = payments_pb2.Habits(billers=self._billers())
-        for payment in filter(None, map(self._offered, self._newest_to_each())):
+        lists = {payments_pb2.PAYMENT_KIND_SEND_MONEY: habits.payees, payments_pb2.PAYMENT_KIND_PAY_TILL: habits.tills}
+        for payment in filter(None, map(self._offered, self._newest_to_each(habits))):
             if not habits.HasField("last"):
                 habits.last.CopyFrom(payment)
-            if payment.kind == payments_pb2.PAYMENT_KIND_SEND_MONEY:
-                habits.payees.append(payment)
-            elif payment.kind == payments_pb2.PAYMENT_KIND_PAY_TILL and len(habits.tills) < LAST_PAYEES_MAX:
-                habits.tills.append(payment)
-            if len(habits.payees) >= LAST_PAYEES_MAX and len(habits.tills) == LAST_PAYEES_MAX:
+            if payment.kind in lists and len(lists[payment.kind]) < LAST_PAYEES_MAX:
+                lists[payment.kind].append(payment)
+            if len(habits.payees) == len(habits.tills) == LAST_PAYEES_MAX:
                 break
-        del habits.payees[LAST_PAYEES_MAX:]
         return habits
 
     def _billers(self) -> list[payments_pb2.PastPayment]:
@@ -54,16 +53,17 @@ class Payees:
         payments = filter(None, (self._view.past.named(one.payment_id) for one in saved))
         return list(filter(None, map(self._offered, payments)))
 
-    def _newest_to_each(self) -> Iterator[StoredPayment]:
+    def _newest_to_each(self, so_far: payments_pb2.Habits) -> Iterator[StoredPayment]:
         """The newest payment to a payee decides: a wrong number may have been paid twice, and asked back once."""
-        seen = {self._account}
-        for transfer in islice(self._view.store.history(self._account, self._newest), RECENT_WALK_MAX):
-            payee = int(transfer.record["credit_account"])
-            if payee in seen or int(transfer.record["code"]) not in _CODES:
+        view, seen = self._view, set()
+        for debit in view.store.debits(self._account, self._newest, RECENT_WALK_MAX):
+            if debit.code not in _CODES or debit.payee in seen:
                 continue
-            stored = self._view.past.payment_of(transfer)
+            if len(so_far.payees) == LAST_PAYEES_MAX and view.parties.kind_of(debit.payee) != AccountKind.TILL:
+                continue  # only tills are still wanted, and a payment is costly to read
+            stored = view.past.payment_of(view.store.transfer_at(debit.reference))
             if stored is not None and int(stored.record["kind"]) in _REPEATABLE:
-                seen.add(payee)
+                seen.add(debit.payee)
                 yield stored
 
     def _offered(self, stored: StoredPayment) -> payments_pb2.PastPayment | None:

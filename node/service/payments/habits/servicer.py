@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import time
 from typing import Any
 
 from kibubu.payments.v1 import payments_pb2 as p
@@ -24,6 +24,7 @@ from node.service.customers.standing import Standings
 from node.service.limits import HABITS_IN_CALL_MAX, PAYMENTS_IN_CALL_MAX, REPEAT_WINDOW_S_MAX
 from node.service.payments import disputes, repeats
 from node.service.payments.habits import billers
+from node.service.payments.habits.budget import Budget
 from node.service.payments.habits.numbers import identity_of
 from node.service.payments.habits.payees import Payees
 from node.service.payments.habits.profiles import moment_ns, profile_of
@@ -35,6 +36,7 @@ from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
+_BUSY = p.Habits(is_busy=True)
 _APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
 
 
@@ -48,6 +50,7 @@ class HabitsServicer:
         self._barrier = barrier
         self._guard = guard
         self._admission = admission
+        self._budget = Budget(lambda: pipeline.queue_length)
         self._stored, self._returns = StoredPayments(view), PaymentReturns(view)
 
     async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:  # noqa: N802
@@ -68,15 +71,20 @@ class HabitsServicer:
     async def GetHabits(self, request: p.GetHabitsRequest, context: Any) -> p.GetHabitsResponse:  # noqa: N802
         async with self._guard.call("GetHabits", context):
             check_count("queries", len(request.queries), HABITS_IN_CALL_MAX)
+            if self._budget.is_spent():
+                return p.GetHabitsResponse(habits=[_BUSY] * len(request.queries))
             await self._barrier()
-            return p.GetHabitsResponse(habits=await asyncio.to_thread(self._habits, request.queries))
+            habits = await asyncio.to_thread(lambda: [self._habits(query) for query in request.queries])
+            return p.GetHabitsResponse(habits=habits)
 
-    def _habits(self, queries: Sequence[p.HabitsQuery]) -> list[p.Habits]:
-        view, now_ns = self._view, moment_ns(self._view)
-        return [
-            Payees(view, view.parties.customer(one.currency, one.msisdn), one.as_of_ns or now_ns).habits()
-            for one in queries
-        ]
+    def _habits(self, query: p.HabitsQuery) -> p.Habits:
+        if self._budget.is_spent():
+            return _BUSY
+        view, began_s = self._view, time.thread_time()
+        account = view.parties.customer(query.currency, query.msisdn)
+        habits = Payees(view, account, query.as_of_ns or moment_ns(view)).habits()
+        self._budget.spend(time.thread_time() - began_s)
+        return habits
 
     async def ForgetBiller(self, request: p.ForgetBillerRequest, context: Any) -> p.OwnAccountResponse:  # noqa: N802
         async with self._guard.call("ForgetBiller", context, leader_only=True):

@@ -46,6 +46,8 @@ async def test_a_profile_says_who_dials(street: Street) -> None:
 
 async def test_the_last_three_people_each_once_and_the_last_payment(street: Street) -> None:
     a, b, c, d = (one.phone for one in street.town.parties([AccountKind.CUSTOMER] * 4))
+    (older,) = street.town.parties([AccountKind.TILL])
+    await street.pay(kind=Kind.PAY_TILL, payee=older.number)
     for phone in (a, b, c, d, c):
         await street.pay(payee=phone)
     await street.pay(kind=Kind.PAY_TILL, payee=street.shop.number, amount_minor=7_000)
@@ -53,7 +55,7 @@ async def test_the_last_three_people_each_once_and_the_last_payment(street: Stre
     found = await habits(street)
     assert [one.payee for one in found.payees] == [c, d, b]
     assert (found.last.kind, found.last.payee, found.last.amount_minor) == (Kind.PAY_TILL, street.shop.number, 7_000)
-    assert list(found.tills) == [found.last]
+    assert [one.payee for one in found.tills] == [street.shop.number, older.number]
 
 
 async def test_wrong_numbers_are_not_offered_but_a_sessions_lists_stay(street: Street) -> None:

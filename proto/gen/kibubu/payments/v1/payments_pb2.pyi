@@ -1946,6 +1946,9 @@ class Habits(_message.Message):
     BILLERS_FIELD_NUMBER: _builtins.int
     LAST_FIELD_NUMBER: _builtins.int
     TILLS_FIELD_NUMBER: _builtins.int
+    IS_BUSY_FIELD_NUMBER: _builtins.int
+    is_busy: _builtins.bool
+    """nothing was read, for payments come first: do without the lists"""
     @_builtins.property
     def payees(self) -> _containers.RepeatedCompositeFieldContainer[Global___PastPayment]:
         """the last three people that money was sent to, newest first"""
@@ -1969,10 +1972,11 @@ class Habits(_message.Message):
         billers: _abc.Iterable[Global___PastPayment] | None = ...,
         last: Global___PastPayment | None = ...,
         tills: _abc.Iterable[Global___PastPayment] | None = ...,
+        is_busy: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["last", b"last"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["billers", b"billers", "last", b"last", "payees", b"payees", "tills", b"tills"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["billers", b"billers", "is_busy", b"is_busy", "last", b"last", "payees", b"payees", "tills", b"tills"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
