@@ -239,6 +239,7 @@ def _ended_in(opened: OpenBatch) -> Iterator[_Ended]:
 def _event(
     batch: AppliedBatch, offset: int, *, payment: feed_pb2.PaymentEvent | None = None, transfer: object = None,
     pay_request: feed_pb2.PayRequestEvent | None = None, account: feed_pb2.AccountEvent | None = None,
+    customer: feed_pb2.AccountEvent | None = None,
 ) -> feed_pb2.Event:  # fmt: skip
     return feed_pb2.Event(
         position=batch.position,
@@ -248,4 +249,5 @@ def _event(
         transfer=transfer,  # type: ignore[arg-type]
         pay_request=pay_request,
         account=account,
+        customer=customer,
     )
