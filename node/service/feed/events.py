@@ -143,7 +143,9 @@ class FeedReader:
             if offset < first:
                 continue
             if isinstance(notice, feed_pb2.AccountEvent) and notice.change >= feed_pb2.ACCOUNT_CHANGE_REGISTERED:
-                yield _event(opened.batch, offset, customer=notice)
+                event = _event(opened.batch, offset)
+                event.customer.CopyFrom(notice)
+                yield event
             elif isinstance(notice, feed_pb2.AccountEvent):
                 yield _event(opened.batch, offset, account=notice)
             elif isinstance(notice, StoredPayment):

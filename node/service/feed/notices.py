@@ -30,7 +30,7 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Itera
     by_pin = {high << 64 | low for high, low in ids}
     commands = raft_pb2.Commands.FromString(opened.entry.commands).commands
     # Those that older nodes do not tell come last, so that all nodes give the others the same offsets.
-    for command in sorted(commands, key=lambda one: one.put_document.kind == Answer.KIND):
+    for command in sorted(commands, key=lambda one: one.put_document.kind in (Answer.KIND, disputes.KIND)):
         notice = _notice(command, view, by_owner=int.from_bytes(command.request_id, "big") in by_pin)
         if notice is not None:
             remembered = store.remembered(command.request_id)

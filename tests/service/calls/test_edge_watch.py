@@ -10,6 +10,7 @@ from typing import Any
 import grpc
 import pytest
 from google.protobuf.message_factory import GetMessageClass
+from kibubu.customers.v1 import customers_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import Client, NotAppliedError, id_bytes, new_id
@@ -138,10 +139,12 @@ async def test_many_pins_at_once_wait_for_right_ones() -> None:
 
 
 def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
-    services = payments_pb2.DESCRIPTOR.services_by_name.values()
+    services = [one for file in (payments_pb2, customers_pb2) for one in file.DESCRIPTOR.services_by_name.values()]
     asked = {GetMessageClass(method.input_type) for service in services for method in service.methods}
     harmless = {
         payments_pb2.GetLanguageRequest, payments_pb2.GetLanguagesRequest, payments_pb2.GetPayRequestRequest,
         payments_pb2.LookupPaymentRequest,
+        customers_pb2.SetPinRequest,  # it needs a permit, whose proof was counted
+        customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest,  # no edge may call them
     }  # fmt: skip
     assert asked == {*edge_watch._PHONES_OF, *edge_watch._TRIED, *harmless}

@@ -56,7 +56,8 @@ class Counter:
     def elect(self) -> None:
         """A new leader, who knows only what the ledger has."""
         leader = self.leader = self.town.leader()
-        guard, barrier = Guard(self.node, leader.metrics, lambda: ""), ReadBarrier(self.node, lambda: "")
+        log: Any = self.node
+        guard, barrier = Guard(log, leader.metrics, lambda: ""), ReadBarrier(log, lambda: "")
         no_transfers: Any = None
         self.service = CustomersServicer(leader.view, leader.pipeline, barrier, guard, leader.admission)
         self.payments = PaymentsServicer(leader.view, leader.pipeline, barrier, guard, leader.admission, PIN_KEY)
