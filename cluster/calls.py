@@ -31,6 +31,7 @@ from kibubu_client.channels import COMMAND_TO_NODE, Callee, Shown
 DEADLINE_S = 10.0
 REPORT_TIMEOUT_S = 60.0  # a node ends a page after half a second, but one of release 0.1.0 may take much longer
 _PAUSE_S, _REPORT_PAUSE_S = 0.05, 0.5
+_ASK_ANOTHER = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNIMPLEMENTED)
 _READINGS = ("Export", "Get", "List", "Lookup", "Quote", "Verify")  # prefixes of requests that only read
 
 Response = TypeVar("Response")
@@ -91,17 +92,21 @@ class Caller:
         working. A follower that lags refuses at once."""
         end_s = time.monotonic() + self._deadline_s
         while True:
+            codes = set()
             for address in self._reporters(goes_on=bool(request.page_token)):
                 try:
                     answer = method(self.channel(address))(request, timeout=REPORT_TIMEOUT_S)
                 except grpc.RpcError as raw:
                     error: Any = raw
                     self._route.address = failure_of(error).leader or self._route.address
-                    if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED):
+                    if error.code() not in _ASK_ANOTHER:
                         raise _as_call_error(error, address, request) from raw
+                    codes.add(error.code())
                 else:
                     self._reporter = address
                     return answer
+            if codes == {grpc.StatusCode.UNIMPLEMENTED}:
+                raise NotAppliedError("the nodes run an older release, which has no such report: upgrade them first")
             if time.monotonic() + _REPORT_PAUSE_S >= end_s:
                 raise NotAppliedError(f"no node could make the report: {error.details()}") from error
             time.sleep(_REPORT_PAUSE_S)

@@ -33,6 +33,12 @@ class LedgerCalls(Calls):
         response: ledger_pb2.GetStatementResponse = await self._ledger("GetStatement", request)
         return response
 
+    async def customer_statement(
+        self, request: ledger_pb2.GetCustomerStatementRequest
+    ) -> ledger_pb2.GetCustomerStatementResponse:
+        response: ledger_pb2.GetCustomerStatementResponse = await self._ledger("GetCustomerStatement", request)
+        return response
+
     async def balance_at(self, request: ledger_pb2.GetBalanceAtRequest) -> ledger_pb2.GetBalanceAtResponse:
         response: ledger_pb2.GetBalanceAtResponse = await self._ledger("GetBalanceAt", request)
         return response

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Iterable
 from datetime import date, datetime
 from itertools import groupby
 from pathlib import Path
@@ -17,89 +16,49 @@ from rich.table import Table
 
 from cluster.calls import CallError, operator_caller
 from cluster.clients import operator_client
+from cluster.commands.days import DAY, day_of, moment_of
 from cluster.layout import Layout, LayoutError, existing_layout
 from cluster.money import currency_named, currency_of, money
-from cluster.operations import books
+from cluster.operations import books, statements
 from cluster.operations.accounts import AccountNameError, find_account
-from cluster.operations.statement_files import PDF_LINES_MAX, TooLongError, write_csv
+from cluster.operations.statement_files import TooLongError
+from cluster.operations.statements import Wanted
 from cluster.vocabulary import AccountKind
 from kibubu_client import KibubuError
 from kibubu_process.country_clock import clock_of
-from node.ledger.currencies import Currency
 
 _EXPECTED = (AccountNameError, CallError, LayoutError, TooLongError, OSError)
 _console = Console(width=None if sys.stdout.isatty() else 120)
-_DAY = click.DateTime(["%Y-%m-%d"])
 _FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 
 
 @click.command()
 @click.argument("account")
 @click.option("--limit", type=click.IntRange(1, 1000), default=20, show_default=True, help="Lines, without a span.")
-@click.option("--from", "from_day", type=_DAY, help="First day, as 2026-11-24.")
-@click.option("--to", "to_day", type=_DAY, help="Last day.")
+@click.option("--from", "from_day", type=DAY, help="First day, as 2026-11-24.")
+@click.option("--to", "to_day", type=DAY, help="Last day.")
 @click.option("--csv", "csv_file", type=_FILE, help="Write it there, for programs.")
 @click.option("--pdf", "pdf_file", type=_FILE, help="Write it there, for people.")
+@click.option("--for-customer", is_flag=True, help="For its owner: one line a payment, and nothing internal.")
 def statement(
-    account: str,
-    limit: int,
-    from_day: datetime | None,
-    to_day: datetime | None,
-    csv_file: Path | None,
-    pdf_file: Path | None,
-) -> None:
-    """The transfers of ACCOUNT (a phone number, till:..., #number), newest first."""
+    account: str, limit: int, from_day: datetime | None, to_day: datetime | None, csv_file: Path | None,
+    pdf_file: Path | None, *, for_customer: bool,
+) -> None:  # fmt: skip
+    """The transfers of ACCOUNT (a phone number, till:..., #number), newest first. Days are those of its country."""
     if from_day and to_day and to_day < from_day:
         raise click.ClickException("--to: is before --from")
     if csv_file and pdf_file:
         raise click.ClickException("--csv or --pdf, not both in one call")
-    whole = bool(from_day or to_day or csv_file or pdf_file)
+    lines_max = None if from_day or to_day or csv_file or pdf_file else limit
+    wanted = Wanted(account, day_of("--from", from_day), day_of("--to", to_day), lines_max, csv_file, pdf_file)
+    make = statements.for_customer if for_customer else statements.for_operator
     try:
         with operator_caller(existing_layout()) as caller:
-            found = find_account(caller, account)
-            number, name = found.account_number, f"{found.name} (#{found.account_number})"
-            currency = currency_of(found.ledger)
-            from_ns = currency.clock.start_ns(from_day.date()) if from_day else 0
-            to_ns = currency.clock.end_ns(to_day.date()) if to_day else 0
-            lines = books.statement(caller, number, currency.clock, from_ns, to_ns, None if whole else limit)
-            if csv_file:
-                click.echo(f"{write_csv(csv_file, lines, currency):,} lines in {csv_file}")
-            elif pdf_file:
-                from cluster.operations.statement_pdf import Heading, write_pdf
-
-                printed = [line for line, _ in zip(lines, range(PDF_LINES_MAX + 1), strict=False)]
-                ends = books.ends_of(caller, number, printed, from_ns)
-                write_pdf(pdf_file, Heading(found.name, account, currency, _period(from_day, to_day), *ends), printed)
-                click.echo(f"{len(printed):,} lines in {pdf_file}")
-            else:
-                _console.print(_statement_table(name, lines, currency))
+            lines = make(caller, wanted, _console)
     except _EXPECTED as error:
         raise click.ClickException(str(error)) from error
-
-
-def _period(from_day: datetime | None, to_day: datetime | None) -> str:
-    if not (from_day or to_day):
-        return "all transfers"
-    first = f"from {from_day:%d/%m/%Y}" if from_day else "from the beginning"
-    return f"{first} to {to_day:%d/%m/%Y}" if to_day else f"{first} to now"
-
-
-def _statement_table(title: str, lines: Iterable[books.Line], currency: Currency) -> Table:
-    table = Table(title=title)
-    for column in ("time", "position", "receipt", "in or out", "other", "balance", "note"):
-        table.add_column(
-            column,
-            justify="right" if column in ("position", "in or out", "balance") else "left",
-            overflow="fold",
-            no_wrap=column == "receipt",  # it is typed again
-        )
-    for line in lines:
-        table.add_row(
-            f"{line.time:%d/%m %H:%M:%S}", str(line.position), line.receipt,
-            currency.text(line.amount_minor), f"{line.other_name} #{line.other_account}",
-            currency.text(line.balance_minor), line.note,
-        )  # fmt: skip
-    return table
+    if csv_file or pdf_file:
+        click.echo(f"{lines:,} lines in {csv_file or pdf_file}")
 
 
 @click.command()
@@ -108,7 +67,7 @@ def _statement_table(title: str, lines: Iterable[books.Line], currency: Currency
 def balance(account: str, moment: str | None) -> None:
     """What ACCOUNT has, and what of it is free; or what it had."""
     try:
-        at = _local_moment(moment) if moment else None
+        at = moment_of("--at", moment) if moment else None
         with operator_caller(existing_layout()) as caller:
             found = find_account(caller, account)
             at_ns = currency_of(found.ledger).clock.timestamp_ns(at) if at else 0
@@ -124,20 +83,11 @@ def balance(account: str, moment: str | None) -> None:
         click.echo(f"{who}: {currency.letters} {currency.text(found.balance_minor)}, available {free}")
 
 
-def _local_moment(text: str) -> datetime:
-    for form in ("%Y-%m-%d", "%Y-%m-%d %H:%M", "%Y-%m-%d %H:%M:%S"):
-        try:
-            return datetime.strptime(text, form)  # noqa: DTZ007 - the zone is the account's
-        except ValueError:
-            continue
-    raise click.ClickException(f"--at: must be a date, with a time or without, as '2026-11-24 17:30', is {text!r}")
-
-
 @click.command("trial-balance")
-@click.option("--day", type=_DAY, help="At the end of this day, as 2026-11-24; without it, now.")
+@click.option("--day", type=DAY, help="At the end of this day, as 2026-11-24; without it, now.")
 def trial_balance(day: datetime | None) -> None:
     """Debits and credits of every ledger by kind of account; they must be equal, and are shown to be."""
-    chosen: date | None = day.date() if day else None
+    chosen = day_of("--day", day)
     try:
         with operator_caller(existing_layout()) as caller:
             rows = books.trial_balance(caller, chosen)

@@ -33,13 +33,13 @@ def write_csv(path: Path, lines: Iterable[Line], currency: Currency) -> int:
                 (
                     line.time.replace(tzinfo=None).isoformat(sep=" "), line.position, line.offset, line.transfer_id,
                     plain(line.amount_minor, currency), plain(line.balance_minor, currency), line.other_account,
-                    _safe(line.other_name), line.code, _safe(line.note),
+                    no_formula(line.other_name), line.code, no_formula(line.note),
                     line.receipt,
                 )
             )  # fmt: skip
     return count
 
 
-def _safe(text: str) -> str:
+def no_formula(text: str) -> str:
     """A name that begins like a formula would be one in a spreadsheet."""
     return f"'{text}" if text[:1] in ("=", "+", "-", "@", "\t", "\r") else text

@@ -16,6 +16,7 @@ from cluster.operations.statement_files import PDF_LINES_MAX, TooLongError
 from cluster.operations.whole_file import whole_file
 from node.ledger.currencies import Currency
 
+FONT = "DejaVu"
 _FONTS = Path(matplotlib.get_data_path()) / "fonts" / "ttf"  # letters of every language of the menu
 _PDF_TITLES = ("Date and time", "Receipt", "Other party", "Note", "In or out", "Balance")
 _PDF_WIDTHS = (32, 22, 44, 36, 26, 30)
@@ -34,8 +35,13 @@ class Heading:
 class _Page(FPDF):
     def footer(self) -> None:
         self.set_y(-12)
-        self.set_font("DejaVu", size=7)
+        self.set_font(FONT, size=7)
         self.cell(0, 6, f"{self.page_no()} / {{nb}}", align="C")
+
+
+def add_fonts(pdf: FPDF) -> None:
+    pdf.add_font(FONT, fname=_FONTS / "DejaVuSans.ttf")
+    pdf.add_font(FONT, style="B", fname=_FONTS / "DejaVuSans-Bold.ttf")
 
 
 def write_pdf(path: Path, heading: Heading, lines: Sequence[Line]) -> None:
@@ -45,19 +51,18 @@ def write_pdf(path: Path, heading: Heading, lines: Sequence[Line]) -> None:
     pdf = _Page(format="A4")
     pdf.set_creator("Kibubu")
     pdf.set_title(f"Statement of {heading.name}")
-    pdf.add_font("DejaVu", fname=_FONTS / "DejaVuSans.ttf")
-    pdf.add_font("DejaVu", style="B", fname=_FONTS / "DejaVuSans-Bold.ttf")
+    add_fonts(pdf)
     pdf.add_page()
-    pdf.set_font("DejaVu", "B", 15)
+    pdf.set_font(FONT, "B", 15)
     pdf.cell(0, 9, heading.name, new_x="LMARGIN", new_y="NEXT")
-    pdf.set_font("DejaVu", size=9)
+    pdf.set_font(FONT, size=9)
     for text in (
         f"Account {heading.account}, {heading.currency.letters}, {heading.period}",
         f"Opening balance {text_of(heading.opening_minor)}, closing balance {text_of(heading.closing_minor)}",
     ):
         pdf.cell(0, 5, text, new_x="LMARGIN", new_y="NEXT")
     pdf.ln(3)
-    pdf.set_font("DejaVu", size=7)
+    pdf.set_font(FONT, size=7)
     with pdf.table(
         col_widths=_PDF_WIDTHS, text_align=("LEFT", "LEFT", "LEFT", "LEFT", "RIGHT", "RIGHT"), line_height=4.4,
         headings_style=FontFace(emphasis="BOLD", fill_color=(225, 230, 238)),

@@ -15,7 +15,7 @@ from cluster.calls import Caller, CallError, NotAppliedError, UnknownOutcomeErro
 from cluster.operations import books
 from cluster.setup.certificates import TlsPaths, ensure_certificates, tls_paths
 from kibubu_client import pack_transfer
-from tests.kibubu_client.scripted import BREAKS, FORBIDDEN, FULL, INVALID, LATE, NOT_LEADER, OK, ScriptedNode
+from tests.kibubu_client.scripted import BREAKS, FORBIDDEN, FULL, INVALID, LATE, NOT_LEADER, OK, OLDER, ScriptedNode
 
 REQUEST = ledger_pb2.CreateTransfersPackedRequest(transfers=pack_transfer(7, 1, 2, 5, ledger=404, code=9))
 
@@ -136,3 +136,12 @@ async def test_no_reading_has_an_unknown_outcome(nodes: list[ScriptedNode], tls:
     for way in ("leader", "one"):
         with pytest.raises(NotAppliedError):
             await asyncio.to_thread(call, way)
+
+
+async def test_a_report_is_made_by_a_node_that_knows_it(nodes: list[ScriptedNode], tls: TlsPaths) -> None:
+    for node in nodes:
+        node.script = deque([OLDER])
+    with pytest.raises(NotAppliedError, match="upgrade them first"):
+        await asyncio.to_thread(balance, nodes, tls)
+    nodes[0].script = deque([OK])
+    assert await asyncio.to_thread(balance, nodes, tls) == 5

@@ -15,8 +15,8 @@ from cluster.setup.certificates import TlsPaths
 from kibubu_client import id_bytes, new_id, pack_transfer
 from kibubu_client.records import REPLY, TRANSFER
 
-OK, NOT_LEADER, BREAKS, LATE, INVALID, FULL, FORBIDDEN = (
-    "ok", "not leader", "breaks", "late", "invalid", "full", "forbidden",
+OK, NOT_LEADER, BREAKS, LATE, INVALID, FULL, FORBIDDEN, OLDER = (
+    "ok", "not leader", "breaks", "late", "invalid", "full", "forbidden", "older",
 )  # fmt: skip
 NOT_APPLIED = ("kibubu-not-applied", "1")
 
@@ -60,6 +60,7 @@ class ScriptedNode(ledger_pb2_grpc.LedgerServiceServicer, payments_pb2_grpc.Paym
             LATE: grpc.StatusCode.DEADLINE_EXCEEDED,
             INVALID: grpc.StatusCode.INVALID_ARGUMENT,
             FORBIDDEN: grpc.StatusCode.PERMISSION_DENIED,
+            OLDER: grpc.StatusCode.UNIMPLEMENTED,
         }
         if word in codes:
             await context.abort(codes[word], f"scripted: {word}")

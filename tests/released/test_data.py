@@ -55,6 +55,15 @@ def test_every_transfer_and_receipt_is_told(release: Path, kibubu: Callable[...,
         assert wanted in kibubu("receipt", file.stem.removeprefix("receipt-"))
 
 
+def test_its_customers_get_a_statement(release: Path, kibubu: Callable[..., str], tmp_path: Path) -> None:
+    kibubu("statement", "254712000001", "--for-customer", "--csv", tmp_path / "told.csv")
+    told = (tmp_path / "told.csv").read_text(encoding="utf-8")
+    for _, _, _, _, receipt in rows_of(release / "expected" / "statement-254712000001.csv"):
+        assert not receipt or told.count(f",{receipt},") == 1
+    assert ",Bill paid,Kibubu Power,888880,METER-7,0.00,130.00,5.00," in told
+    assert ",Opening balance,,,,,,,,0.00," in told
+
+
 def test_what_waited_waits_and_the_old_pin_pays(kibubu: Callable[..., str]) -> None:
     assert "waits for approval" in kibubu("bulk", "show", "released-2")
     paid = kibubu("pay", "send", "254712000001", "254712000002", "100", "--pin", "2468", "--yes")

@@ -23,6 +23,7 @@ from node.service.documents import refused_certificates, two_persons
 from node.service.fraud import rules as fraud_rules
 from node.service.fraud import thresholds as fraud_thresholds
 from node.service.review import labels as review_labels
+from node.service.statements import style as statement_style
 
 _log = logging.getLogger("kibubu.service")
 Rule = Callable[[str, bytes], str]
@@ -63,6 +64,7 @@ KINDS: dict[str, Rule] = {
     billers.KIND: billers.check_document,
     reversal_fees.KIND: reversal_fees.check_document,
     customer_settings.KIND: customer_settings.check_document,
+    statement_style.KIND: statement_style.check_document,
     "rates": _rate,
     "tiers": _tiers,
     "tariff": _tariff,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy as np
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
@@ -26,7 +26,7 @@ from node.service.calls.codec import (
 from node.service.calls.errors import InvalidRequestError, UnknownOutcomeError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
-from node.service.calls.reports import ReportThreads
+from node.service.calls.reports import IsOver, ReportThreads
 from node.service.customers.blocks import marks_for
 from node.service.documents.proposals import Proposals
 from node.service.documents.two_persons import TwoPersonRules
@@ -38,6 +38,8 @@ from node.service.limits import (
     TRANSFERS_IN_CALL_MAX,
 )
 from node.service.payments.usage import usage_of
+from node.service.statements.pages import customer_page
+from node.service.statements.style import style_in_force
 from node.service.transfers.accounts import changing, creating, known_to_all, pin_setting
 from node.service.transfers.ends import may_be_refused
 from node.service.transfers.pipeline import TransferPipeline
@@ -46,6 +48,7 @@ from node.service.transfers.trial_balance import first_page, next_page, parse_pa
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
 
 MAIN_LEDGER = 404  # KES
+_Page = TypeVar("_Page")
 
 
 class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
@@ -69,6 +72,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self._pipeline = pipeline
         self._two_persons = TwoPersonRules(store)
         self._proposals = Proposals(store, admission, time_ns)
+        self._statement_style = style_in_force(store)
         self._reports = reports or ReportThreads(guard.queue_full)
 
     # --- writes -------------------------------------------------------------------------------------------------
@@ -224,12 +228,9 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             is_past = self._is_past(to_ns, request.account_number, before)
             position = await self._read_position(request.stale_ok or is_past)
             number = self._existing(request.account_number)
-            try:
-                page = await self._reports.run(
-                    lambda is_over: statement_page(store, number, before, size, from_ns, to_ns, is_over)
-                )
-            except UnknownReferenceError as error:
-                raise InvalidRequestError("page_token: not one that this service gave for this account") from error
+            page = await self._walk(
+                lambda is_over: statement_page(store, number, before, size, from_ns, to_ns, is_over)
+            )
             return ledger_pb2.GetStatementResponse(
                 transfers=[stored_message(stored) for stored in page.transfers],
                 next_page_token=str(page.next_reference or ""),
@@ -238,6 +239,19 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 term=self._barrier.term,
                 receipts=page.receipts,
             )
+
+    async def GetCustomerStatement(  # noqa: N802
+        self, request: ledger_pb2.GetCustomerStatementRequest, context: Any
+    ) -> ledger_pb2.GetCustomerStatementResponse:
+        async with self._guard.call("GetCustomerStatement", context):
+            size = page_size(request.page_size, STATEMENT_PAGE_DEFAULT, STATEMENT_PAGE_MAX)
+            _check_span(request.from_time_ns, request.to_time_ns)
+            before = _page_reference(request.page_token)
+            if not self._is_past(request.to_time_ns, request.account_number, before):
+                await self._barrier()
+            self._existing(request.account_number)
+            style = self._statement_style()
+            return await self._walk(lambda is_over: customer_page(self._store, style, request, before, size, is_over))
 
     async def GetBalanceAt(  # noqa: N802
         self, request: ledger_pb2.GetBalanceAtRequest, context: Any
@@ -249,12 +263,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if not self._is_past(request.time_ns, request.account_number, before):
                 await self._barrier()
             number = self._existing(request.account_number)
-            try:
-                return await self._reports.run(
-                    lambda is_over: balance_at(self._store, number, before, request.time_ns, is_over)
-                )
-            except UnknownReferenceError as error:
-                raise InvalidRequestError("page_token: not one that this service gave for this account") from error
+            return await self._walk(lambda is_over: balance_at(self._store, number, before, request.time_ns, is_over))
 
     async def GetTrialBalance(  # noqa: N802
         self, request: ledger_pb2.GetTrialBalanceRequest, context: Any
@@ -275,6 +284,13 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if parts is None or last > store.applied_position:
                 raise InvalidRequestError("page_token: not one that this service gave")
             return await self._reports.run(lambda is_over: next_page(store, parts, ledgers, is_over), goes_on=True)
+
+    async def _walk(self, work: Callable[[IsOver], _Page]) -> _Page:
+        """Along an account's history, from where a page token says."""
+        try:
+            return await self._reports.run(work)
+        except UnknownReferenceError as error:
+            raise InvalidRequestError("page_token: not one that this service gave for this account") from error
 
     def _is_past(self, time_ns: int, account_number: int = 0, reference: int = 0) -> bool:
         """Whether all before that time is here, so that a follower's answer is as good as the leader's."""

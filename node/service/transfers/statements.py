@@ -28,7 +28,7 @@ def statement_page(
 ) -> StatementPage:
     """Newest first, of from_ns <= time < to_ns (0 = without an end). Raises UnknownReferenceError."""
     page, receipts = StatementPage(), Receipts(store)
-    for stored in store.history(account, _start(store, account, before, to_ns)):
+    for stored in store.history(account, page_start(store, account, before, to_ns)):
         if stored.timestamp_ns < from_ns:
             break
         if not to_ns or stored.timestamp_ns < to_ns:
@@ -40,7 +40,8 @@ def statement_page(
     return page
 
 
-def _start(store: LedgerStore, account: int, before: int, to_ns: int) -> int:
+def page_start(store: LedgerStore, account: int, before: int, to_ns: int) -> int:
+    """The reference at which the walk back begins; transfers from to_ns on may still come first."""
     if before:
         return store.behind(before, account)
     return newest_move_before(store, account, to_ns).reference if to_ns else store.newest_move(account)[1]

@@ -79,3 +79,15 @@ def test_shillings_without_cents_are_not_divided() -> None:
     ):  # fmt: skip
         assert said in html, said
     assert ">UGX 5,000</td>" in pages.queue(WHO, [answer.payment], 1, 0)
+
+
+def test_each_account_has_the_time_of_its_own_country() -> None:
+    answer, midnight_in_lagos_ns = held(), 23 * 3_600 * 10**9
+    payment = answer.payment
+    payment.currency, payment.payee.currency = "NGN", "KES"
+    payment.held_time_ns = answer.payer_history[0].timestamp_ns = midnight_in_lagos_ns - 1
+    payment.expire_time_ns = payment.payee.create_time_ns = midnight_in_lagos_ns
+    html = pages.payment(WHO, answer)
+    assert "held 1970-01-01 23:59:59, ends by itself 1970-01-02 00:00:00" in html
+    assert "since 1970-01-02 02:00:00" in html
+    assert all(">1970-01-01 23:59:59</td>" in page for page in (html, pages.queue(WHO, [payment], 1, 0)))

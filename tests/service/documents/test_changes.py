@@ -114,6 +114,17 @@ def test_a_year_that_is_a_slip(node: OneNode) -> None:
 
 def test_every_kind_is_looked_at(node: OneNode) -> None:
     """The plain comparison is for tables of plain values."""
-    plain = {"two_persons", "fraud_thresholds"}
+    plain = {"statements", "two_persons", "fraud_thresholds"}
     judge = DocumentChanges(node.store, TariffsInForce(node.store, load_tariffs()), lambda: START_NS, FraudRules())
     assert set(judge._of_kind) | plain == set(KINDS)
+
+
+def test_a_document_with_the_clock_of_another_country_is_taken_for_a_slip(node: OneNode) -> None:
+    kenya = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_bytes()
+    tariff, tier = (body.replace(b'"KES"', b'"NGN"').replace(b"= 404", b"= 566") for body in (kenya, TIER))
+    complaint = "utc_offset_minutes: is 180, but the days of NGN end by 60"
+    assert changes(node, "tariff", tariff).unusual == [complaint]
+    assert changes(node, "tiers", tier).unusual == [f"tier 1, {complaint}"]
+    assert changes(node, "tiers", TIER.replace(b"KES", b"USD").replace(b"180", b"120")).unusual == []  # of no country
+    assert changes(node, "tiers", tier, before=tier) == Changes([f"tier 1, {complaint}"])
+    assert changes(node, "tiers", tier.replace(b"180", b"60")) == Changes(["tier 1, utc_offset_minutes: 180 -> 60"])

@@ -146,6 +146,14 @@ async def test_a_page_of_a_statement(books: Books, stub: Any, monkeypatch: pytes
     sizes = [len(one.transfers) for one in (first, await page(0, first.next_page_token), await page(0))]
     assert sizes == [limits.STATEMENT_PAGE_MAX, 1, limits.STATEMENT_PAGE_DEFAULT]
 
+    def for_customer(size: int, token: str = "") -> Any:
+        asked = pb.GetCustomerStatementRequest(account_number=books.people["till"], page_size=size, page_token=token)
+        return stub.GetCustomerStatement(asked)
+
+    first = await at_most(limits.STATEMENT_PAGE_MAX, for_customer)
+    pages = (first, await for_customer(0, first.next_page_token), await for_customer(0))
+    assert [len(one.lines) for one in pages] == sizes
+
 
 @pytest.mark.parametrize(
     ("queue", "one", "most"),

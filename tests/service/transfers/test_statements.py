@@ -200,6 +200,7 @@ async def test_a_follower_tells_what_is_past_and_sends_others_to_the_leader(book
         for call, request in (
             (stub.GetBalanceAt, ledger_pb2.GetBalanceAtRequest(account_number=wanjiku, time_ns=last_ns + 1)),
             (stub.GetStatement, ledger_pb2.GetStatementRequest(account_number=wanjiku)),
+            (stub.GetCustomerStatement, ledger_pb2.GetCustomerStatementRequest(account_number=wanjiku)),
             (stub.GetTrialBalance, ledger_pb2.GetTrialBalanceRequest()),
         ):
             with pytest.raises(grpc.aio.AioRpcError) as refused:
@@ -217,6 +218,10 @@ async def test_bad_questions_are_refused(books: Books) -> None:
             await client.balance_at(ledger_pb2.GetBalanceAtRequest(account_number=1))
         with pytest.raises(InvalidRequestError, match="account_number"):
             await client.balance_at(ledger_pb2.GetBalanceAtRequest(account_number=10_000, time_ns=1))
+        for field, value in (("page_token", "77"), ("account_number", 10_000), ("to_time_ns", -1)):
+            asked = {"account_number": books.people["wanjiku"], field: value}
+            with pytest.raises(InvalidRequestError, match=field):
+                await client.customer_statement(ledger_pb2.GetCustomerStatementRequest(**asked))
         for token in ("x", "1", "0.5", "6.5", "1.999999999999", "1.2.3", "9" * 50):
             with pytest.raises(InvalidRequestError, match="page_token"):
                 await client.trial_balance(ledger_pb2.GetTrialBalanceRequest(page_token=token))

@@ -7,6 +7,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -17,6 +18,29 @@ else:
     from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class _LineState:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _LineStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_LineState.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    LINE_STATE_UNSPECIFIED: _LineState.ValueType  # 0
+    LINE_STATE_PAID: _LineState.ValueType  # 1
+    """the only one in which money moves, and the only one that a payee is shown"""
+    LINE_STATE_RESERVED: _LineState.ValueType  # 2
+    LINE_STATE_CANCELLED: _LineState.ValueType  # 3
+    """what was reserved is free again: stopped, refused, or run out within the span"""
+
+class LineState(_LineState, metaclass=_LineStateEnumTypeWrapper): ...
+
+LINE_STATE_UNSPECIFIED: LineState.ValueType  # 0
+LINE_STATE_PAID: LineState.ValueType  # 1
+"""the only one in which money moves, and the only one that a payee is shown"""
+LINE_STATE_RESERVED: LineState.ValueType  # 2
+LINE_STATE_CANCELLED: LineState.ValueType  # 3
+"""what was reserved is free again: stopped, refused, or run out within the span"""
+Global___LineState: _TypeAlias = LineState  # noqa: Y015
 
 @_typing.final
 class Handle(_message.Message):
@@ -826,6 +850,153 @@ class GetStatementResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetStatementResponse: _TypeAlias = GetStatementResponse  # noqa: Y015
+
+@_typing.final
+class GetCustomerStatementRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    PAGE_SIZE_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    FROM_TIME_NS_FIELD_NUMBER: _builtins.int
+    TO_TIME_NS_FIELD_NUMBER: _builtins.int
+    account_number: _builtins.int
+    """of a customer, an agent, a till or a paybill"""
+    page_size: _builtins.int
+    """lines: 1..1000, 0 = 50. A page may have fewer, or none, and never ends within a payment"""
+    page_token: _builtins.str
+    from_time_ns: _builtins.int
+    """0 = from the beginning"""
+    to_time_ns: _builtins.int
+    """exclusive, 0 = up to now"""
+    def __init__(
+        self,
+        *,
+        account_number: _builtins.int = ...,
+        page_size: _builtins.int = ...,
+        page_token: _builtins.str = ...,
+        from_time_ns: _builtins.int = ...,
+        to_time_ns: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "from_time_ns", b"from_time_ns", "page_size", b"page_size", "page_token", b"page_token", "to_time_ns", b"to_time_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetCustomerStatementRequest: _TypeAlias = GetCustomerStatementRequest  # noqa: Y015
+
+@_typing.final
+class GetCustomerStatementResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LINES_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    OWNER_NUMBER_FIELD_NUMBER: _builtins.int
+    ISSUER_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.str
+    """empty = the end"""
+    owner_number: _builtins.str
+    """phone, agent's number, till or paybill"""
+    issuer: _builtins.str
+    """the operator's name, by the document "statements" """
+    @_builtins.property
+    def lines(self) -> _containers.RepeatedCompositeFieldContainer[Global___StatementLine]:
+        """newest first"""
+
+    def __init__(
+        self,
+        *,
+        lines: _abc.Iterable[Global___StatementLine] | None = ...,
+        next_page_token: _builtins.str = ...,
+        owner_number: _builtins.str = ...,
+        issuer: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["issuer", b"issuer", "lines", b"lines", "next_page_token", b"next_page_token", "owner_number", b"owner_number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetCustomerStatementResponse: _TypeAlias = GetCustomerStatementResponse  # noqa: Y015
+
+@_typing.final
+class StatementLine(_message.Message):
+    """balance_minor = the balance before + in_minor - out_minor - fee_minor + commission_minor."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
+    RECEIPT_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    DESCRIPTION_FIELD_NUMBER: _builtins.int
+    OTHER_NAME_FIELD_NUMBER: _builtins.int
+    OTHER_NUMBER_FIELD_NUMBER: _builtins.int
+    OTHER_NUMBER_IS_FORMER_FIELD_NUMBER: _builtins.int
+    REFERENCE_FIELD_NUMBER: _builtins.int
+    IN_MINOR_FIELD_NUMBER: _builtins.int
+    OUT_MINOR_FIELD_NUMBER: _builtins.int
+    FEE_MINOR_FIELD_NUMBER: _builtins.int
+    COMMISSION_MINOR_FIELD_NUMBER: _builtins.int
+    BALANCE_MINOR_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    RESERVED_MINOR_FIELD_NUMBER: _builtins.int
+    RESERVATION_FIELD_NUMBER: _builtins.int
+    timestamp_ns: _builtins.int
+    receipt: _builtins.str
+    """empty = a transfer of the operator, which is no payment"""
+    kind: _builtins.int
+    """kibubu.payments.v1.PaymentKind; 0 = no payment"""
+    description: _builtins.str
+    """the kind in English words, from this account's side"""
+    other_name: _builtins.str
+    """empty = the operator, or somebody without an account"""
+    other_number: _builtins.str
+    """as people in the account's country write it; * stands for a hidden digit"""
+    other_number_is_former: _builtins.bool
+    """it may be somebody else's by now"""
+    reference: _builtins.str
+    """a bill's account, a salary's text, or the receipt of the payment that this one is about"""
+    in_minor: _builtins.int
+    out_minor: _builtins.int
+    fee_minor: _builtins.int
+    """with its duty; negative = given back"""
+    commission_minor: _builtins.int
+    """an agent's; negative = taken back"""
+    balance_minor: _builtins.int
+    """what is only reserved is still in it"""
+    state: Global___LineState.ValueType
+    reserved_minor: _builtins.int
+    """of a line that is not PAID, the fee included"""
+    reservation: _builtins.int
+    """the same in a RESERVED line and in the newer one that ends and replaces it; 0 = none"""
+    def __init__(
+        self,
+        *,
+        timestamp_ns: _builtins.int = ...,
+        receipt: _builtins.str = ...,
+        kind: _builtins.int = ...,
+        description: _builtins.str = ...,
+        other_name: _builtins.str = ...,
+        other_number: _builtins.str = ...,
+        other_number_is_former: _builtins.bool = ...,
+        reference: _builtins.str = ...,
+        in_minor: _builtins.int = ...,
+        out_minor: _builtins.int = ...,
+        fee_minor: _builtins.int = ...,
+        commission_minor: _builtins.int = ...,
+        balance_minor: _builtins.int = ...,
+        state: Global___LineState.ValueType = ...,
+        reserved_minor: _builtins.int = ...,
+        reservation: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["balance_minor", b"balance_minor", "commission_minor", b"commission_minor", "description", b"description", "fee_minor", b"fee_minor", "in_minor", b"in_minor", "kind", b"kind", "other_name", b"other_name", "other_number", b"other_number", "other_number_is_former", b"other_number_is_former", "out_minor", b"out_minor", "receipt", b"receipt", "reference", b"reference", "reservation", b"reservation", "reserved_minor", b"reserved_minor", "state", b"state", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StatementLine: _TypeAlias = StatementLine  # noqa: Y015
 
 @_typing.final
 class GetBalanceAtRequest(_message.Message):

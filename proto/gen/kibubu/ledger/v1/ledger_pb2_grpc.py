@@ -71,6 +71,11 @@ class LedgerServiceStub:
                 request_serializer=kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetStatementRequest.SerializeToString,
                 response_deserializer=kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetStatementResponse.FromString,
                 _registered_method=True)
+        self.GetCustomerStatement = channel.unary_unary(
+                '/kibubu.ledger.v1.LedgerService/GetCustomerStatement',
+                request_serializer=kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetCustomerStatementRequest.SerializeToString,
+                response_deserializer=kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetCustomerStatementResponse.FromString,
+                _registered_method=True)
         self.GetBalanceAt = channel.unary_unary(
                 '/kibubu.ledger.v1.LedgerService/GetBalanceAt',
                 request_serializer=kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetBalanceAtRequest.SerializeToString,
@@ -140,6 +145,13 @@ class LedgerServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetCustomerStatement(self, request, context):
+        """The same for the account's owner: payments instead of their transfers, and nothing of the operator's inside.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def GetBalanceAt(self, request, context):
         """What an account had at a moment, exactly: the balance after its last transfer before then.
         """
@@ -191,6 +203,11 @@ def add_LedgerServiceServicer_to_server(servicer, server):
                     servicer.GetStatement,
                     request_deserializer=kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetStatementRequest.FromString,
                     response_serializer=kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetStatementResponse.SerializeToString,
+            ),
+            'GetCustomerStatement': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetCustomerStatement,
+                    request_deserializer=kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetCustomerStatementRequest.FromString,
+                    response_serializer=kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetCustomerStatementResponse.SerializeToString,
             ),
             'GetBalanceAt': grpc.unary_unary_rpc_method_handler(
                     servicer.GetBalanceAt,
@@ -394,6 +411,33 @@ class LedgerService:
             '/kibubu.ledger.v1.LedgerService/GetStatement',
             kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetStatementRequest.SerializeToString,
             kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetStatementResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetCustomerStatement(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.ledger.v1.LedgerService/GetCustomerStatement',
+            kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetCustomerStatementRequest.SerializeToString,
+            kibubu_dot_ledger_dot_v1_dot_ledger__pb2.GetCustomerStatementResponse.FromString,
             options,
             channel_credentials,
             insecure,

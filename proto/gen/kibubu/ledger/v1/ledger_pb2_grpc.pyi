@@ -53,6 +53,8 @@ class LedgerServiceStub:
     LookupTransfers: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.LookupTransfersRequest, _ledger_pb2.LookupTransfersResponse]
     GetStatement: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.GetStatementRequest, _ledger_pb2.GetStatementResponse]
     """Newest first, by the account's linked history."""
+    GetCustomerStatement: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.GetCustomerStatementRequest, _ledger_pb2.GetCustomerStatementResponse]
+    """The same for the account's owner: payments instead of their transfers, and nothing of the operator's inside."""
     GetBalanceAt: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.GetBalanceAtRequest, _ledger_pb2.GetBalanceAtResponse]
     """What an account had at a moment, exactly: the balance after its last transfer before then."""
     GetTrialBalance: _grpc.UnaryUnaryMultiCallable[_ledger_pb2.GetTrialBalanceRequest, _ledger_pb2.GetTrialBalanceResponse]
@@ -83,6 +85,8 @@ class LedgerServiceAsyncStub(LedgerServiceStub):
     LookupTransfers: _aio.UnaryUnaryMultiCallable[_ledger_pb2.LookupTransfersRequest, _ledger_pb2.LookupTransfersResponse]  # type: ignore[assignment]
     GetStatement: _aio.UnaryUnaryMultiCallable[_ledger_pb2.GetStatementRequest, _ledger_pb2.GetStatementResponse]  # type: ignore[assignment]
     """Newest first, by the account's linked history."""
+    GetCustomerStatement: _aio.UnaryUnaryMultiCallable[_ledger_pb2.GetCustomerStatementRequest, _ledger_pb2.GetCustomerStatementResponse]  # type: ignore[assignment]
+    """The same for the account's owner: payments instead of their transfers, and nothing of the operator's inside."""
     GetBalanceAt: _aio.UnaryUnaryMultiCallable[_ledger_pb2.GetBalanceAtRequest, _ledger_pb2.GetBalanceAtResponse]  # type: ignore[assignment]
     """What an account had at a moment, exactly: the balance after its last transfer before then."""
     GetTrialBalance: _aio.UnaryUnaryMultiCallable[_ledger_pb2.GetTrialBalanceRequest, _ledger_pb2.GetTrialBalanceResponse]  # type: ignore[assignment]
@@ -152,6 +156,14 @@ class LedgerServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_ledger_pb2.GetStatementResponse, _abc.Awaitable[_ledger_pb2.GetStatementResponse]]:
         """Newest first, by the account's linked history."""
+
+    @_abc_1.abstractmethod
+    def GetCustomerStatement(
+        self,
+        request: _ledger_pb2.GetCustomerStatementRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_ledger_pb2.GetCustomerStatementResponse, _abc.Awaitable[_ledger_pb2.GetCustomerStatementResponse]]:
+        """The same for the account's owner: payments instead of their transfers, and nothing of the operator's inside."""
 
     @_abc_1.abstractmethod
     def GetBalanceAt(

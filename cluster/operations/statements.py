@@ -1,0 +1,105 @@
+"""`kibubu statement` for its two readers: the operator sees every leg, the customer one line a payment."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import date
+from itertools import islice
+from pathlib import Path
+
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
+
+from cluster.calls import Caller
+from cluster.money import currency_of
+from cluster.operations import books
+from cluster.operations.accounts import find_account
+from cluster.operations.customer_statement import spreadsheet, terminal
+from cluster.operations.customer_statement.reading import CustomerStatement
+from cluster.operations.statement_files import PDF_LINES_MAX, write_csv
+from kibubu_process.country_clock import Clock
+from node.ledger.currencies import Currency
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    account: str
+    first_day: date | None
+    last_day: date | None
+    lines_max: int | None
+    csv_file: Path | None
+    pdf_file: Path | None
+
+    def span_ns(self, clock: Clock) -> tuple[int, int]:
+        """0 = open at that end."""
+        return (
+            clock.start_ns(self.first_day) if self.first_day else 0,
+            clock.end_ns(self.last_day) if self.last_day else 0,
+        )
+
+    def period(self, end: str = "") -> str:
+        first = f"{self.first_day:%d/%m/%Y}" if self.first_day else "the beginning"
+        last = f"{self.last_day:%d/%m/%Y}" if self.last_day else "now"
+        return f"from {first} to {end or last}"
+
+
+def for_operator(caller: Caller, wanted: Wanted, console: Console) -> int:
+    """Returns the number of lines."""
+    found = find_account(caller, wanted.account)
+    number, currency = found.account_number, currency_of(found.ledger)
+    from_ns, to_ns = wanted.span_ns(currency.clock)
+    lines = books.statement(caller, number, currency.clock, from_ns, to_ns, wanted.lines_max)
+    if wanted.csv_file:
+        return write_csv(wanted.csv_file, lines, currency)
+    if wanted.pdf_file:
+        from cluster.operations.statement_pdf import Heading, write_pdf
+
+        printed = list(islice(lines, PDF_LINES_MAX + 1))
+        ends = books.ends_of(caller, number, printed, from_ns)
+        period = wanted.period() if from_ns or to_ns else "all transfers"
+        write_pdf(wanted.pdf_file, Heading(found.name, wanted.account, currency, period, *ends), printed)
+        return len(printed)
+    table = _table_of_legs(f"{found.name} (#{number})", lines, currency)
+    console.print(table)
+    return table.row_count
+
+
+def for_customer(caller: Caller, wanted: Wanted, console: Console) -> int:
+    """Returns the number of lines."""
+    found = find_account(caller, wanted.account)
+    clock, now_ns = currency_of(found.ledger).clock, time.time_ns()
+    from_ns, to_ns = wanted.span_ns(clock)
+    statement = CustomerStatement(caller, found, from_ns, to_ns, wanted.lines_max)
+    # Paper is read later, and must not seem to cover a day that was not over.
+    is_running = from_ns <= now_ns and not 0 < to_ns <= now_ns
+    period = wanted.period(f"{clock.local(now_ns):%d/%m/%Y %H:%M}" if is_running else "")
+    if wanted.csv_file:
+        spreadsheet.write_csv(wanted.csv_file, statement)
+    elif wanted.pdf_file:
+        from cluster.operations.customer_statement.pdf import write_pdf
+
+        write_pdf(wanted.pdf_file, statement, period)
+    else:
+        terminal.print_statement(console, statement, "the latest payments" if wanted.lines_max else period)
+    return statement.totals.lines
+
+
+def _table_of_legs(title: str, lines: Iterable[books.Line], currency: Currency) -> Table:
+    table = Table(title=Text(title, style="table.title"))
+    for column in ("time", "position", "receipt", "in or out", "other", "balance", "note"):
+        table.add_column(
+            column,
+            justify="right" if column in ("position", "in or out", "balance") else "left",
+            overflow="fold",
+            no_wrap=column == "receipt",  # it is typed again
+        )
+    for line in lines:
+        table.add_row(
+            f"{line.time:%d/%m %H:%M:%S}", str(line.position), line.receipt,
+            currency.text(line.amount_minor), Text(f"{line.other_name} #{line.other_account}"),
+            currency.text(line.balance_minor), Text(line.note),
+        )  # fmt: skip
+    return table

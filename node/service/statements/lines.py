@@ -1,0 +1,150 @@
+"""The legs that a payment has in one account, as one line: what it was, with whom, and what it did to the balance.
+
+A transfer's narrative never gets into a line: that is where the names of makers and analysts stand.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_PAID, LINE_STATE_RESERVED, StatementLine
+
+from node.ledger import layout
+from node.ledger.records import TransferFlag
+from node.ledger.statuses import PaymentKind, TransferCode
+from node.payments.kinds import KindTerms, terms_of
+from node.payments.receipts import receipt_of
+from node.service.payments.past import PaymentPast, reference_as_id
+from node.service.statements.moves import Move
+from node.service.statements.names import Names, Party
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+WORDS: dict[int, tuple[str, str]] = {  # for its payer, and for its payee
+    PaymentKind.SEND_MONEY: ("Money sent", "Money received"),
+    PaymentKind.PAY_TILL: ("Goods paid", "Payment for goods"),
+    PaymentKind.PAY_BILL: ("Bill paid", "Payment of a bill"),
+    PaymentKind.BUY_AIRTIME: ("Airtime bought", "Airtime sold"),
+    PaymentKind.SEND_TO_UNREGISTERED: ("Voucher sent", "Voucher received"),
+    PaymentKind.CASH_IN: ("Customer's deposit", "Cash deposited"),
+    PaymentKind.CASH_OUT: ("Cash withdrawn", "Customer's withdrawal"),
+    PaymentKind.AGENT_FLOAT: ("Float sent", "Float received"),
+    PaymentKind.MERCHANT_PAYOUT: ("Pay-out sent", "Pay-out received"),
+    PaymentKind.REDEEM_VOUCHER: ("Voucher redeemed", "Voucher redeemed"),
+    PaymentKind.REVERSAL: ("Reversal", "Reversal"),
+    PaymentKind.REFUND: ("Refund given", "Refund received"),
+    PaymentKind.REMITTANCE: ("Sent abroad", "Received from abroad"),
+    PaymentKind.PAY_REQUEST: ("Request paid", "Payment of a request"),
+    PaymentKind.BULK_PAYOUT: ("Bulk payment sent", "Business payment received"),
+}
+_OF_TRANSFER, _OF_ISSUE = ("Transfer out", "Transfer in"), ("Money taken out", "Money paid in")
+_FEE_CODES = frozenset({
+    TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.PAYEE_FEE, TransferCode.FEE_RETURNED,
+    TransferCode.EXCISE_RETURNED,
+})  # fmt: skip
+_NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
+
+
+class Lines:
+    """Of one account, as things stood at `to_ns`; 0 = now."""
+
+    def __init__(self, store: LedgerStore, names: Names, account: int, to_ns: int) -> None:
+        self._store, self._past, self._names = store, PaymentPast(store), names
+        self._account, self._to_ns = account, to_ns
+
+    def of(self, moves: Sequence[Move]) -> StatementLine | None:
+        """`moves`: newest first. None = money that has not arrived: its payee must neither count on it, nor learn
+        that the fraud check holds it."""
+        first = moves[-1]
+        pays = first.debits(self._account)
+        if first.flags & _NOT_MOVED and not pays:
+            return None
+        line = StatementLine(
+            timestamp_ns=first.transfer.timestamp_ns,
+            balance_minor=moves[0].balance_minor(self._account),
+            reservation=first.first_leg if first.flags else 0,
+            state=LINE_STATE_PAID,
+        )
+        if first.flags & _NOT_MOVED:
+            is_free = first.flags & TransferFlag.VOID or self._has_run_out(first)
+            line.state = LINE_STATE_CANCELLED if is_free else LINE_STATE_RESERVED
+            line.reserved_minor = sum(int(one.leg.record["amount_minor"]) for one in moves if one.debits(self._account))
+        else:
+            self._add_amounts(line, moves)
+        self._add_words(line, first, pays=pays)
+        return line
+
+    def _has_run_out(self, move: Move) -> bool:
+        """That leaves no transfer in the account's history."""
+        due_ns = move.leg.timestamp_ns + int(move.leg.record["timeout_s"]) * 1_000_000_000
+        return (not self._to_ns or due_ns < self._to_ns) and self._store.pending_end(move.first_leg) == layout.EXPIRED
+
+    def _add_amounts(self, line: StatementLine, moves: Sequence[Move]) -> None:
+        for move in moves:
+            gain_minor = move.gain_minor(self._account)
+            if move.code == TransferCode.COMMISSION:
+                line.commission_minor += gain_minor
+            elif move.code in _FEE_CODES:
+                line.fee_minor -= gain_minor
+            elif gain_minor > 0:
+                line.in_minor += gain_minor + _payees_share_minor(move)
+                line.fee_minor += _payees_share_minor(move)
+            else:
+                line.out_minor += _payees_share_minor(move) - gain_minor
+                line.fee_minor -= _payees_share_minor(move)
+
+    def _add_words(self, line: StatementLine, move: Move, *, pays: bool) -> None:
+        payment = move.payment
+        if payment is None:
+            words = _OF_ISSUE if move.code == TransferCode.ISSUE else _OF_TRANSFER
+            other = self._names.of_account(int(move.leg.record["credit_account" if pays else "debit_account"]))
+        else:
+            line.kind, line.receipt = int(payment.record["kind"]), _receipt(payment)
+            line.reference = self._reference(payment)
+            words = WORDS.get(line.kind, _OF_TRANSFER)
+            other = self._payee(payment) if pays else self._payer(payment)
+        line.description = words[0 if pays else 1]
+        line.other_name, line.other_number, line.other_number_is_former = other
+
+    def _payee(self, payment: StoredPayment) -> Party:
+        terms = _terms(payment)
+        if terms.ends_abroad:
+            return self._names.of_account(int(payment.transfers["credit_account"][-1]))
+        if terms.reference_is_payee:
+            return Party(number=self._names.phone(_reference_text(payment)))
+        return self._names.of_account(int(payment.record["payee_account"]))
+
+    def _payer(self, payment: StoredPayment) -> Party:
+        source = self._past.paid_by(payment)
+        if source is not payment and _terms(payment).hands_over_at_once:
+            return self._payee(source)  # an agent has met the voucher's receiver, and never its sender
+        return self._names.of_account(int(source.record["payer_account"]))
+
+    def _reference(self, payment: StoredPayment) -> str:
+        terms = _terms(payment)
+        if terms.reference_is_payment:
+            original = self._past.named(reference_as_id(payment.record["reference"]))
+            if original is None:
+                return ""
+            sent = self._past.paid_by(original)  # a voucher's sender knows it by the receipt of the sending
+            return _receipt(sent if int(sent.record["payer_account"]) == self._account else original)
+        return "" if terms.reference_is_payee else _reference_text(payment)
+
+
+def _payees_share_minor(move: Move) -> int:
+    """The ledger takes a shop's share of the charge out of the principal. To both sides the whole amount was paid, as
+    their receipts say, and that share is the shop's fee."""
+    if move.payment is None or move.leg.offset != int(move.payment.record["first_transfer"]):
+        return 0
+    return int(move.payment.record["amount_minor"]) - int(move.leg.record["amount_minor"])
+
+
+def _terms(payment: StoredPayment) -> KindTerms:
+    return terms_of(int(payment.record["kind"]), int(payment.record["signer"]))
+
+
+def _receipt(payment: StoredPayment) -> str:
+    return receipt_of(payment.position, payment.offset, payment.timestamp_ns, int(payment.record["ledger"]))
+
+
+def _reference_text(payment: StoredPayment) -> str:
+    return bytes(payment.record["reference"]).rstrip(b"\0").decode("utf-8", "replace")

@@ -1,0 +1,62 @@
+"""How a statement names people. It goes by account and never looks a number up, which may be a stranger's by now."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kibubu_client.phones import national
+from node.ledger.columns import AccountKind, Column
+from node.ledger.commands import FORMER, PHONE
+from node.ledger.currencies import BY_NUMBER
+from node.service.statements.style import StatementStyle
+from node.storage.books.ledger_store import LedgerStore
+
+NUMBER_KEYS: dict[int, str] = {
+    AccountKind.CUSTOMER: PHONE, AccountKind.AGENT: "agent", AccountKind.TILL: "till", AccountKind.PAYBILL: "paybill",
+}  # fmt: skip
+"""The handle by which the public knows an account. Accounts of all other kinds are the operator's own."""
+
+_HIDDEN_DIGITS, _LAST_DIGITS = 5, 3
+
+
+class Party(NamedTuple):
+    name: str = ""
+    number: str = ""
+    number_is_former: bool = False
+
+
+class Names:
+    """As the owner of the account `reader` is shown them."""
+
+    def __init__(self, store: LedgerStore, style: StatementStyle, reader: int) -> None:
+        self._store, self._style, self._reader = store, style, reader
+        currency = BY_NUMBER.get(int(store.columns[reader, Column.LEDGER]))
+        self._currency = currency.letters if currency is not None else ""
+
+    def of_account(self, account: int) -> Party:
+        key, profile = NUMBER_KEYS.get(int(self._store.columns[account, Column.KIND])), self._store.profile(account)
+        if key is None or profile is None:
+            return Party()
+        present = [value for name, value in profile.handles if name == key]
+        former = [value for name, value in profile.handles if name == FORMER + key]
+        number, is_former = (former[-1], True) if former and not present else (next(iter(present), ""), False)
+        if key != PHONE:
+            return Party(profile.name, number, is_former)
+        if account == self._reader:
+            return Party(profile.name, national(number, self._currency), is_former)
+        # The ledger does not say which of several numbers was used, and an old payment must not give a new one away.
+        shown = self.phone(number, shorten=len({*present, *former}) > 1)
+        return Party(_with_initials(profile.name) if self._style.shorten_names else profile.name, shown, is_former)
+
+    def phone(self, msisdn: str, *, shorten: bool = False) -> str:
+        """0712000002, or 07*****002."""
+        number = national(msisdn, self._currency)
+        if not number or not (shorten or self._style.shorten_numbers):
+            return number
+        return number[: -_HIDDEN_DIGITS - _LAST_DIGITS] + "*" * _HIDDEN_DIGITS + number[-_LAST_DIGITS:]
+
+
+def _with_initials(name: str) -> str:
+    """Wanjiku N. K."""
+    names = name.split()
+    return " ".join([*names[:1], *(f"{one[0]}." for one in names[1:])])

@@ -1,0 +1,42 @@
+"""A page of a customer's statement: it works for the time of a turn, and ends between two payments."""
+
+from __future__ import annotations
+
+from itertools import groupby, takewhile
+
+from kibubu.ledger.v1 import ledger_pb2
+
+from node.ledger.columns import Column
+from node.ledger.records import reference_of
+from node.service.calls.errors import InvalidRequestError
+from node.service.calls.reports import IsOver
+from node.service.statements.lines import Lines
+from node.service.statements.moves import Move, Moves
+from node.service.statements.names import NUMBER_KEYS, Names
+from node.service.statements.style import StatementStyle
+from node.service.transfers.statements import page_start
+from node.storage.books.ledger_store import LedgerStore
+
+
+def customer_page(
+    store: LedgerStore, style: StatementStyle, request: ledger_pb2.GetCustomerStatementRequest, before: int, size: int,
+    is_over: IsOver,
+) -> ledger_pb2.GetCustomerStatementResponse:  # fmt: skip
+    """`before`: the reference in the page token. Raises InvalidRequestError and UnknownReferenceError."""
+    account, to_ns = request.account_number, request.to_time_ns
+    if int(store.columns[account, Column.KIND]) not in NUMBER_KEYS:
+        raise InvalidRequestError(f"account_number: {account} is the operator's own, and has no customer's statement")
+    names = Names(store, style, account)
+    lines = Lines(store, names, account, to_ns)
+    page = ledger_pb2.GetCustomerStatementResponse(owner_number=names.of_account(account).number, issuer=style.issuer)
+    history = store.history(account, page_start(store, account, before, to_ns))
+    transfers = takewhile(lambda one: one.timestamp_ns >= request.from_time_ns, history)
+    for _, of_payment in groupby(map(Moves(store).of, transfers), Move.line_key):
+        moves = list(of_payment)
+        oldest = moves[-1].transfer
+        if (not to_ns or oldest.timestamp_ns < to_ns) and (line := lines.of(moves)) is not None:
+            page.lines.append(line)
+        if len(page.lines) == size or is_over():
+            page.next_page_token = str(reference_of(oldest.position, oldest.offset))
+            break
+    return page

@@ -1,0 +1,46 @@
+"""What the operator chooses for all customers' statements: the document `statements`."""
+
+from __future__ import annotations
+
+import tomllib
+
+import msgspec
+
+from node.service.documents.in_force import InForce
+from node.service.limits import STATEMENT_ISSUER_CHARACTERS_MAX
+from node.storage.books.ledger_store import LedgerStore
+
+KIND, KEY = "statements", "all"
+
+
+class StatementStyle(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Only private persons are shortened: a shop's or an agent's name and number hang above its counter."""
+
+    issuer: str = "Kibubu"
+    shorten_numbers: bool = False
+    shorten_names: bool = False
+
+
+def style_of(body: bytes) -> StatementStyle:
+    """Raises ValueError with field and rule."""
+    try:
+        style = msgspec.convert(tomllib.loads(body.decode()), StatementStyle)
+    except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:
+        raise ValueError(f"body: must be TOML: {error}") from error
+    except msgspec.ValidationError as error:
+        raise ValueError(f"{error}; there are {', '.join(StatementStyle.__struct_fields__)}") from error
+    if not 0 < len(style.issuer) <= STATEMENT_ISSUER_CHARACTERS_MAX:
+        raise ValueError(f"issuer: must be 1 to {STATEMENT_ISSUER_CHARACTERS_MAX} characters, is {len(style.issuer)}")
+    return style
+
+
+def check_document(key: str, body: bytes) -> str:
+    """Returns the key that it is filed under. Raises ValueError."""
+    if key not in ("", KEY):
+        raise ValueError(f"key: must be {KEY}, is {key[:40]!r}")
+    style_of(body)
+    return KEY
+
+
+def style_in_force(store: LedgerStore) -> InForce[StatementStyle]:
+    return InForce(store, KIND, KEY, lambda one: style_of(one.body), StatementStyle())
