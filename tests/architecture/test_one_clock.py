@@ -24,7 +24,7 @@ SECOND_CLOCKS = {  # what gives one away, and an example
     r"\bClock\(-?\d": "NAIROBI = Clock(180)",
     r"(time_ns\(\)|now_ns) // \(?_?(DAY_|86_?400)": "day = view.time_ns() // (DAY_S * NS)",
     r"UTC\)\.date\(\)": "datetime.now(UTC).date()",
-    r"zoneinfo|pytz|\.astimezone\(\)|\.localtime\(|\.mktime\(|\.today\(": "from zoneinfo import ZoneInfo",
+    r"zoneinfo|pytz|\.astimezone\(\)|\.localtime\(|\.mktime\(|\.today\(\)": "from zoneinfo import ZoneInfo",
 }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import unicodedata
 from itertools import islice
 from pathlib import Path
+from typing import Any
 
 from anyascii import anyascii
 from fpdf import FPDF
@@ -35,10 +36,16 @@ class _Sheets(FPDF):
     def footer(self) -> None:
         self.set_y(-12)
         self.set_font(FONT, size=7)
-        shaping, self.text_shaping = self.text_shaping, None
         self.cell(self.epw - 22, 6, self.legible(self._footnote))
         self.cell(22, 6, f"Page {self.page_no()} of {_PAGE_COUNT}")
-        self.text_shaping = shaping
+
+    def multi_cell(self, *args: Any, **options: Any) -> Any:
+        """Tables draw through this. Shaping is slow, so only the cells that need it get it."""
+        if any(unicodedata.bidirectional(letter) in _NEED_SHAPING for letter in options.get("text", "")):
+            self.set_text_shaping(features={"liga": False}, direction="ltr")
+        drawn = super().multi_cell(*args, **options)
+        self.set_text_shaping(False)
+        return drawn
 
     def legible(self, text: str) -> str:
         """A script that the font lacks, such as Ethiopic or Chinese, is spelled in Latin letters, not left out."""
@@ -58,13 +65,10 @@ def write_pdf(path: Path, statement: CustomerStatement, period: str) -> None:
     pdf = _Sheets(facts)
     pdf.set_creator("Kibubu")
     pdf.set_title(f"{title} of {owner}")
-    letters = set("".join([title, owner, *(cell for row in rows for cell in row)]))
-    if any(unicodedata.bidirectional(letter) in _NEED_SHAPING for letter in letters):
-        pdf.set_text_shaping(features={"liga": False}, direction="ltr")  # slow, so only where it is needed
     pdf.add_page()
     for text, style, size in ((title, "", 10), (owner, "B", 15), (facts, "", 9)):
         pdf.set_font(FONT, style, size)
-        pdf.multi_cell(0, size * 0.55, pdf.legible(text), align="L", new_x="LMARGIN", new_y="NEXT")
+        pdf.multi_cell(0, size * 0.55, text=pdf.legible(text), align="L", new_x="LMARGIN", new_y="NEXT")
     _draw_summary(pdf, wording.summary(statement))
     if rows:
         _draw_payments(pdf, titles, rows)
