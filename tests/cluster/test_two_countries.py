@@ -15,10 +15,11 @@ from typing import Any, NamedTuple
 import numpy as np
 import pytest
 from kibubu.payments.v1 import payments_pb2
+from kibubu.review.v1 import review_pb2
 
 from cluster.calls import operator_caller
 from cluster.layout import Layout
-from cluster.operations import books
+from cluster.operations import books, review
 from cluster.setup.certificates import ensure_certificates
 from fraud.ledger.replay import Replay
 from fraud.ledger.store import HistoryFolder
@@ -29,6 +30,8 @@ from node.service.fraud.rules import rules_from
 from node.warm_up import warm_up
 from tests.cluster.command import kibubu
 from tests.cluster.one_node import served
+from tests.cluster.scripted import ScriptedCaller
+from tests.cluster.test_without_cents import drawn, said
 from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.leader import Check, Leader
 from tests.service.one_node import PIN, OneNode
@@ -179,3 +182,16 @@ def test_a_training_history_of_the_first_release_gets_local_hours(night: Night, 
     assert old.history({}, 0).features[-1, HOUR] == 2  # Nairobi's, at midnight in Lagos
     hours = HistoryFolder(tmp_path, "c", facts_of(night.node)).history({}, 0).features[:, HOUR]
     assert hours.tolist() == [23, 23, 23, 0, 0] * len(COUNTRIES)
+
+
+@each_country
+def test_commands_tell_a_payments_time_as_its_payer_saw_it(country: Country, monkeypatch: pytest.MonkeyPatch) -> None:
+    last_ns, currency = country.midnight_ns - 1, country.currency
+    paid = {"payment": {"currency": currency}, "outcome": {"timestamp_ns": last_ns}}
+    held = {"currency": currency, "held_time_ns": last_ns, "expire_time_ns": country.midnight_ns}
+    caller: Any = ScriptedCaller(
+        LookupPayment=payments_pb2.LookupPaymentResponse(found=True, **paid),
+        GetHeldPayment=review_pb2.GetHeldPaymentResponse(found=True, payment=held),
+    )
+    assert " on 31/12/2026 23:59:59" in said(monkeypatch, caller, "receipt", "ULV0000000")
+    assert "held 2026-12-31 23:59:59, ends by itself 2027-01-01 00:00:00" in drawn(review.show(caller, bytes(16)))
