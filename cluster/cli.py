@@ -21,6 +21,7 @@ from cluster.commands.certificate import certificate, certificates
 from cluster.commands.chaos import chaos
 from cluster.commands.documents import document, tariff
 from cluster.commands.fraud import fraud
+from cluster.commands.imports import import_accounts, import_labels
 from cluster.commands.pay import pay, repeat_rule, reversal, stop_payment
 from cluster.commands.person import AS, ID, caller_as
 from cluster.commands.proposal import proposal
@@ -250,6 +251,8 @@ def verify() -> None:
     click.echo("the books are right")
 
 
+account.add_command(import_accounts)
+fraud.add_command(import_labels)
 main.add_command(account)
 main.add_command(backup)
 main.add_command(balance)

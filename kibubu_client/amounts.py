@@ -10,7 +10,7 @@ import re
 from decimal import Decimal
 from functools import cache
 
-from kibubu_client.currencies import Currency
+from kibubu_client.currencies import CURRENCIES, Currency
 
 AMOUNT_CHARACTERS_MAX = 40
 TYPED_UNITS_MAX = 999_999_999
@@ -53,6 +53,12 @@ def without_currency(text: str, letters: str) -> str:
     if len(text) > AMOUNT_CHARACTERS_MAX:
         return text
     return _signs(letters).sub("", " ".join(text.split()))
+
+
+def currencies_named(text: str) -> list[str]:
+    """`kes` and `Ksh.` name one, `Shs` three."""
+    sign = text.strip(" .").lower()
+    return [letters for letters in CURRENCIES if sign == letters.lower() or sign in _SIGNS.get(letters, ())]
 
 
 @cache

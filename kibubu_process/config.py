@@ -17,6 +17,8 @@ from typing import Annotated, Any, ClassVar, TypeVar, get_args, get_origin
 
 import msgspec
 
+from kibubu_process.saved_text import text_of
+
 _RULES = {str: "a text", int: "a whole number", float: "a number", bool: "true or false", Path: "a path"}
 _log = logging.getLogger("kibubu.config")
 
@@ -56,7 +58,7 @@ def reading(path: Path, declared: type[File]) -> Iterator[File]:
     """The file's settings, with relative paths taken from its folder. Raises ConfigError; one that the block raises
     gets the file's name too."""
     try:
-        content = tomllib.loads(path.read_text(encoding="utf-8"))
+        content = tomllib.loads(text_of(path.read_bytes()))
     except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
         raise ConfigError(f"{path}: {error}") from error
     try:

@@ -2,30 +2,35 @@
 
 from __future__ import annotations
 
-import csv
-import re
 import secrets
-import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import click
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
-from rich.console import Console
-from rich.table import Table
 
 from cluster.calls import Caller, CallError
+from cluster.commands import bulk_views as views
+from cluster.commands.brought import ERRORS, FILE, as_saved, check_lines, hand_back
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
-from cluster.money import currency_named, money, plain
+from cluster.money import currency_named, money
 from cluster.operations import bulk as batches
-from cluster.operations.whole_file import whole_file
+from cluster.operations import document_preview
+from cluster.operations.bulk_review import Review, available_minor, review_of
+from cluster.operations.bulk_submit import Submission
 from cluster.setup.config_files import OPERATOR
+from cluster.tables.salaries import CORRECTS, ROWS_MAX, read_salaries
 from kibubu_process.country_clock import clock_of
-from node.ledger.currencies import Currency
+from kibubu_tables.problems import TableError
+from kibubu_tables.table import Saved
 
-_NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)
 LEFT_OUT_SHOWN_MAX = 20
-_console = Console(width=None if sys.stdout.isatty() else 120)
+_NEW_FILE = click.Path(dir_okay=False, path_type=Path)
+_SHOWN = click.option(
+    "--rows", "shown", type=click.IntRange(0, ROWS_MAX), default=20, show_default=True, help="How many to show."
+)
+_AGAINST = click.option("--against", multiple=True, help="Compare with this batch instead of last month's.")
 
 
 @click.group()
@@ -34,28 +39,48 @@ def bulk() -> None:
 
 
 @bulk.command()
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@FILE
 @click.option("--from", "payer", required=True, help="Who pays: till:123456 or paybill:888880.")
 @click.option("--id", "batch_id", default="", help="Small letters, digits and -; without it one is made.")
 @click.option("--allow-duplicates", is_flag=True, help="The same number may be on more lines than one.")
 @IN_CURRENCY
+@ERRORS
+@as_saved
 @AS
-def submit(file: Path, payer: str, batch_id: str, currency: str, person: str, *, allow_duplicates: bool) -> None:
-    """FILE is a CSV with the columns phone, amount and reference. Nothing is paid yet."""
+def submit(
+    file: Path, payer: str, batch_id: str, currency: str, errors: Path | None, saved: Saved, person: str, *,
+    allow_duplicates: bool,
+) -> None:  # fmt: skip
+    """FILE is a table (CSV or .xlsx) with the columns phone, amount and reference. Nothing is paid yet."""
     chosen = batch_id or f"{clock_of(currency).date_of(time.time_ns()):%Y%m%d}-{secrets.token_hex(3)}"
-    with caller_as(person, batches.FileProblemsError) as caller:
-        rows = batches.read_rows(file, currency_named(currency), allow_duplicates=allow_duplicates)
-        request = bulk_pb2.SubmitBatchRequest(batch_id=chosen, payer=payer, currency=currency, rows=rows)
+    key, _, number = payer.replace(" ", "").partition(":")
+    with caller_as(person, TableError) as caller:
+        salaries = read_salaries(file, currency, saved, allow_duplicates=allow_duplicates)
+        submission = Submission(caller, chosen, f"{key.lower()}:{number}", currency, salaries)
+        _set_errors_aside(submission, file, errors)
         try:
-            answer = caller.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).SubmitBatch, request)
+            batch = submission.submit()
+            repeats = batches.repeats_of(caller, chosen)
         except CallError as error:
             raise click.ClickException(f"{error}\n  to ask again: the same command with --id {chosen}") from error
-        if answer.problems:
-            problems = [f"{f'row {p.row}, ' if p.row else ''}{p.field}: {p.rule}" for p in answer.problems]
-            raise batches.FileProblemsError(problems)
-        batches.check(answer.status)
-    _print_batch(answer.batch)
+    for note in salaries.notes:
+        click.echo(note)
+    _print_batch(batch)
+    if repeats:
+        click.echo(views.repeat_lines(batch, repeats))
     click.echo(f"somebody else approves it: kibubu bulk approve {chosen} --as NAME")
+
+
+def _set_errors_aside(submission: Submission, file: Path, errors: Path | None) -> None:
+    """Before the first page is stored, since that uses up the batch's id. Raises TableError."""
+    table = submission.salaries.table
+    if errors is not None or submission.has_many_pages():
+        submission.validate()
+    if not submission.salaries.good():
+        raise table.error() if table.problems else TableError("the file has no rows")
+    check_lines(table, file, errors)
+    place = f"{submission.batch_id}/line"
+    hand_back(table, errors, {CORRECTS: lambda line: table.text(line, CORRECTS) or f"{place}-{line.number}"})
 
 
 def _print_batch(batch: bulk_pb2.Batch) -> None:
@@ -73,12 +98,46 @@ def _print_batch(batch: bulk_pb2.Batch) -> None:
 
 @bulk.command()
 @click.argument("batch_id")
-@click.option("--run/--no-run", default=True, help="Pay it at once.")
+@_AGAINST
+@_SHOWN
+@click.option("--csv", "output", type=_NEW_FILE, help="Write every person, with both sums, to this file.")
 @AS
-def approve(batch_id: str, person: str, *, run: bool) -> None:
-    """By somebody else than who submitted it; then pay it."""
+def review(batch_id: str, against: Sequence[str], shown: int, output: Path | None, person: str) -> None:
+    """Names, sums, and what differs from last month. Nothing is decided."""
     with caller_as(person) as caller:
-        _print_batch(_decided(caller, batch_id, approve=True))
+        found = _reviewed(caller, batches.batch_of(caller, batch_id), against, shown)
+        if output is not None:
+            views.write_people(output, found)
+
+
+def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], shown: int) -> Review:
+    found = review_of(caller, batch, against)
+    _print_batch(batch)
+    views.print_review(found, available_minor(caller, batch), shown)
+    if repeats := batches.repeats_of(caller, batch.batch_id):
+        click.echo(views.repeat_lines(batch, repeats))
+    return found
+
+
+@bulk.command()
+@click.argument("batch_id")
+@click.option("--run/--no-run", default=True, help="Pay it at once.")
+@click.option("--pay-again", is_flag=True, help="It is meant, though another batch has the same rows.")
+@click.option("--yes", is_flag=True, help="Do not ask; a script is never asked.")
+@_AGAINST
+@_SHOWN
+@AS
+def approve(
+    batch_id: str, against: Sequence[str], shown: int, person: str, *, run: bool, pay_again: bool, yes: bool
+) -> None:
+    """By somebody else than who submitted it: shows its review, asks, and pays it."""
+    with caller_as(person) as caller:
+        batch = batches.batch_of(caller, batch_id)
+        if batch.state == bulk_pb2.BATCH_STATE_SUBMITTED:
+            _reviewed(caller, batch, against, shown)
+            if not yes and document_preview.somebody_is_there():
+                click.confirm(f"approve {money(batch.currency, batch.total_minor)}", abort=True)
+        _print_batch(_decided(caller, batch, approve=True, refuse_repeats=not pay_again))
         if run:
             _run(caller, batch_id)
 
@@ -89,12 +148,13 @@ def approve(batch_id: str, person: str, *, run: bool) -> None:
 def reject(batch_id: str, person: str) -> None:
     """For ever: what is right in it is submitted anew."""
     with caller_as(person) as caller:
-        _print_batch(_decided(caller, batch_id, approve=False))
+        _print_batch(_decided(caller, batches.batch_of(caller, batch_id), approve=False))
 
 
-def _decided(caller: Caller, batch_id: str, *, approve: bool) -> bulk_pb2.Batch:
-    digest = batches.batch_of(caller, batch_id).digest
-    request = bulk_pb2.DecideBatchRequest(batch_id=batch_id, approve=approve, digest=digest)
+def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_repeats: bool = False) -> bulk_pb2.Batch:
+    request = bulk_pb2.DecideBatchRequest(
+        batch_id=batch.batch_id, approve=approve, digest=batch.digest, refuse_repeats=refuse_repeats
+    )
     answer = caller.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).DecideBatch, request)
     batches.check(answer.status)
     return answer.batch
@@ -131,68 +191,46 @@ def _print_tally(batch: bulk_pb2.Batch, tally: batches.Tally) -> None:
     for status, count in sorted(tally.statuses.items()):
         if status != "ok":
             click.echo(f"  {count:,} {status}")
-    if tally.paid < batch.rows and batch.state == bulk_pb2.BATCH_STATE_APPROVED:
+    unpaid = batch.rows - tally.paid - tally.statuses[batches.PAID_ELSEWHERE]
+    if unpaid and batch.state == bulk_pb2.BATCH_STATE_APPROVED:
         click.echo(f"  once nothing is in the way of these any more: kibubu bulk resume {batch.batch_id}")
-    if tally.paid + tally.statuses[batches.NOT_PAID_YET] < batch.rows:
-        click.echo(f"  what is wrong itself, as a new file: kibubu bulk show {batch.batch_id} --unpaid FILE.csv")
-        click.echo("    (do not resume this batch once the corrected one is approved)")
+    if unpaid > tally.statuses[batches.NOT_PAID_YET]:
+        click.echo(f"  what is wrong itself, as a new file: kibubu bulk show {batch.batch_id} --errors FILE.csv")
 
 
 @bulk.command()
 @click.argument("batch_id")
-@click.option(
-    "--rows", "shown", type=click.IntRange(0, 10_000), default=20, show_default=True, help="How many to show."
-)
-@click.option("--unpaid", type=click.Path(dir_okay=False, path_type=Path), help="Write what was refused as a new CSV.")
-def show(batch_id: str, shown: int, unpaid: Path | None) -> None:
+@_SHOWN
+@click.option("--errors", type=_NEW_FILE, help="Write what was refused as a CSV to mend and submit: each is paid once.")
+@click.option("--unpaid", type=_NEW_FILE, help="The same as a plain list, whose rows are not tied to these.")
+def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) -> None:
     """The batch, its progress, and what became of each row."""
     with caller_as(OPERATOR) as caller:
         batch = batches.batch_of(caller, batch_id)
-        rows, currency = list(batches.outcomes(caller, batch)), currency_named(batch.currency)
+        rows = list(batches.outcomes(caller, batch, with_prospects=batch.state == bulk_pb2.BATCH_STATE_SUBMITTED))
         _print_batch(batch)
         tally = batches.Tally()
         for one in rows:
             tally.add(one)
         _print_tally(batch, tally)
-        _console.print(_rows_table(rows[:shown], currency))
+        views.print_rows(batch, rows[:shown])
+        refused = [one for one in rows if batches.is_refused(one)]  # what was not tried yet is left to `resume`
+        if errors is not None:
+            views.write_errors(errors, batch, refused)
+            click.echo(f"{len(refused):,} rows in {errors}")
         if unpaid is not None:
-            click.echo(f"{_write_unpaid(unpaid, rows, currency):,} rows in {unpaid}")
-
-
-def _rows_table(rows: list[bulk_pb2.RowOutcome], currency: Currency) -> Table:
-    table = Table()
-    for title in ("row", "phone", "name", "amount", "reference", "outcome", "receipt"):
-        table.add_column(title, justify="right" if title in ("row", "amount") else "left")
-    for one in rows:
-        outcome = one.outcome.status_name if one.decided else batches.NOT_PAID_YET
-        table.add_row(
-            str(one.row.row), one.row.payee, one.outcome.payee_name, currency.text(one.row.amount_minor),
-            one.row.reference, outcome, one.outcome.receipt,
-        )  # fmt: skip
-    return table
-
-
-def _write_unpaid(path: Path, rows: list[bulk_pb2.RowOutcome], currency: Currency) -> int:
-    """What was refused, to be put right and submitted anew; what was not tried yet is left to `resume`."""
-    refused = [one.row for one in rows if batches.is_refused(one)]
-    with whole_file(path) as partial, partial.open("w", encoding="utf-8", newline="") as file:
-        writer = csv.writer(file)
-        writer.writerow(("phone", "amount", "reference"))
-        for row in refused:
-            writer.writerow((row.payee, plain(row.amount_minor, currency), row.reference))
-    return len(refused)
+            views.write_unpaid(unpaid, batch, refused)
+            click.echo(f"{len(refused):,} rows in {unpaid}")
+            click.echo("  (do not resume this batch once the corrected one is approved)")
 
 
 @bulk.command("list")
 def list_batches() -> None:
     """All batches, by id."""
     with caller_as(OPERATOR) as caller:
-        table = Table()
-        for title in ("batch", "rows", "total", "from", "state", "maker", "checker"):
-            table.add_column(title, justify="right" if title in ("rows", "total") else "left")
-        for one in batches.all_batches(caller):
-            total = money(one.currency, one.total_minor)
-            table.add_row(
-                one.batch_id, f"{one.rows:,}", total, one.payer, batches.STATES[one.state], one.maker, one.checker
-            )
-    _console.print(table)
+        lines = [
+            (one.batch_id, f"{one.rows:,}", money(one.currency, one.total_minor), one.payer, batches.STATES[one.state],
+             one.maker, one.checker)
+            for one in batches.all_batches(caller)
+        ]  # fmt: skip
+    views.print_table(("batch", "rows", "total", "from", "state", "maker", "checker"), lines)

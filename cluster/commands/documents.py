@@ -13,13 +13,17 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from rich.console import Console
 from rich.table import Table
 
-from cluster.calls import Caller
+from cluster.calls import Caller, CallError
+from cluster.commands.brought import as_saved
 from cluster.commands.person import AS, AUTHOR, IN_CURRENCY, caller_as
 from cluster.ids import new_id
 from cluster.operations import document_preview, proposals
 from cluster.operations.document_preview import ACCEPT_UNUSUAL, YES
 from cluster.setup.config_files import OPERATOR
+from cluster.tables.documents import read_document
 from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
+from kibubu_tables.problems import TableError
+from kibubu_tables.table import Saved
 from node.ledger.currencies import CURRENCIES, Currency
 
 _console = Console(width=None if sys.stdout.isatty() else 120)
@@ -33,15 +37,21 @@ def _ask(caller: Caller, method: str, request: Any) -> Any:
     return caller.leader(of, request)
 
 
-def _put(kind: str, key: str, file: Path, author: str, person: str, *, yes: bool, accept_unusual: bool) -> None:
-    request = config_pb2.PutDocumentRequest(
-        request_id=new_id(), kind=kind, key=key, body=file.read_bytes(), author=author or person,
-        accept_unusual=accept_unusual,
-    )  # fmt: skip
-    with caller_as(person) as caller:
-        if yes or document_preview.somebody_is_there():
-            document_preview.confirm(caller, request, yes=yes)
-        answer = _ask(caller, "PutDocument", request)
+def _put(
+    kind: str, key: str, file: Path, saved: Saved, author: str, person: str, *, yes: bool, accept_unusual: bool
+) -> None:
+    with caller_as(person, TableError) as caller:
+        brought = read_document(kind, file, saved)
+        request = config_pb2.PutDocumentRequest(
+            request_id=new_id(), kind=kind, key=key, body=brought.body, author=author or person,
+            accept_unusual=accept_unusual,
+        )  # fmt: skip
+        try:
+            if yes or document_preview.somebody_is_there():
+                document_preview.confirm(caller, request, yes=yes)
+            answer = _ask(caller, "PutDocument", request)
+        except CallError as error:
+            raise click.ClickException(brought.with_lines(str(error))) from error
     if author and answer.author not in ("", author):
         click.echo(f"the ledger names {answer.author}, whose certificate called, and not {author}: see --as", err=True)
     if answer.status == COMMAND_WAITS:
@@ -67,9 +77,10 @@ def tariff() -> None:
 @AS
 @YES
 @ACCEPT_UNUSUAL
-def load(file: Path, author: str, person: str, *, yes: bool, accept_unusual: bool) -> None:
-    """Put the tariff in FILE (TOML) in force, from its own effective_date on; what is in force until then stays."""
-    _put("tariff", "", file, author, person, yes=yes, accept_unusual=accept_unusual)
+@as_saved
+def load(file: Path, saved: Saved, author: str, person: str, *, yes: bool, accept_unusual: bool) -> None:
+    """Put the tariff in FILE (TOML or a table) in force from its effective_date on; until then the old one stays."""
+    _put("tariff", "", file, saved, author, person, yes=yes, accept_unusual=accept_unusual)
 
 
 @tariff.command("show")
@@ -140,9 +151,12 @@ def document() -> None:
 @AS
 @YES
 @ACCEPT_UNUSUAL
-def put(kind: str, file: Path, key: str, author: str, person: str, *, yes: bool, accept_unusual: bool) -> None:
+@as_saved
+def put(
+    kind: str, file: Path, saved: Saved, key: str, author: str, person: str, *, yes: bool, accept_unusual: bool
+) -> None:
     """A new version of a document, from FILE; the older ones stay. Where two persons must agree, it is proposed."""
-    _put(kind, key, file, author, person, yes=yes, accept_unusual=accept_unusual)
+    _put(kind, key, file, saved, author, person, yes=yes, accept_unusual=accept_unusual)
 
 
 @document.command("show")

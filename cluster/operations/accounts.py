@@ -51,7 +51,9 @@ def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
         found = _looked_up(caller, ledger_pb2.LookupAccountsRequest(account_numbers=[int(name[1:])]))
     else:
         at_home = handle_of(name)
-        found = _having(caller, dict.fromkeys(CURRENCIES, at_home)) or _abroad(caller, name, at_home)
+        is_national = at_home.key == "msisdn" and at_home.value.startswith("0")  # no number at home
+        found = [] if is_national else _having(caller, dict.fromkeys(CURRENCIES, at_home))
+        found = found or _abroad(caller, name, at_home)
     if not found:
         raise AccountNameError(f"there is no account {name}")
     return found[0]

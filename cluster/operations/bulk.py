@@ -1,29 +1,19 @@
-"""Bulk payments from a CSV file: what is wrong with it line by line, and the runner that pays an approved batch."""
+"""What became of batches and their rows, and the runner that pays an approved one."""
 
 from __future__ import annotations
 
-import csv
-import re
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
 
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
 from cluster.calls import Caller, CallError, NotAppliedError, UnknownOutcomeError
-from cluster.money import AmountError, parse_amount_minor
-from node.ledger.currencies import Currency
-from node.ledger.records import REFERENCE_BYTES_MAX
+from kibubu_client.references import reference_key
 
-ROWS_MAX = 10_000
-PROBLEMS_MAX = 20
-FILE_BYTES_MAX = 2 << 20
 PAGE_ROWS = 100
 PATIENCE_S = 60.0  # without any progress; then the runner says how to go on
-_COLUMNS = ("phone", "amount", "reference")
-_PHONE = re.compile(r"\+?[0-9]{9,15}", re.ASCII)
 STATES = {
     bulk_pb2.BATCH_STATE_SUBMITTED: "waits for approval",
     bulk_pb2.BATCH_STATE_APPROVED: "approved",
@@ -37,18 +27,15 @@ SENTENCES = {
     bulk_pb2.BULK_STATUS_BATCH_IS_NOT_APPROVED: "this batch is not approved",
     bulk_pb2.BULK_STATUS_DIGEST_DIFFERS: "this is not the batch that was looked at",
     bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS: "the account has not enough for the next rows",
+    bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH: (
+        "people would be paid twice, so nothing was approved: reject this batch, or say --pay-again if it is meant"
+    ),
 }
 
 
 NOT_PAID_YET = "not paid yet"
+PAID_ELSEWHERE = "paid in another batch"
 LEFT_OUT = "left to a later batch"
-
-
-class FileProblemsError(Exception):
-    """Each line of the message names a line of the file, a field and a rule."""
-
-    def __init__(self, problems: list[str]) -> None:
-        super().__init__("\n".join(problems[:PROBLEMS_MAX]))
 
 
 class StoppedError(Exception):
@@ -67,7 +54,7 @@ class Tally:
 
     def add(self, one: bulk_pb2.RowOutcome) -> None:
         self.rows += 1
-        status = one.outcome.status_name if one.decided else NOT_PAID_YET
+        status = status_of(one)
         self.statuses[status] += 1
         if status == "ok":
             self.paid += 1
@@ -75,64 +62,22 @@ class Tally:
             self.fees_minor += one.outcome.fee_minor
 
 
-def read_rows(path: Path, currency: Currency, *, allow_duplicates: bool) -> list[bulk_pb2.Row]:
-    """The rows of a CSV with the columns phone, amount and reference (which may be left out). Raises FileProblemsError
-    with every problem found, up to twenty."""
-    if path.stat().st_size > FILE_BYTES_MAX:
-        raise FileProblemsError([f"{path.name}: at most {FILE_BYTES_MAX:,} bytes"])
-    try:
-        with path.open(encoding="utf-8-sig", newline="") as file:
-            return _rows(csv.DictReader(file, strict=True), currency, allow_duplicates)
-    except (UnicodeDecodeError, csv.Error) as error:
-        raise FileProblemsError([f"{path.name}: is no CSV in UTF-8: {error}"]) from error
+def status_of(one: bulk_pb2.RowOutcome) -> str:
+    if one.paid_elsewhere:
+        return PAID_ELSEWHERE
+    return one.outcome.status_name if one.decided else NOT_PAID_YET
 
 
-def _rows(reader: csv.DictReader[str], currency: Currency, allow_duplicates: bool) -> list[bulk_pb2.Row]:
-    missing = [name for name in _COLUMNS[:2] if name not in (reader.fieldnames or ())]
-    unknown = [str(name) for name in reader.fieldnames or () if name not in _COLUMNS]
-    if missing or unknown:
-        parts = [f"has no column {name}" for name in missing] + [f"column {name!r} is none of ours" for name in unknown]
-        raise FileProblemsError([f"line 1: {part}; the columns are {', '.join(_COLUMNS)}" for part in parts])
-    rows: list[bulk_pb2.Row] = []
-    problems: list[str] = []
-    seen: dict[str, int] = {}
-    for line in reader:
-        at = f"line {reader.line_num}"
-        problems += [f"{at}, {name}: {rule}" for name, rule in _problems(line, currency)]
-        phone = (line["phone"] or "").strip()
-        if not allow_duplicates and phone in seen:
-            problems.append(f"{at}, phone: is on line {seen[phone]} already (--allow-duplicates lets it pass)")
-        seen.setdefault(phone, reader.line_num)
-        if len(rows) >= ROWS_MAX:
-            problems.append(f"{at}: a batch has at most {ROWS_MAX:,} rows")
-        if len(problems) >= PROBLEMS_MAX:
-            break
-        if not problems:
-            rows.append(
-                bulk_pb2.Row(
-                    row=len(rows) + 1, payee=phone.removeprefix("+"),
-                    amount_minor=parse_amount_minor(line["amount"], currency),
-                    reference=(line.get("reference") or "").strip(),
-                )
-            )  # fmt: skip
-    if problems or not rows:
-        raise FileProblemsError(problems or ["the file has no rows"])
-    return rows
+def is_paid_here(one: bulk_pb2.RowOutcome) -> bool:
+    return status_of(one) == "ok"
 
 
-def _problems(line: dict[str, str], currency: Currency) -> Iterator[tuple[str, str]]:
-    if None in line:
-        yield "phone", "the line has more fields than the first"
-        return
-    if not _PHONE.fullmatch((line["phone"] or "").strip()):
-        yield "phone", f"must be a phone number, is {(line['phone'] or '')[:20]!r}"
-    try:
-        parse_amount_minor(line["amount"] or "", currency)
-    except AmountError as error:
-        yield "amount", str(error)
-    reference = (line.get("reference") or "").strip()
-    if len(reference.encode()) > REFERENCE_BYTES_MAX or not reference.isprintable():
-        yield "reference", f"at most {REFERENCE_BYTES_MAX} bytes that can be printed"
+def name_of(one: bulk_pb2.RowOutcome) -> str:
+    return one.outcome.payee_name if is_paid_here(one) else one.prospect.payee_name or one.outcome.payee_name
+
+
+def repeats_of(caller: Caller, batch_id: str) -> list[bulk_pb2.Repeat]:
+    return list(_get(caller, bulk_pb2.GetBatchRequest(batch_id=batch_id, with_repeats=True)).repeats)
 
 
 def batch_of(caller: Caller, batch_id: str) -> bulk_pb2.Batch:
@@ -169,16 +114,18 @@ def submitted_again(caller: Caller, batch: bulk_pb2.Batch) -> dict[int, str]:
 
 
 def _what(row: bulk_pb2.Row) -> tuple[str, int, str]:
-    return row.payee, row.amount_minor, row.reference
+    return row.payee, row.amount_minor, reference_key(row.reference)
 
 
 def is_refused(one: bulk_pb2.RowOutcome) -> bool:
     return one.decided and not one.outcome.receipt
 
 
-def outcomes(caller: Caller, batch: bulk_pb2.Batch) -> Iterator[bulk_pb2.RowOutcome]:
+def outcomes(caller: Caller, batch: bulk_pb2.Batch, *, with_prospects: bool = False) -> Iterator[bulk_pb2.RowOutcome]:
     for first in range(1, batch.rows + 1, PAGE_ROWS):
-        request = bulk_pb2.GetBatchRequest(batch_id=batch.batch_id, first_row=first, count=PAGE_ROWS)
+        request = bulk_pb2.GetBatchRequest(
+            batch_id=batch.batch_id, first_row=first, count=PAGE_ROWS, with_prospects=with_prospects
+        )
         yield from _get(caller, request).rows
 
 

@@ -1,4 +1,4 @@
-"""A PaySim file of any size (CSV, gzipped CSV, Parquet) as blocks of whole steps, checked row by row.
+"""A PaySim file of any size (CSV, gzipped CSV, Parquet, .xlsx) as blocks of whole steps, checked row by row.
 
 Of the file only what is known before a payment is kept: new balances, flags and failed rows are dropped (both PaySim
 generations tell fraud apart by them). PaySim writes a fraud's two rows one behind the other, so the order of rows
@@ -9,12 +9,7 @@ from a hash of a row's content.
 
 from __future__ import annotations
 
-import gzip
-import shutil
-import tempfile
-import zlib
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, fields
 from pathlib import Path
 
@@ -23,6 +18,7 @@ import numpy.typing as npt
 import polars as pl
 
 from fraud.paysim.errors import DataError
+from fraud.paysim.frames import FAILED, NEW_BALANCE, Frame, frames
 
 TYPES = ("CASH_IN", "CASH_OUT", "DEBIT", "PAYMENT", "TRANSFER")
 PLACE_IN_STEP = np.array([0, 0, 4, 3, 2, 1])  # by type: CASH_IN, TRANSFER, PAYMENT, DEBIT, CASH_OUT
@@ -32,18 +28,6 @@ CHUNK_ROWS = 50_000
 STEP_ROWS_MAX = 20_000_000
 STEP_MAX = 10_000_000
 AMOUNT_MAX = 1e13  # major units; what int64 minor units hold with room to add
-# The second PaySim generation spells some names otherwise.
-_NEEDED = {
-    "step": ("step",),
-    "type": ("type", "action"),
-    "amount": ("amount",),
-    "nameOrig": ("nameorig",),
-    "oldbalanceOrg": ("oldbalanceorg", "oldbalanceorig"),
-    "nameDest": ("namedest",),
-    "oldbalanceDest": ("oldbalancedest",),
-    "isFraud": ("isfraud",),
-}
-_FAILED, _NEW_BALANCE = "isunauthorizedoverdraft", "newbalanceorig"
 
 Ints = npt.NDArray[np.int64]
 
@@ -83,36 +67,6 @@ class Summary:
     def fraud_types(self) -> list[int]:
         """Numbers in TYPES + 1 of the types in which fraud occurs."""
         return [number for number, name in enumerate(TYPES, 1) if self.frauds_by_type[name]]
-
-
-_GZIP, PARQUET, _ZIP = b"\x1f\x8b", b"PAR1", b"PK\x03\x04"
-
-
-def begins_with(path: Path, magic: bytes) -> bool:
-    try:
-        with path.open("rb") as file:
-            return file.read(len(magic)) == magic
-    except OSError as error:
-        raise DataError(f"{path}: {error.strerror}") from error
-
-
-@contextmanager
-def readable(path: Path) -> Iterator[Path]:
-    """The file itself, or what a gzipped one unpacks to, on disk for as long as it is read: it is read twice and in
-    pieces, and Polars would unpack it whole in memory. Raises DataError."""
-    if begins_with(path, _ZIP):
-        raise DataError(f"{path}: is a ZIP archive: unpack it first")
-    if not begins_with(path, _GZIP):
-        yield path
-        return
-    with tempfile.TemporaryDirectory(prefix="kibubu-train-") as folder:
-        unpacked = Path(folder) / path.name.removesuffix(".gz")
-        try:
-            with gzip.open(path) as source, unpacked.open("wb") as target:
-                shutil.copyfileobj(source, target, 1 << 20)
-        except (OSError, EOFError, zlib.error) as error:
-            raise DataError(f"{path}: cannot be unpacked: {error}") from error
-        yield unpacked
 
 
 def summarise(path: Path, done: Callable[[int], None] = lambda _: None) -> Summary:
@@ -167,68 +121,27 @@ def _ordered(block: Block) -> Block:
 
 def _chunks(path: Path) -> Iterator[tuple[Block, int]]:
     """Checked rows in the file's order, and how many failed ones were dropped."""
-    parquet = begins_with(path, PARQUET)
-    columns = _found(path, _parquet_names(path)) if parquet else _header(path)
-    line, last_step = 1 if parquet else 2, 0
-    try:
-        # All columns are read: with a selection pushed down, Polars would not notice lines that are too long.
-        file = (
-            pl.scan_parquet(path, low_memory=True)
-            if parquet
-            else pl.scan_csv(path, infer_schema=False, raise_if_empty=True, encoding="utf8-lossy", low_memory=True)
-        )
-        for whole in file.collect_batches(chunk_size=CHUNK_ROWS, maintain_order=True, engine="streaming"):
-            frame = whole.select(pl.col(name).alias(alias) for alias, name in columns.items())
-            frame = frame.with_columns(pl.col("type", "nameOrig", "nameDest").cast(pl.String))
-            frame = frame.filter(~pl.all_horizontal(pl.all().is_null()))  # a blank line, as at the end of some files
-            block, failed = _checked(frame, line, last_step)
-            line += whole.height
-            last_step = int(block.step[-1]) if len(block) else last_step
-            keep = np.flatnonzero(~failed)
-            yield (block, 0) if len(keep) == len(block) else (block.take(keep), len(block) - len(keep))
-    except pl.exceptions.PolarsError as error:
-        raise DataError(f"{path}: line {line} or later: {str(error).splitlines()[0]}") from error
+    last_step = 0
+    for frame in frames(path, CHUNK_ROWS):
+        block, failed = _checked(frame, last_step)
+        last_step = int(block.step[-1]) if len(block) else last_step
+        keep = np.flatnonzero(~failed)
+        yield (block, 0) if len(keep) == len(block) else (block.take(keep), len(block) - len(keep))
 
 
-def _header(path: Path) -> dict[str, str]:
-    """Our name of each column that is read: its name in the file."""
-    try:
-        with path.open(encoding="utf-8-sig", errors="replace") as file:
-            names = [name.strip().strip('"') for name in file.readline().rstrip("\r\n").split(",")]
-    except OSError as error:
-        raise DataError(f"{path}: {error.strerror}") from error
-    if names == [""]:
-        raise DataError(f"{path}: the file is empty")
-    return _found(path, names)
-
-
-def _parquet_names(path: Path) -> list[str]:
-    try:
-        return list(pl.read_parquet_schema(path))
-    except (pl.exceptions.PolarsError, OSError) as error:
-        raise DataError(f"{path}: {str(error).splitlines()[0]}") from error
-
-
-def _found(path: Path, names: list[str]) -> dict[str, str]:
-    lower = {name.lower(): name for name in names}
-    found = {ours: next((lower[name] for name in theirs if name in lower), "") for ours, theirs in _NEEDED.items()}
-    missing = [name for name, there in found.items() if not there]
-    if missing:
-        raise DataError(f"{path}: line 1: missing columns: {', '.join(missing)}; there are: {', '.join(names)}")
-    return found | {ours: lower[ours] for ours in (_FAILED, _NEW_BALANCE) if ours in lower}
-
-
-def _checked(frame: pl.DataFrame, line: int, last_step: int) -> tuple[Block, npt.NDArray[np.bool_]]:
-    step = _number(frame, "step", line, 0, STEP_MAX, whole=True).astype(np.int64)
+def _checked(frame: Frame, last_step: int) -> tuple[Block, npt.NDArray[np.bool_]]:
+    step = _number(frame, "step", 0, STEP_MAX, whole=True).astype(np.int64)
     backward = np.flatnonzero(np.diff(step, prepend=last_step) < 0)
     if len(backward):
         at = int(backward[0])
         before = step[at - 1] if at else last_step
-        raise DataError(f"line {line + at}: step: {step[at]} comes after {before}; the rows must be in order of time")
-    amount = _number(frame, "amount", line, 0, AMOUNT_MAX)
-    old = _number(frame, "oldbalanceOrg", line, -AMOUNT_MAX, AMOUNT_MAX)
-    kinds = _types(frame, line)
-    origin, destination = _name(frame, "nameOrig", line), _name(frame, "nameDest", line)
+        raise DataError(
+            f"line {frame.line(at)}: step: {step[at]} comes after {before}; the rows must be in order of time"
+        )
+    amount = _number(frame, "amount", 0, AMOUNT_MAX)
+    old = _number(frame, "oldbalanceOrg", -AMOUNT_MAX, AMOUNT_MAX)
+    kinds = _types(frame)
+    origin, destination = _name(frame, "nameOrig"), _name(frame, "nameDest")
     amount_minor = np.rint(amount * 100).astype(np.int64)
     old_minor = np.rint(old * 100).astype(np.int64)
     block = Block(
@@ -238,21 +151,18 @@ def _checked(frame: pl.DataFrame, line: int, last_step: int) -> tuple[Block, npt
         origin=origin,
         destination=destination,
         origin_balance_minor=old_minor,
-        destination_balance_minor=np.rint(_number(frame, "oldbalanceDest", line, -AMOUNT_MAX, AMOUNT_MAX) * 100).astype(
+        destination_balance_minor=np.rint(_number(frame, "oldbalanceDest", -AMOUNT_MAX, AMOUNT_MAX) * 100).astype(
             np.int64
         ),
-        is_merchant=frame["nameDest"].str.starts_with("M").to_numpy().astype(np.int64),
-        fraud=_number(frame, "isFraud", line, 0, 1, whole=True).astype(np.int64),
+        is_merchant=frame.cells["nameDest"].str.starts_with("M").to_numpy().astype(np.int64),
+        fraud=_number(frame, "isFraud", 0, 1, whole=True).astype(np.int64),
         draw=_draw(origin, destination, amount_minor, old_minor, kinds),
     )
-    return block, _failed(frame, block, line)
+    return block, _failed(frame, block)
 
 
-def _number(
-    frame: pl.DataFrame, name: str, line: int, least: float, most: float, *, whole: bool = False
-) -> npt.NDArray[np.float64]:
-    cells = frame[name].str.strip_chars() if frame[name].dtype == pl.String else frame[name]
-    numbers = cells.cast(pl.Float64, strict=False).to_numpy()
+def _number(frame: Frame, name: str, least: float, most: float, *, whole: bool = False) -> npt.NDArray[np.float64]:
+    numbers = frame.numbers(name)
     with np.errstate(invalid="ignore"):
         good = (numbers >= least) & (numbers <= most)
     if whole:
@@ -262,40 +172,44 @@ def _number(
         at = int(bad[0])
         rule = "a whole number" if whole else "a number"
         raise DataError(
-            f"line {line + at}: {name}: must be {rule} from {least:,.0f} to {most:,.0f}, is {frame[name][at]!r}"
+            f"line {frame.line(at)}: {name}: must be {rule} from {least:,.0f} to {most:,.0f},"
+            f" is {frame.cells[name][at]!r}"
         )
     return numbers
 
 
-def _types(frame: pl.DataFrame, line: int) -> Ints:
-    numbers = (
-        frame["type"]
-        .str.strip_chars()
-        .replace_strict(TYPES, list(range(1, len(TYPES) + 1)), default=0, return_dtype=pl.Int64)
-        .fill_null(0)
-        .to_numpy()
-    )
+def _types(frame: Frame) -> Ints:
+    numbers = _numbered(frame.cells["type"])
+    if not numbers.all():  # PaySim's paper writes CASH-IN
+        numbers = _numbered(frame.cells["type"].str.strip_chars().str.to_uppercase().str.replace(r"[-\s]", "_"))
     bad = np.flatnonzero(numbers == 0)
     if len(bad):
         at = int(bad[0])
-        raise DataError(f"line {line + at}: type: must be one of {', '.join(TYPES)}, is {frame['type'][at]!r}")
+        raise DataError(
+            f"line {frame.line(at)}: type: must be one of {', '.join(TYPES)}, is {frame.cells['type'][at]!r}"
+        )
     return numbers
 
 
-def _name(frame: pl.DataFrame, name: str, line: int) -> npt.NDArray[np.uint64]:
-    empty = frame[name].is_null() | (frame[name].str.len_bytes() == 0)
+def _numbered(types: pl.Series) -> Ints:
+    numbers = list(range(1, len(TYPES) + 1))
+    return types.replace_strict(TYPES, numbers, default=0, return_dtype=pl.Int64).fill_null(0).to_numpy()
+
+
+def _name(frame: Frame, name: str) -> npt.NDArray[np.uint64]:
+    empty = frame.cells[name].is_null() | (frame.cells[name].str.len_bytes() == 0)
     if empty.any():
-        raise DataError(f"line {line + int(empty.arg_max() or 0)}: {name}: must not be empty")
-    return frame[name].hash(seed=1).to_numpy()
+        raise DataError(f"line {frame.line(int(empty.arg_max() or 0))}: {name}: must not be empty")
+    return frame.cells[name].hash(seed=1).to_numpy()
 
 
-def _failed(frame: pl.DataFrame, block: Block, line: int) -> npt.NDArray[np.bool_]:
+def _failed(frame: Frame, block: Block) -> npt.NDArray[np.bool_]:
     """Payments that moved nothing: the file says so, or the origin could not pay and its balance stayed."""
-    if _FAILED in frame.columns:
-        return np.equal(_number(frame, _FAILED, line, 0, 1, whole=True), 1)
-    if _NEW_BALANCE not in frame.columns:
+    if FAILED in frame.cells.columns:
+        return np.equal(_number(frame, FAILED, 0, 1, whole=True), 1)
+    if NEW_BALANCE not in frame.cells.columns:
         return np.zeros(len(block), dtype=np.bool_)
-    new = _number(frame, _NEW_BALANCE, line, -AMOUNT_MAX, AMOUNT_MAX)
+    new = _number(frame, NEW_BALANCE, -AMOUNT_MAX, AMOUNT_MAX)
     stayed = np.rint(new * 100).astype(np.int64) == block.origin_balance_minor
     could_not_pay = (block.origin_balance_minor > 0) & (block.amount_minor > block.origin_balance_minor)
     failed: npt.NDArray[np.bool_] = stayed & could_not_pay & (block.type != CASH_IN)

@@ -25,8 +25,9 @@ from fraud.paysim.errors import DataError, LeakError
 from fraud.paysim.history import FEATURE_NAMES, LABEL_DATES, Floats, History, Labels
 from fraud.paysim.memory import ACCOUNT_SETS_MAX, PAIR_SETS_MAX, sets_for
 from fraud.paysim.pace import Pace
-from fraud.paysim.reading import TYPES, Block, Summary, blocks, readable, summarise
+from fraud.paysim.reading import TYPES, Block, Summary, blocks, summarise
 from fraud.paysim.tally import Tally
+from fraud.paysim.unpacking import readable
 
 TRAINED = LABEL_DATES[-1]  # share of the time
 STEPS_MIN = 10

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from fraud.paysim.errors import DataError
-from fraud.paysim.reading import PARQUET, begins_with
+from fraud.paysim.frames import PARQUET, begins_with
 from fraud.simulate.replay import History, OnProgress, simulate_in_parts
 from node.ledger import features as f
 

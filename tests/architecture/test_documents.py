@@ -16,7 +16,17 @@ from tests.architecture.pages import DOCS, PAGES, WHOLLY_MADE
 ROOT = DOCS.parent
 MANUAL = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", *sorted(DOCS.glob("*.md"))]
 ENDS = (".py", "/__main__.py")
-PACKAGES = ("node", "kibubu_client", "kibubu_process", "ussd_edge", "fraud", "cluster", "tests", "proto")
+PACKAGES = (
+    "node",
+    "kibubu_client",
+    "kibubu_process",
+    "kibubu_tables",
+    "ussd_edge",
+    "fraud",
+    "cluster",
+    "tests",
+    "proto",
+)
 _ANY = "|".join(PACKAGES)
 _PATH = re.compile(rf"`((?:{_ANY})/[\w./*-]+|[\w*]+\.py)`")
 _MODULE = re.compile(rf"python -m ((?:{_ANY})[\w.]*)")

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 from kibubu_process.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, Clock
+from kibubu_process.saved_text import text_of
 from node.ledger.currencies import CURRENCIES, Currency
 from node.ledger.statuses import PaymentKind
 
@@ -178,8 +179,8 @@ def load_tariffs(path: Path | None = None) -> DatedTariffs:
 
 def _load(path: Path) -> Tariff:
     try:
-        return tariff_of(path.read_bytes(), path.name)
-    except OSError as error:
+        return tariff_of(text_of(path.read_bytes()).encode(), path.name)
+    except (OSError, UnicodeDecodeError) as error:
         raise TariffError(f"{path.name}: {error}") from error
 
 

@@ -6,17 +6,20 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import islice
 from typing import Any
 
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import CommandStatus, PaymentStatus
-from node.service.bulk.batches import TERMS, Batches, Stored, commands_of, decision_command, problems_of
+from node.service.bulk.batches import TERMS, Batches, Stored
+from node.service.bulk.documents import decision_command
+from node.service.bulk.repeats import repeats_of
+from node.service.bulk.submitting import Submissions
 from node.service.calls.admission import Admission
-from node.service.calls.auth import person_of
+from node.service.calls.auth import is_same_person, person_of
 from node.service.calls.codec import page_size
 from node.service.calls.errors import InvalidRequestError, ServiceError
 from node.service.calls.guard import Guard
@@ -51,49 +54,24 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         self._barrier = barrier
         self._guard = guard
         self._time_ns = time_ns
+        self._submissions = Submissions(view, bulk, self._put)
+        self._deciding = asyncio.Lock()  # of twins that are approved at once, the second must see the first
 
     async def SubmitBatch(  # noqa: N802
         self, request: bulk_pb2.SubmitBatchRequest, context: Any
     ) -> bulk_pb2.SubmitBatchResponse:
         async with self._guard.call("SubmitBatch", context, leader_only=True):
-            problems = problems_of(request) or self._unknown_payer(request) or self._unpriced(request)
-            if problems:
-                status = bulk_pb2.BULK_STATUS_ROWS_BREAK_RULES
-                return bulk_pb2.SubmitBatchResponse(status=status, problems=problems)
-            maker = person_of(context.auth_context())
-            for command in commands_of(request, maker):
-                if not await self._put(command):
-                    status = bulk_pb2.BULK_STATUS_BATCH_ID_USED_FOR_ANOTHER_BATCH
-                    return bulk_pb2.SubmitBatchResponse(status=status)
-            stored = self._bulk.find(request.batch_id)
-            return bulk_pb2.SubmitBatchResponse(status=_OK, batch=stored.batch if stored is not None else None)
+            page = bulk_pb2.SubmitBatchPageRequest(page=request, is_last=True)
+            answer = await self._submissions.take(page, person_of(context.auth_context()))
+            batch, problems = answer.batch if answer.HasField("batch") else None, answer.problems[:BULK_PROBLEMS_MAX]
+            return bulk_pb2.SubmitBatchResponse(status=answer.status, batch=batch, problems=problems)
 
-    def _unknown_payer(self, request: bulk_pb2.SubmitBatchRequest) -> Sequence[bulk_pb2.Problem]:
-        if not self._view.tariffs.ledger_of(request.currency):
-            return [bulk_pb2.Problem(field="currency", rule="must be one that there is a tariff for")]
-        if self._account(request.payer, request.currency):
-            return ()
-        return [bulk_pb2.Problem(field="payer", rule="no account has this number")]
-
-    def _unpriced(self, request: bulk_pb2.SubmitBatchRequest) -> Sequence[bulk_pb2.Problem]:
-        """What could not be paid, whoever approved it. A batch that is there already was looked at then."""
-        if self._bulk.find(request.batch_id) is not None:
-            return ()
-        ledger = self._view.tariffs.ledger_of(request.currency)
-        tariff, money = self._view.tariffs.in_force(ledger, self._view.time_ns()), BY_NUMBER[ledger].text
-        if tariff is None or TERMS.kind not in tariff.tables:
-            return [bulk_pb2.Problem(field="currency", rule="the tariff has no prices for batches")]
-        found: list[bulk_pb2.Problem] = []
-        for row in request.rows:
-            if tariff.fee(TERMS.kind, row.amount_minor) is None and len(found) < BULK_PROBLEMS_MAX:
-                nearest = money(tariff.tables[TERMS.kind].nearest_minor(row.amount_minor))
-                rule = f"the tariff has no price for {money(row.amount_minor)}, the nearest is for {nearest}"
-                found.append(bulk_pb2.Problem(row=row.row, field="amount_minor", rule=rule))
-        return found
-
-    def _account(self, payer: str, currency: str) -> int:
-        key, _, value = payer.partition(":")
-        return self._view.parties.account(self._view.tariffs.ledger_of(currency), key, value)
+    async def SubmitBatchPage(  # noqa: N802
+        self, request: bulk_pb2.SubmitBatchPageRequest, context: Any
+    ) -> bulk_pb2.SubmitBatchPageResponse:
+        async with self._guard.call("SubmitBatchPage", context, leader_only=True):
+            await self._barrier()  # the pages before may have gone to another leader
+            return await self._submissions.take(request, person_of(context.auth_context()))
 
     async def _put(self, command: raft_pb2.Command) -> bool:
         (outcome,) = (await self._admission.submit(commands=[command])).commands
@@ -110,13 +88,23 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             if request.digest != stored.batch.digest:
                 status = bulk_pb2.BULK_STATUS_DIGEST_DIFFERS
                 return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch)
-            if not checker or checker == stored.batch.maker:
+            if not checker or is_same_person(checker, stored.batch.maker):
                 status = bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER
                 return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch)
             command = decision_command(request.batch_id, request.digest, checker, approve=request.approve)
-            status = _OK if await self._put(command) else bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED
+            async with self._deciding:
+                if request.approve and request.refuse_repeats and (repeats := await self._repeats(stored)):
+                    status = bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH
+                    return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch, repeats=repeats)
+                status = _OK if await self._put(command) else bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED
             stored = self._bulk.find(request.batch_id)
             return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch if stored is not None else None)
+
+    async def _repeats(self, stored: Stored) -> list[bulk_pb2.Repeat]:
+        if stored.batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
+            return []
+        await self._barrier()
+        return await asyncio.to_thread(repeats_of, self._bulk, stored)
 
     async def PayRows(self, request: bulk_pb2.PayRowsRequest, context: Any) -> bulk_pb2.PayRowsResponse:  # noqa: N802
         async with self._guard.call("PayRows", context, leader_only=True):
@@ -128,18 +116,20 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             numbers = _numbers(request.first_row, request.count, stored, BULK_PAY_ROWS_MAX)
             if not numbers:
                 raise InvalidRequestError(f"first_row: 1 to {stored.batch.rows}, is {request.first_row}")
+            await asyncio.to_thread(self._bulk.rows, stored)  # reading a large batch would hold up other calls
             return await self._pay(stored, numbers)
 
     async def _pay(self, stored: Stored, numbers: Sequence[int]) -> bulk_pb2.PayRowsResponse:
         """None of them where the payer has not enough for all that can be paid now."""
         tries = {number: self._bulk.tries(stored, number) for number in numbers}
-        orders = {number: self._bulk.order(stored, number, tries[number]) for number in numbers}
+        own = [number for number in numbers if not tries[number].is_paid_elsewhere]
+        orders = {number: self._bulk.order(stored, number, tries[number]) for number in own}
         by_row: dict[int, payments_pb2.Outcome | ServiceError] = {
             number: refusal(order) for number, order in orders.items() if isinstance(order, PaymentStatus)
         }
         due = {number: order for number, order in orders.items() if isinstance(order, Order)}
         judged = self._judged({number: order for number, order in due.items() if not tries[number].is_paid})
-        payer = self._account(stored.batch.payer, stored.batch.currency)
+        payer = self._bulk.payer_account(stored.batch)
         if _cost_minor(judged.values()) > max(self._view.past.available_minor(payer), 0):
             return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS)
         for number, clearance in judged.items():
@@ -147,13 +137,23 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             if last is not None and clearance.refusal and clearance.refusal == last.status:
                 by_row[number] = last  # the same again is not logged again
                 del due[number]
+        if commands := self._bulk.reference_commands(stored, due):
+            await self._admission.submit(commands=commands)
         results = await self._pipeline.decide_all([(order, "") for order in due.values()])
-        for number, result in zip(due, results, strict=True):
-            is_refused = isinstance(result, payments_pb2.Outcome) and result.transfer_status
-            # Another leader's try may have been the one that paid it.
-            by_row[number] = (self._bulk.outcome(stored, number) if is_refused else None) or result
-        rows = [_row_outcome(self._bulk.message(stored, number), by_row[number]) for number in numbers]
+        by_row.update(zip(due, results, strict=True))
+        rows = [self._told(stored, number, by_row.get(number)) for number in numbers]
         return bulk_pb2.PayRowsResponse(status=_OK, rows=rows)
+
+    def _told(
+        self, stored: Stored, number: int, result: payments_pb2.Outcome | ServiceError | None
+    ) -> bulk_pb2.RowOutcome:
+        """`result`: None = the row was paid elsewhere."""
+        if result is None:
+            return self._bulk.shown(stored, number)
+        is_refused = isinstance(result, payments_pb2.Outcome) and result.transfer_status
+        if is_refused and (shown := self._bulk.shown(stored, number)).decided:
+            return shown  # another leader's try, or a correction, may have been the one that paid it
+        return _row_outcome(self._bulk.message(stored, number), result)
 
     def _judged(self, orders: Mapping[int, Order]) -> dict[int, Clearance]:
         return dict(zip(orders, dry_run(self._view, list(orders.values()), self._time_ns()), strict=True))
@@ -168,13 +168,27 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
                 return bulk_pb2.GetBatchResponse(status=_NOT_FOUND)
             numbers = _numbers(request.first_row, request.count, stored, BULK_SHOW_ROWS_MAX)
             rows = await asyncio.to_thread(self._shown, stored, numbers)
-            return bulk_pb2.GetBatchResponse(status=_OK, batch=stored.batch, rows=rows)
+            if request.with_prospects:
+                self._add_prospects(stored, rows)
+            repeats = await self._repeats(stored) if request.with_repeats else []
+            return bulk_pb2.GetBatchResponse(status=_OK, batch=stored.batch, rows=rows, repeats=repeats)
 
     def _shown(self, stored: Stored, numbers: Sequence[int]) -> list[bulk_pb2.RowOutcome]:
-        rows = [(self._bulk.message(stored, number), self._bulk.outcome(stored, number)) for number in numbers]
-        return [
-            bulk_pb2.RowOutcome(row=row, decided=outcome is not None, outcome=outcome or None) for row, outcome in rows
-        ]
+        return [self._bulk.shown(stored, number) for number in numbers]
+
+    def _add_prospects(self, stored: Stored, rows: Sequence[bulk_pb2.RowOutcome]) -> None:
+        by_number = {one.row.row: one.prospect for one in rows}
+        orders: dict[int, Order] = {}
+        for number, prospect in by_number.items():
+            order = self._bulk.order(stored, number, self._bulk.tries(stored, number))
+            if isinstance(order, Order):
+                orders[number] = order
+            else:
+                prospect.status_name = order.name.lower()
+        for number, clearance in self._judged(orders).items():
+            prospect, order = by_number[number], clearance.order
+            prospect.payee_name, prospect.payee_account = order.payee_name, order.payee_account
+            prospect.fee_minor, prospect.status_name = clearance.price.fee.fee_minor, clearance.refusal.name.lower()
 
     async def ListBatches(  # noqa: N802
         self, request: bulk_pb2.ListBatchesRequest, context: Any
@@ -182,7 +196,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         async with self._guard.call("ListBatches", context):
             size = page_size(request.page_size, BULK_LIST_DEFAULT, BULK_LIST_MAX)
             await self._barrier()
-            page = self._bulk.listed(request.page_token, size)
+            page = list(islice(self._bulk.listed(request.page_token), size))
             token = page[-1].batch.batch_id if len(page) == size else ""
             return bulk_pb2.ListBatchesResponse(batches=[one.batch for one in page], next_page_token=token)
 

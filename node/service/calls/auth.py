@@ -7,9 +7,11 @@ money, read IDs or steer nodes.
 from __future__ import annotations
 
 import inspect
+import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
+from urllib.parse import unquote
 
 import grpc
 
@@ -77,6 +79,16 @@ def person_of(auth_context: Mapping[str, Iterable[bytes]]) -> str:
     if not role_of(auth_context):
         return ""
     return next(iter(auth_context.get("peer_uri", ()))).decode(errors="replace").rpartition("/")[2]
+
+
+def person_key(name: str) -> str:
+    """One form of a name, to compare by: an operator's own authority may write Amina in one certificate and amina in
+    the next. What is stored stays as the certificate has it."""
+    return unicodedata.normalize("NFKC", unquote(name)).strip().casefold()
+
+
+def is_same_person(one: str, other: str) -> bool:
+    return person_key(one) == person_key(other)
 
 
 AuthContext = Mapping[str, Any]  # names to lists of bytes, as gRPC tells them of a caller

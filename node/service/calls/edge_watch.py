@@ -17,7 +17,9 @@ import grpc
 from kibubu.customers.v1 import customers_pb2 as c
 from kibubu.payments.v1 import payments_pb2 as p
 
+from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
+from node.payments.kinds import KINDS
 from node.service.calls.errors import NOT_APPLIED_KEY
 from node.service.customers.statuses import CustomerStatus
 from node.service.metrics import NodeMetrics
@@ -189,16 +191,24 @@ _PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
 def _paid(request: p.MakePaymentRequest, outcome: p.Outcome) -> tuple[str, int]:
     """A payment that is told again proves nothing: no PIN was compared."""
     status = -1 if outcome.duplicate else outcome.status
-    return request.payment.payer_msisdn or request.payment.payer, status
+    payment = request.payment
+    if payment.payer and (terms := KINDS.get(payment.kind)) is not None and terms.payer_keys:
+        return payment.payer, status
+    return _one_form(payment.payer_msisdn, payment.currency), status
+
+
+def _one_form(msisdn: str, currency: str) -> str:
+    """Or one phone with its right PIN would count anew in each of its spellings."""
+    return normalised(msisdn, currency) or msisdn
 
 
 def _own(request: Any, response: Any) -> tuple[tuple[str, int]]:
-    return ((request.msisdn, response.status),)
+    return ((_one_form(request.msisdn, request.currency), response.status),)
 
 
 def _of_agent(request: c.RegisterRequest, response: c.CustomerResponse) -> tuple[tuple[str, int]]:
     is_compared = request.agent_msisdn and not request.validate_only and not response.duplicate
-    return ((request.agent_msisdn, response.status if is_compared else -1),)
+    return ((_one_form(request.agent_msisdn, request.currency), response.status if is_compared else -1),)
 
 
 def _of_id_number(request: c.CheckIdNumberRequest, response: c.CustomerResponse) -> tuple[tuple[str, int]]:
@@ -224,6 +234,9 @@ _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     p.BlockAccountRequest: _own,
     p.SetRepeatRuleRequest: lambda request, response: ((request.business, response.status),),
     p.RequestPaymentRequest: lambda request, response: (
-        (request.merchant_msisdn or request.merchant, -1 if response.duplicate else response.status),
+        (
+            request.merchant or _one_form(request.merchant_msisdn, request.currency),
+            -1 if response.duplicate else response.status,
+        ),
     ),
 }

@@ -28,6 +28,7 @@ from node.ledger.history import Document, Int64s
 from node.ledger.records import TRANSFER, TRANSFER_WORDS
 from node.ledger.statuses import CommandStatus, Status
 from node.service.calls.admission import Admission
+from node.service.calls.auth import is_same_person
 from node.service.calls.codec import reply_status, status_name
 from node.service.calls.errors import InvalidRequestError
 from node.service.documents.proposal_texts import Texts, texts_of
@@ -125,7 +126,7 @@ class Proposals:
             )
         if shown.state != _WAITS:
             return shown
-        if not checker or (approve and checker == stored.header.author):
+        if not checker or (approve and is_same_person(checker, stored.header.author)):
             raise InvalidRequestError("proposal_id: must be approved by another person than who proposed it")
         if digest != shown.digest:
             raise InvalidRequestError("digest: this is not what was looked at; look again")

@@ -56,6 +56,10 @@ class PaymentParties:
         """The account of a phone number in any of its forms, 0 = none."""
         return self.account(self._tariffs.ledger_of(currency), "msisdn", normalised(msisdn, currency))
 
+    def by_phone(self, ledger: int, number: str) -> int:
+        """As it is stored, or else in any of its forms."""
+        return self.account(ledger, "msisdn", number) or self.customer(self._tariffs.currency_of(ledger), number)
+
     def caller(self, ledger: int, keys: Sequence[str], payment: payments_pb2.Payment) -> tuple[str, int]:
         """Who makes the payment, by a handle of one of these keys or by phone: the handle, and the account."""
         if keys and payment.payer:
@@ -110,7 +114,7 @@ class PaymentParties:
         found: dict[int, list[Listed]] = {}
         for entry in lists:
             for ledger in self._tariffs.ledgers:
-                account = self.account(ledger, "msisdn", entry.msisdn)
+                account = self.by_phone(ledger, entry.msisdn)
                 if account:
                     found.setdefault(account, []).append(entry)
         return found

@@ -15,6 +15,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCod
 from node.payments.kinds import KINDS, Agent, KindTerms, Signer, terms_of
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.receipts import POSITIONS, Place
+from node.service.bulk.references import whole_reference
 from node.service.payments.order import Order
 from node.service.payments.past import id_of, original_of, reference_text
 from node.service.payments.repeats import RECORDED_AS, REPEATED
@@ -162,7 +163,7 @@ class StoredPayments:
         record = stored.record
         payment_id = asked_id(record)
         kind, payer_account = int(record["kind"]), int(record["payer_account"])
-        terms, reference = KINDS.get(kind), reference_text(stored)
+        terms, reference = KINDS.get(kind), whole_reference(self._store, stored)
         if kind == PaymentKind.PAY_REQUEST:
             original = self._requests.paid_by(stored)
         else:

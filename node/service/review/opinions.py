@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.history import Document
+from node.service.calls.auth import is_same_person, person_key
 
 KIND = "review"  # not among the kinds that ConfigService takes: opinions come by ReviewService alone
 OPINIONS_MAX = 20
@@ -40,7 +41,7 @@ def opinions_in(document: Document | None) -> list[Opinion]:
 
 def agreeing(opinions: list[Opinion], verdict: str) -> int:
     """How many different analysts say so."""
-    return len({opinion.analyst for opinion in opinions if opinion.verdict == verdict})
+    return len({person_key(opinion.analyst) for opinion in opinions if opinion.verdict == verdict})
 
 
 def command_for(payment_id: int, before: Document | None, opinion: Opinion) -> raft_pb2.Command | None:
@@ -49,7 +50,7 @@ def command_for(payment_id: int, before: Document | None, opinion: Opinion) -> r
     opinions = opinions_in(before)
     if opinion in opinions:
         return None
-    kept = [one for one in opinions if one.analyst != opinion.analyst]
+    kept = [one for one in opinions if not is_same_person(one.analyst, opinion.analyst)]
     if len(kept) >= OPINIONS_MAX:
         raise TooManyOpinionsError(f"at most {OPINIONS_MAX} analysts speak about one payment")
     rows = [[one.analyst, one.verdict, one.comment] for one in (*kept, opinion)]

@@ -10,7 +10,7 @@ from node.ledger import layout
 from node.ledger.records import OutcomeFlag, TransferFlag
 from node.ledger.statuses import PaymentStatus, Status, TransferCode
 from node.service.calls.admission import Admission
-from node.service.calls.auth import person_of
+from node.service.calls.auth import is_same_person, person_of
 from node.service.calls.codec import id_from_bytes, page_size, status_name
 from node.service.calls.errors import InvalidRequestError
 from node.service.calls.guard import Guard
@@ -168,7 +168,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 raise InvalidRequestError(
                     "payment_id: no reversal that reserved money has this id, or is of this payment"
                 )
-            if approver == maker_of(stored):
+            if is_same_person(approver.decode(), maker_of(stored).decode(errors="replace")):
                 raise InvalidRequestError("approver: must not be who proposed the reversal")
             release = request.verdict == review_pb2.VERDICT_RELEASE
             end = TransferFlag.POST if release else TransferFlag.VOID

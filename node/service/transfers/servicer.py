@@ -10,7 +10,9 @@ import numpy as np
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
+from kibubu_client.phones import normalised
 from node.ledger.columns import HANDLE_KEYS, Column
+from node.ledger.currencies import BY_NUMBER
 from node.ledger.records import OFFSET_BITS, REPLY, TRANSFER, Records
 from node.ledger.statuses import CommandStatus, Status
 from node.ledger.usage import SIM_SHIFT
@@ -309,7 +311,12 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
     def _by_handle(self, handle: ledger_pb2.Handle, field: str) -> int:
         if handle.key not in HANDLE_KEYS:
             raise InvalidRequestError(f"{field}.key: must be one of {', '.join(HANDLE_KEYS)}, is {handle.key[:20]!r}")
-        return self._store.account_by_handle(handle.ledger or MAIN_LEDGER, handle.key, handle.value)
+        ledger = handle.ledger or MAIN_LEDGER
+        number = self._store.account_by_handle(ledger, handle.key, handle.value)
+        if number or handle.key != "msisdn" or ledger not in BY_NUMBER:
+            return number
+        msisdn = normalised(handle.value, BY_NUMBER[ledger].letters)
+        return self._store.account_by_handle(ledger, handle.key, msisdn) if msisdn else 0
 
     def _account(self, number: int) -> ledger_pb2.Account:
         if not 0 < number <= self._store.accounts_total:

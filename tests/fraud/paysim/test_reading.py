@@ -15,8 +15,9 @@ from fraud.paysim import train as training
 from fraud.paysim.errors import DataError
 from fraud.paysim.history import History, Labels
 from fraud.paysim.pace import EVERY_S, Pace
-from fraud.paysim.reading import Block, blocks, readable, summarise
+from fraud.paysim.reading import Block, blocks, summarise
 from fraud.paysim.train import train
+from fraud.paysim.unpacking import readable
 from tests.fraud.paysim.test_train import GOOD, HEADER, read, silent
 from tests.fraud.paysim.worlds import make
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
+import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -16,7 +18,7 @@ from msgspec.structs import replace
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentStatus
 from node.service.bulk.batches import Batches, row_id
-from node.service.limits import BULK_ROWS_MAX
+from node.service.limits import BULK_ROWS_MAX, BULK_SAME_AMOUNT_S, BULK_SAME_ROW_S
 from node.service.payments.order import Order, Posting
 from node.service.payments.stages.who import order_of
 from node.service.payments.stored import StoredPayments
@@ -155,7 +157,7 @@ async def test_the_same_again_is_the_same_and_anything_else_is_refused(books: Bo
         ({"rows": [bulk_pb2.Row(row=1, payee="12", amount_minor=1)]}, "payee", 1),
         ({"rows": [bulk_pb2.Row(row=1, payee=PAYEES[0], amount_minor=0)]}, "amount_minor", 1),
         ({"rows": [bulk_pb2.Row(row=1, payee=PAYEES[0], amount_minor=-5)]}, "amount_minor", 1),
-        ({"rows": [bulk_pb2.Row(row=1, payee=PAYEES[0], amount_minor=1, reference="x" * 21)]}, "reference", 1),
+        ({"rows": [bulk_pb2.Row(row=1, payee=PAYEES[0], amount_minor=1, reference="x" * 141)]}, "reference", 1),
         ({"rows": [bulk_pb2.Row(row=1, payee=PAYEES[0], amount_minor=1, reference="a\nb")]}, "reference", 1),
     ],
 )
@@ -321,3 +323,86 @@ async def test_a_salary_to_a_wrong_number_is_asked_back(books: Books) -> None:
     assert await take_back(2, 1, payer_msisdn=PAYEES[1]) == "ok"
     assert await take_back(3, row_id("salaries-11", 2), payer_msisdn=PAYEES[2]) == "ok"
     assert balance(books, "paybill") == paid + 200_000
+
+
+async def test_a_long_reference_is_told_whole(books: Books) -> None:
+    request = batch(count=1)
+    request.rows[0].reference = whole = "November salary, Noël Otieno"  # its twentieth byte is half a letter
+    await approved(books, request)
+    async with books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as stub:
+        assert [statuses(await stub.PayRows(pay())) for _ in range(2)] == [["ok"]] * 2
+    assert StoredPayments(books.view).lookup(row_id("salaries-11", 1)).payment.reference == whole
+
+
+async def test_pages_are_one_batch_of_one_maker(books: Books) -> None:
+    first = bulk_pb2.SubmitBatchPageRequest(page=batch(count=4))
+    async with (
+        books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as maker,
+        books.stub(bulk_pb2_grpc.BulkServiceStub, "baraka") as other,
+    ):
+        (token,) = {(await maker.SubmitBatchPage(first)).next_page_token for _ in range(2)}
+        assert not (await maker.ListBatches(bulk_pb2.ListBatchesRequest())).batches
+        last = bulk_pb2.SubmitBatchPageRequest(page=batch(rows=rows(6)[4:]), page_token=token, is_last=True)
+        with pytest.raises(grpc.aio.AioRpcError, match="page_token"):
+            await other.SubmitBatchPage(last)
+        made = (await maker.SubmitBatchPage(last)).batch
+    as_released = json.dumps([made.payer, "KES", [(row.payee, row.amount_minor, row.reference) for row in rows(6)]])
+    assert (made.rows, made.digest) == (6, hashlib.sha256(as_released.encode()).hexdigest())
+
+
+async def decided(books: Books, *requests: bulk_pb2.SubmitBatchRequest, checker: str = "baraka") -> list[int]:
+    """All are approved at once, unless they repeat another."""
+    async with books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as stub:
+        made = [(await stub.SubmitBatch(request)).batch for request in requests]
+    asked = [
+        bulk_pb2.DecideBatchRequest(batch_id=one.batch_id, approve=True, digest=one.digest, refuse_repeats=True)
+        for one in made
+    ]
+    async with books.stub(bulk_pb2_grpc.BulkServiceStub, checker) as stub:
+        return sorted(answer.status for answer in await asyncio.gather(*map(stub.DecideBatch, asked)))
+
+
+@pytest.mark.parametrize(("within_s", "reference"), [(BULK_SAME_AMOUNT_S, "other"), (BULK_SAME_ROW_S, "pay-01")])
+async def test_twins_at_once_and_at_the_end_of_their_time(books: Books, within_s: int, reference: str) -> None:
+    ok, repeat = STATUS.BULK_STATUS_OK, STATUS.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH
+    assert await decided(books, batch("a"), batch("b")) == [ok, repeat]
+    again = rows(1)
+    again[0].reference = reference
+    books.now_ns += within_s * 10**9
+    assert await decided(books, batch("c", rows=again)) == [repeat]
+    books.now_ns += 10**9
+    assert await decided(books, batch("d", rows=again)) == [ok]
+
+
+async def test_a_name_in_capitals_is_the_same_person(books: Books) -> None:
+    assert await decided(books, batch(), checker="Amina") == [STATUS.BULK_STATUS_CHECKER_IS_MAKER]
+
+
+def correction(batch_id: str, *corrected: str, **changes: Any) -> bulk_pb2.SubmitBatchRequest:
+    request = batch(batch_id, len(corrected), **changes)
+    for row, one in zip(request.rows, corrected, strict=True):
+        row.corrects, row.payee = one, PAYEES[0]
+    return request
+
+
+async def test_a_row_and_its_correction_at_once_are_paid_once(books: Books) -> None:
+    await approved(books, batch("a", 1))
+    await approved(books, correction("b", "a/row-1"))
+    async with books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as stub:
+        answers = await asyncio.gather(*(stub.PayRows(pay(batch_id=one)) for one in "ab"))
+        assert sorted(one.rows[0].paid_elsewhere for one in answers) == [False, True]
+        assert balance(books, "paybill") == 10_000_000 - 100_500
+        for wrong in (
+            correction("c", "a/row-1", payer="till:123456"), correction("c", "a/row-2"), correction("c", "a/row-01"),
+            correction("c", "b/row-1"), correction("c", "a/line-3", "a/line-3"),
+        ):  # fmt: skip
+            assert [one.field for one in (await stub.SubmitBatch(wrong)).problems] == ["corrects"]
+
+
+async def test_a_tills_batch_is_not_paid_by_the_paybill_of_the_same_number(books: Books) -> None:
+    books.node.add_handle(books.people["till"], "till", "888880")
+    books.node.fund(books.people["till"], 100_500, books.people["issuance"])
+    await approved(books, batch(count=1, payer="till:888880"))
+    async with books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as stub:
+        await stub.PayRows(pay())
+    assert (balance(books, "till"), balance(books, "paybill")) == (0, 10_000_000)

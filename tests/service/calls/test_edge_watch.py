@@ -82,6 +82,13 @@ async def test_who_asks_about_many_phones_is_refused(books: Books) -> None:
             await thief.returnable(PHONES[0], "KES")
 
 
+async def test_one_phone_in_many_spellings_is_proved_once(books: Books) -> None:
+    async with books.client("edge") as edge:
+        for phone in ("254712000001", "0712000001", "+254 712 000 001"):
+            assert await balance(edge, phone, PIN) == "ok"
+    assert [window.proved.count for window in books.edges._windows.values()] == [1]
+
+
 class Context:
     """Of a call that is refused, or not."""
 

@@ -11,7 +11,8 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import Signer
-from node.service.bulk.batches import Batches, commands_of, decision_command
+from node.service.bulk.batches import Batches
+from node.service.bulk.documents import decision_command, header_of, part_commands, parts_of, put, rows_in
 from node.service.bulk.servicer import BulkServicer
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
@@ -202,7 +203,9 @@ class Salary(Way):
         request = bulk_pb2.SubmitBatchRequest(
             batch_id=case.batch_id, payer=f"paybill:{case.payer.number}", currency=CURRENCY[case.ledger], rows=[row]
         )
-        await case.leader.admission.submit(commands=commands_of(request, "amina"))
+        parts = parts_of(request)
+        header = put(case.batch_id, header_of(request, parts, rows_in(parts)), "amina")
+        await case.leader.admission.submit(commands=[*part_commands(case.batch_id, parts, 0, "amina"), header])
         stored = Batches(case.town.node.store, case.leader.view).find(case.batch_id)
         assert stored is not None
         approved = decision_command(case.batch_id, stored.batch.digest, "baraka", approve=True)

@@ -32,7 +32,9 @@ def batch(count: int, batch_id: str = "b", amount_minor: int = 1_000, reference:
 
 
 async def test_rows_of_a_batch_and_their_references(stub: Any) -> None:
-    too_many, too_long = batch(limits.BULK_ROWS_MAX + 1), batch(1, reference=text_of(REFERENCE_BYTES_MAX + 1))
+    longest = "\N{BANKNOTE WITH DOLLAR SIGN}" * limits.BULK_REFERENCE_CHARACTERS_MAX
+    assert (await stub.SubmitBatch(batch(50, "long", reference=longest))).batch.rows == 50
+    too_many, too_long = batch(limits.BULK_ROWS_MAX + 1), batch(1, reference=longest + "x")
     for request, field in ((too_many, "rows"), (too_long, "reference")):
         assert [problem.field for problem in (await stub.SubmitBatch(request)).problems] == [field]
     largest = batch(limits.BULK_ROWS_MAX, reference=text_of(REFERENCE_BYTES_MAX))
@@ -69,3 +71,12 @@ async def test_a_page_of_batches(stub: Any) -> None:
     first = await at_most(limits.BULK_LIST_MAX, page)
     sizes = [len(one.batches) for one in (first, await page(0, first.next_page_token), await page(0))]
     assert sizes == [limits.BULK_LIST_MAX, 1, limits.BULK_LIST_DEFAULT]
+
+
+@pytest.mark.parametrize(
+    ("last", "wrong"), [(limits.BULK_BATCH_ROWS_MAX, []), (limits.BULK_BATCH_ROWS_MAX + 1, ["rows"])]
+)
+async def test_rows_in_all_pages(stub: Any, last: int, wrong: list[str]) -> None:
+    request = pb.SubmitBatchPageRequest(page=batch(1), page_token=f"0-{last - 1}", validate_only=True)
+    request.page.rows[0].row = last
+    assert [problem.field for problem in (await stub.SubmitBatchPage(request)).problems] == wrong

@@ -25,45 +25,53 @@ _sym_db = _symbol_database.Default()
 from kibubu.payments.v1 import payments_pb2 as kibubu_dot_payments_dot_v1_dot_payments__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19kibubu/bulk/v1/bulk.proto\x12\x0ekibubu.bulk.v1\x1a!kibubu/payments/v1/payments.proto\"J\n\x03Row\x12\x0b\n\x03row\x18\x01 \x01(\r\x12\r\n\x05payee\x18\x02 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x03 \x01(\x03\x12\x11\n\treference\x18\x04 \x01(\t\"\xe8\x01\n\x05\x42\x61tch\x12\x10\n\x08\x62\x61tch_id\x18\x01 \x01(\t\x12)\n\x05state\x18\x02 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BatchState\x12\r\n\x05payer\x18\x03 \x01(\t\x12\x10\n\x08\x63urrency\x18\x04 \x01(\t\x12\x0c\n\x04rows\x18\x05 \x01(\r\x12\x13\n\x0btotal_minor\x18\x06 \x01(\x03\x12\x0e\n\x06\x64igest\x18\x07 \x01(\t\x12\r\n\x05maker\x18\x08 \x01(\t\x12\x0f\n\x07\x63hecker\x18\t \x01(\t\x12\x16\n\x0esubmit_time_ns\x18\n \x01(\x03\x12\x16\n\x0e\x64\x65\x63ide_time_ns\x18\x0b \x01(\x03\"3\n\x07Problem\x12\x0b\n\x03row\x18\x01 \x01(\r\x12\r\n\x05\x66ield\x18\x02 \x01(\t\x12\x0c\n\x04rule\x18\x03 \x01(\t\"j\n\x12SubmitBatchRequest\x12\x10\n\x08\x62\x61tch_id\x18\x01 \x01(\t\x12\r\n\x05payer\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12!\n\x04rows\x18\x04 \x03(\x0b\x32\x13.kibubu.bulk.v1.Row\"\x92\x01\n\x13SubmitBatchResponse\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BulkStatus\x12$\n\x05\x62\x61tch\x18\x02 \x01(\x0b\x32\x15.kibubu.bulk.v1.Batch\x12)\n\x08problems\x18\x03 \x03(\x0b\x32\x17.kibubu.bulk.v1.Problem\"G\n\x12\x44\x65\x63ideBatchRequest\x12\x10\n\x08\x62\x61tch_id\x18\x01 \x01(\t\x12\x0f\n\x07\x61pprove\x18\x02 \x01(\x08\x12\x0e\n\x06\x64igest\x18\x03 \x01(\t\"g\n\x13\x44\x65\x63ideBatchResponse\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BulkStatus\x12$\n\x05\x62\x61tch\x18\x02 \x01(\x0b\x32\x15.kibubu.bulk.v1.Batch\"D\n\x0ePayRowsRequest\x12\x10\n\x08\x62\x61tch_id\x18\x01 \x01(\t\x12\x11\n\tfirst_row\x18\x02 \x01(\r\x12\r\n\x05\x63ount\x18\x03 \x01(\r\"\x98\x01\n\nRowOutcome\x12 \n\x03row\x18\x01 \x01(\x0b\x32\x13.kibubu.bulk.v1.Row\x12\x0f\n\x07\x64\x65\x63ided\x18\x02 \x01(\x08\x12,\n\x07outcome\x18\x03 \x01(\x0b\x32\x1b.kibubu.payments.v1.Outcome\x12\x12\n\nerror_code\x18\x04 \x01(\r\x12\x15\n\rerror_message\x18\x05 \x01(\t\"g\n\x0fPayRowsResponse\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BulkStatus\x12(\n\x04rows\x18\x02 \x03(\x0b\x32\x1a.kibubu.bulk.v1.RowOutcome\"E\n\x0fGetBatchRequest\x12\x10\n\x08\x62\x61tch_id\x18\x01 \x01(\t\x12\x11\n\tfirst_row\x18\x02 \x01(\r\x12\r\n\x05\x63ount\x18\x03 \x01(\r\"\x8e\x01\n\x10GetBatchResponse\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BulkStatus\x12$\n\x05\x62\x61tch\x18\x02 \x01(\x0b\x32\x15.kibubu.bulk.v1.Batch\x12(\n\x04rows\x18\x03 \x03(\x0b\x32\x1a.kibubu.bulk.v1.RowOutcome\";\n\x12ListBatchesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\"V\n\x13ListBatchesResponse\x12&\n\x07\x62\x61tches\x18\x01 \x03(\x0b\x32\x15.kibubu.bulk.v1.Batch\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t*\xe1\x02\n\nBulkStatus\x12\x1b\n\x17\x42ULK_STATUS_UNSPECIFIED\x10\x00\x12\x12\n\x0e\x42ULK_STATUS_OK\x10\x01\x12 \n\x1c\x42ULK_STATUS_ROWS_BREAK_RULES\x10\x02\x12/\n+BULK_STATUS_BATCH_ID_USED_FOR_ANOTHER_BATCH\x10\x03\x12\x1f\n\x1b\x42ULK_STATUS_BATCH_NOT_FOUND\x10\x04\x12 \n\x1c\x42ULK_STATUS_CHECKER_IS_MAKER\x10\x05\x12!\n\x1d\x42ULK_STATUS_BATCH_WAS_DECIDED\x10\x06\x12%\n!BULK_STATUS_BATCH_IS_NOT_APPROVED\x10\x07\x12\"\n\x1e\x42ULK_STATUS_INSUFFICIENT_FUNDS\x10\x08\x12\x1e\n\x1a\x42ULK_STATUS_DIGEST_DIFFERS\x10\t*x\n\nBatchState\x12\x1b\n\x17\x42\x41TCH_STATE_UNSPECIFIED\x10\x00\x12\x19\n\x15\x42\x41TCH_STATE_SUBMITTED\x10\x01\x12\x18\n\x14\x42\x41TCH_STATE_APPROVED\x10\x02\x12\x18\n\x14\x42\x41TCH_STATE_REJECTED\x10\x03\x32\xb0\x03\n\x0b\x42ulkService\x12V\n\x0bSubmitBatch\x12\".kibubu.bulk.v1.SubmitBatchRequest\x1a#.kibubu.bulk.v1.SubmitBatchResponse\x12V\n\x0b\x44\x65\x63ideBatch\x12\".kibubu.bulk.v1.DecideBatchRequest\x1a#.kibubu.bulk.v1.DecideBatchResponse\x12J\n\x07PayRows\x12\x1e.kibubu.bulk.v1.PayRowsRequest\x1a\x1f.kibubu.bulk.v1.PayRowsResponse\x12M\n\x08GetBatch\x12\x1f.kibubu.bulk.v1.GetBatchRequest\x1a .kibubu.bulk.v1.GetBatchResponse\x12V\n\x0bListBatches\x12\".kibubu.bulk.v1.ListBatchesRequest\x1a#.kibubu.bulk.v1.ListBatchesResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19kibubu/bulk/v1/bulk.proto\x12\x0ekibubu.bulk.v1\x1a!kibubu/payments/v1/payments.proto\"\\\n\x03Row\x12\x0b\n\x03row\x18\x01 \x01(\r\x12\r\n\x05payee\x18\x02 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x03 \x01(\x03\x12\x11\n\treference\x18\x04 \x01(\t\x12\x10\n\x08\x63orrects\x18\x05 \x01(\t\"\xfa\x01\n\x05\x42\x61tch\x12\x10\n\x08\x62\x61tch_id\x18\x01 \x01(\t\x12)\n\x05state\x18\x02 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BatchState\x12\r\n\x05payer\x18\x03 \x01(\t\x12\x10\n\x08\x63urrency\x18\x04 \x01(\t\x12\x0c\n\x04rows\x18\x05 \x01(\r\x12\x13\n\x0btotal_minor\x18\x06 \x01(\x03\x12\x0e\n\x06\x64igest\x18\x07 \x01(\t\x12\r\n\x05maker\x18\x08 \x01(\t\x12\x0f\n\x07\x63hecker\x18\t \x01(\t\x12\x16\n\x0esubmit_time_ns\x18\n \x01(\x03\x12\x16\n\x0e\x64\x65\x63ide_time_ns\x18\x0b \x01(\x03\x12\x10\n\x08\x63orrects\x18\x0c \x03(\t\"M\n\x06Repeat\x12 \n\x03row\x18\x01 \x01(\x0b\x32\x13.kibubu.bulk.v1.Row\x12\x10\n\x08\x62\x61tch_id\x18\x02 \x01(\t\x12\x0f\n\x07its_row\x18\x03 \x01(\r\"]\n\x08Prospect\x12\x12\n\npayee_name\x18\x01 \x01(\t\x12\x15\n\rpayee_account\x18\x02 \x01(\x04\x12\x11\n\tfee_minor\x18\x03 \x01(\x03\x12\x13\n\x0bstatus_name\x18\x04 \x01(\t\"3\n\x07Problem\x12\x0b\n\x03row\x18\x01 \x01(\r\x12\r\n\x05\x66ield\x18\x02 \x01(\t\x12\x0c\n\x04rule\x18\x03 \x01(\t\"j\n\x12SubmitBatchRequest\x12\x10\n\x08\x62\x61tch_id\x18\x01 \x01(\t\x12\r\n\x05payer\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12!\n\x04rows\x18\x04 \x03(\x0b\x32\x13.kibubu.bulk.v1.Row\"\x92\x01\n\x13SubmitBatchResponse\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BulkStatus\x12$\n\x05\x62\x61tch\x18\x02 \x01(\x0b\x32\x15.kibubu.bulk.v1.Batch\x12)\n\x08problems\x18\x03 \x03(\x0b\x32\x17.kibubu.bulk.v1.Problem\"\x86\x01\n\x16SubmitBatchPageRequest\x12\x30\n\x04page\x18\x01 \x01(\x0b\x32\".kibubu.bulk.v1.SubmitBatchRequest\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\x0f\n\x07is_last\x18\x03 \x01(\x08\x12\x15\n\rvalidate_only\x18\x04 \x01(\x08\"\xaf\x01\n\x17SubmitBatchPageResponse\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BulkStatus\x12$\n\x05\x62\x61tch\x18\x02 \x01(\x0b\x32\x15.kibubu.bulk.v1.Batch\x12)\n\x08problems\x18\x03 \x03(\x0b\x32\x17.kibubu.bulk.v1.Problem\x12\x17\n\x0fnext_page_token\x18\x04 \x01(\t\"_\n\x12\x44\x65\x63ideBatchRequest\x12\x10\n\x08\x62\x61tch_id\x18\x01 \x01(\t\x12\x0f\n\x07\x61pprove\x18\x02 \x01(\x08\x12\x0e\n\x06\x64igest\x18\x03 \x01(\t\x12\x16\n\x0erefuse_repeats\x18\x04 \x01(\x08\"\x90\x01\n\x13\x44\x65\x63ideBatchResponse\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BulkStatus\x12$\n\x05\x62\x61tch\x18\x02 \x01(\x0b\x32\x15.kibubu.bulk.v1.Batch\x12\'\n\x07repeats\x18\x03 \x03(\x0b\x32\x16.kibubu.bulk.v1.Repeat\"D\n\x0ePayRowsRequest\x12\x10\n\x08\x62\x61tch_id\x18\x01 \x01(\t\x12\x11\n\tfirst_row\x18\x02 \x01(\r\x12\r\n\x05\x63ount\x18\x03 \x01(\r\"\xdc\x01\n\nRowOutcome\x12 \n\x03row\x18\x01 \x01(\x0b\x32\x13.kibubu.bulk.v1.Row\x12\x0f\n\x07\x64\x65\x63ided\x18\x02 \x01(\x08\x12,\n\x07outcome\x18\x03 \x01(\x0b\x32\x1b.kibubu.payments.v1.Outcome\x12\x12\n\nerror_code\x18\x04 \x01(\r\x12\x15\n\rerror_message\x18\x05 \x01(\t\x12\x16\n\x0epaid_elsewhere\x18\x06 \x01(\x08\x12*\n\x08prospect\x18\x07 \x01(\x0b\x32\x18.kibubu.bulk.v1.Prospect\"g\n\x0fPayRowsResponse\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BulkStatus\x12(\n\x04rows\x18\x02 \x03(\x0b\x32\x1a.kibubu.bulk.v1.RowOutcome\"s\n\x0fGetBatchRequest\x12\x10\n\x08\x62\x61tch_id\x18\x01 \x01(\t\x12\x11\n\tfirst_row\x18\x02 \x01(\r\x12\r\n\x05\x63ount\x18\x03 \x01(\r\x12\x16\n\x0ewith_prospects\x18\x04 \x01(\x08\x12\x14\n\x0cwith_repeats\x18\x05 \x01(\x08\"\xb7\x01\n\x10GetBatchResponse\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.kibubu.bulk.v1.BulkStatus\x12$\n\x05\x62\x61tch\x18\x02 \x01(\x0b\x32\x15.kibubu.bulk.v1.Batch\x12(\n\x04rows\x18\x03 \x03(\x0b\x32\x1a.kibubu.bulk.v1.RowOutcome\x12\'\n\x07repeats\x18\x04 \x03(\x0b\x32\x16.kibubu.bulk.v1.Repeat\";\n\x12ListBatchesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\"V\n\x13ListBatchesResponse\x12&\n\x07\x62\x61tches\x18\x01 \x03(\x0b\x32\x15.kibubu.bulk.v1.Batch\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t*\x8c\x03\n\nBulkStatus\x12\x1b\n\x17\x42ULK_STATUS_UNSPECIFIED\x10\x00\x12\x12\n\x0e\x42ULK_STATUS_OK\x10\x01\x12 \n\x1c\x42ULK_STATUS_ROWS_BREAK_RULES\x10\x02\x12/\n+BULK_STATUS_BATCH_ID_USED_FOR_ANOTHER_BATCH\x10\x03\x12\x1f\n\x1b\x42ULK_STATUS_BATCH_NOT_FOUND\x10\x04\x12 \n\x1c\x42ULK_STATUS_CHECKER_IS_MAKER\x10\x05\x12!\n\x1d\x42ULK_STATUS_BATCH_WAS_DECIDED\x10\x06\x12%\n!BULK_STATUS_BATCH_IS_NOT_APPROVED\x10\x07\x12\"\n\x1e\x42ULK_STATUS_INSUFFICIENT_FUNDS\x10\x08\x12\x1e\n\x1a\x42ULK_STATUS_DIGEST_DIFFERS\x10\t\x12)\n%BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH\x10\n*x\n\nBatchState\x12\x1b\n\x17\x42\x41TCH_STATE_UNSPECIFIED\x10\x00\x12\x19\n\x15\x42\x41TCH_STATE_SUBMITTED\x10\x01\x12\x18\n\x14\x42\x41TCH_STATE_APPROVED\x10\x02\x12\x18\n\x14\x42\x41TCH_STATE_REJECTED\x10\x03\x32\x94\x04\n\x0b\x42ulkService\x12V\n\x0bSubmitBatch\x12\".kibubu.bulk.v1.SubmitBatchRequest\x1a#.kibubu.bulk.v1.SubmitBatchResponse\x12\x62\n\x0fSubmitBatchPage\x12&.kibubu.bulk.v1.SubmitBatchPageRequest\x1a\'.kibubu.bulk.v1.SubmitBatchPageResponse\x12V\n\x0b\x44\x65\x63ideBatch\x12\".kibubu.bulk.v1.DecideBatchRequest\x1a#.kibubu.bulk.v1.DecideBatchResponse\x12J\n\x07PayRows\x12\x1e.kibubu.bulk.v1.PayRowsRequest\x1a\x1f.kibubu.bulk.v1.PayRowsResponse\x12M\n\x08GetBatch\x12\x1f.kibubu.bulk.v1.GetBatchRequest\x1a .kibubu.bulk.v1.GetBatchResponse\x12V\n\x0bListBatches\x12\".kibubu.bulk.v1.ListBatchesRequest\x1a#.kibubu.bulk.v1.ListBatchesResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.bulk.v1.bulk_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_BULKSTATUS']._serialized_start=1575
-  _globals['_BULKSTATUS']._serialized_end=1928
-  _globals['_BATCHSTATE']._serialized_start=1930
-  _globals['_BATCHSTATE']._serialized_end=2050
+  _globals['_BULKSTATUS']._serialized_start=2321
+  _globals['_BULKSTATUS']._serialized_end=2717
+  _globals['_BATCHSTATE']._serialized_start=2719
+  _globals['_BATCHSTATE']._serialized_end=2839
   _globals['_ROW']._serialized_start=80
-  _globals['_ROW']._serialized_end=154
-  _globals['_BATCH']._serialized_start=157
-  _globals['_BATCH']._serialized_end=389
-  _globals['_PROBLEM']._serialized_start=391
-  _globals['_PROBLEM']._serialized_end=442
-  _globals['_SUBMITBATCHREQUEST']._serialized_start=444
-  _globals['_SUBMITBATCHREQUEST']._serialized_end=550
-  _globals['_SUBMITBATCHRESPONSE']._serialized_start=553
-  _globals['_SUBMITBATCHRESPONSE']._serialized_end=699
-  _globals['_DECIDEBATCHREQUEST']._serialized_start=701
-  _globals['_DECIDEBATCHREQUEST']._serialized_end=772
-  _globals['_DECIDEBATCHRESPONSE']._serialized_start=774
-  _globals['_DECIDEBATCHRESPONSE']._serialized_end=877
-  _globals['_PAYROWSREQUEST']._serialized_start=879
-  _globals['_PAYROWSREQUEST']._serialized_end=947
-  _globals['_ROWOUTCOME']._serialized_start=950
-  _globals['_ROWOUTCOME']._serialized_end=1102
-  _globals['_PAYROWSRESPONSE']._serialized_start=1104
-  _globals['_PAYROWSRESPONSE']._serialized_end=1207
-  _globals['_GETBATCHREQUEST']._serialized_start=1209
-  _globals['_GETBATCHREQUEST']._serialized_end=1278
-  _globals['_GETBATCHRESPONSE']._serialized_start=1281
-  _globals['_GETBATCHRESPONSE']._serialized_end=1423
-  _globals['_LISTBATCHESREQUEST']._serialized_start=1425
-  _globals['_LISTBATCHESREQUEST']._serialized_end=1484
-  _globals['_LISTBATCHESRESPONSE']._serialized_start=1486
-  _globals['_LISTBATCHESRESPONSE']._serialized_end=1572
-  _globals['_BULKSERVICE']._serialized_start=2053
-  _globals['_BULKSERVICE']._serialized_end=2485
+  _globals['_ROW']._serialized_end=172
+  _globals['_BATCH']._serialized_start=175
+  _globals['_BATCH']._serialized_end=425
+  _globals['_REPEAT']._serialized_start=427
+  _globals['_REPEAT']._serialized_end=504
+  _globals['_PROSPECT']._serialized_start=506
+  _globals['_PROSPECT']._serialized_end=599
+  _globals['_PROBLEM']._serialized_start=601
+  _globals['_PROBLEM']._serialized_end=652
+  _globals['_SUBMITBATCHREQUEST']._serialized_start=654
+  _globals['_SUBMITBATCHREQUEST']._serialized_end=760
+  _globals['_SUBMITBATCHRESPONSE']._serialized_start=763
+  _globals['_SUBMITBATCHRESPONSE']._serialized_end=909
+  _globals['_SUBMITBATCHPAGEREQUEST']._serialized_start=912
+  _globals['_SUBMITBATCHPAGEREQUEST']._serialized_end=1046
+  _globals['_SUBMITBATCHPAGERESPONSE']._serialized_start=1049
+  _globals['_SUBMITBATCHPAGERESPONSE']._serialized_end=1224
+  _globals['_DECIDEBATCHREQUEST']._serialized_start=1226
+  _globals['_DECIDEBATCHREQUEST']._serialized_end=1321
+  _globals['_DECIDEBATCHRESPONSE']._serialized_start=1324
+  _globals['_DECIDEBATCHRESPONSE']._serialized_end=1468
+  _globals['_PAYROWSREQUEST']._serialized_start=1470
+  _globals['_PAYROWSREQUEST']._serialized_end=1538
+  _globals['_ROWOUTCOME']._serialized_start=1541
+  _globals['_ROWOUTCOME']._serialized_end=1761
+  _globals['_PAYROWSRESPONSE']._serialized_start=1763
+  _globals['_PAYROWSRESPONSE']._serialized_end=1866
+  _globals['_GETBATCHREQUEST']._serialized_start=1868
+  _globals['_GETBATCHREQUEST']._serialized_end=1983
+  _globals['_GETBATCHRESPONSE']._serialized_start=1986
+  _globals['_GETBATCHRESPONSE']._serialized_end=2169
+  _globals['_LISTBATCHESREQUEST']._serialized_start=2171
+  _globals['_LISTBATCHESREQUEST']._serialized_end=2230
+  _globals['_LISTBATCHESRESPONSE']._serialized_start=2232
+  _globals['_LISTBATCHESRESPONSE']._serialized_end=2318
+  _globals['_BULKSERVICE']._serialized_start=2842
+  _globals['_BULKSERVICE']._serialized_end=3374
 # @@protoc_insertion_point(module_scope)

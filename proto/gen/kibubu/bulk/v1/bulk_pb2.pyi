@@ -40,6 +40,8 @@ class _BulkStatusEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_BulkStatus
     """for these rows; none of them was tried: put money in and ask again"""
     BULK_STATUS_DIGEST_DIFFERS: _BulkStatus.ValueType  # 9
     """not the batch that was looked at"""
+    BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH: _BulkStatus.ValueType  # 10
+    """see repeats; nothing was decided"""
 
 class BulkStatus(_BulkStatus, metaclass=_BulkStatusEnumTypeWrapper): ...
 
@@ -57,6 +59,8 @@ BULK_STATUS_INSUFFICIENT_FUNDS: BulkStatus.ValueType  # 8
 """for these rows; none of them was tried: put money in and ask again"""
 BULK_STATUS_DIGEST_DIFFERS: BulkStatus.ValueType  # 9
 """not the batch that was looked at"""
+BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH: BulkStatus.ValueType  # 10
+"""see repeats; nothing was decided"""
 Global___BulkStatus: _TypeAlias = BulkStatus  # noqa: Y015
 
 class _BatchState:
@@ -86,13 +90,18 @@ class Row(_message.Message):
     PAYEE_FIELD_NUMBER: _builtins.int
     AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
     REFERENCE_FIELD_NUMBER: _builtins.int
+    CORRECTS_FIELD_NUMBER: _builtins.int
     row: _builtins.int
     """from 1, without a gap"""
     payee: _builtins.str
     """a customer's number"""
     amount_minor: _builtins.int
     reference: _builtins.str
-    """at most 20 bytes"""
+    """at most 140 characters"""
+    corrects: _builtins.str
+    """BATCH/row-7: a row of an earlier batch of this payer; BATCH/line-9: a line that was left out of it. Of a row and
+    all that correct it, only one is ever paid.
+    """
     def __init__(
         self,
         *,
@@ -100,10 +109,11 @@ class Row(_message.Message):
         payee: _builtins.str = ...,
         amount_minor: _builtins.int = ...,
         reference: _builtins.str = ...,
+        corrects: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "payee", b"payee", "reference", b"reference", "row", b"row"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "corrects", b"corrects", "payee", b"payee", "reference", b"reference", "row", b"row"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -124,6 +134,7 @@ class Batch(_message.Message):
     CHECKER_FIELD_NUMBER: _builtins.int
     SUBMIT_TIME_NS_FIELD_NUMBER: _builtins.int
     DECIDE_TIME_NS_FIELD_NUMBER: _builtins.int
+    CORRECTS_FIELD_NUMBER: _builtins.int
     batch_id: _builtins.str
     state: Global___BatchState.ValueType
     payer: _builtins.str
@@ -138,6 +149,10 @@ class Batch(_message.Message):
     checker: _builtins.str
     submit_time_ns: _builtins.int
     decide_time_ns: _builtins.int
+    @_builtins.property
+    def corrects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the batches that its rows correct"""
+
     def __init__(
         self,
         *,
@@ -152,14 +167,74 @@ class Batch(_message.Message):
         checker: _builtins.str = ...,
         submit_time_ns: _builtins.int = ...,
         decide_time_ns: _builtins.int = ...,
+        corrects: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_id", b"batch_id", "checker", b"checker", "currency", b"currency", "decide_time_ns", b"decide_time_ns", "digest", b"digest", "maker", b"maker", "payer", b"payer", "rows", b"rows", "state", b"state", "submit_time_ns", b"submit_time_ns", "total_minor", b"total_minor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_id", b"batch_id", "checker", b"checker", "corrects", b"corrects", "currency", b"currency", "decide_time_ns", b"decide_time_ns", "digest", b"digest", "maker", b"maker", "payer", b"payer", "rows", b"rows", "state", b"state", "submit_time_ns", b"submit_time_ns", "total_minor", b"total_minor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Batch: _TypeAlias = Batch  # noqa: Y015
+
+@_typing.final
+class Repeat(_message.Message):
+    """A row that another approved batch of the payer has, too."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ROW_FIELD_NUMBER: _builtins.int
+    BATCH_ID_FIELD_NUMBER: _builtins.int
+    ITS_ROW_FIELD_NUMBER: _builtins.int
+    batch_id: _builtins.str
+    its_row: _builtins.int
+    @_builtins.property
+    def row(self) -> Global___Row: ...
+    def __init__(
+        self,
+        *,
+        row: Global___Row | None = ...,
+        batch_id: _builtins.str = ...,
+        its_row: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["row", b"row"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_id", b"batch_id", "its_row", b"its_row", "row", b"row"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Repeat: _TypeAlias = Repeat  # noqa: Y015
+
+@_typing.final
+class Prospect(_message.Message):
+    """What would become of a row if it alone were paid now."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAYEE_NAME_FIELD_NUMBER: _builtins.int
+    PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
+    FEE_MINOR_FIELD_NUMBER: _builtins.int
+    STATUS_NAME_FIELD_NUMBER: _builtins.int
+    payee_name: _builtins.str
+    payee_account: _builtins.int
+    """0 = the number has none"""
+    fee_minor: _builtins.int
+    status_name: _builtins.str
+    def __init__(
+        self,
+        *,
+        payee_name: _builtins.str = ...,
+        payee_account: _builtins.int = ...,
+        fee_minor: _builtins.int = ...,
+        status_name: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fee_minor", b"fee_minor", "payee_account", b"payee_account", "payee_name", b"payee_name", "status_name", b"status_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Prospect: _TypeAlias = Prospect  # noqa: Y015
 
 @_typing.final
 class Problem(_message.Message):
@@ -249,26 +324,97 @@ class SubmitBatchResponse(_message.Message):
 Global___SubmitBatchResponse: _TypeAlias = SubmitBatchResponse  # noqa: Y015
 
 @_typing.final
+class SubmitBatchPageRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PAGE_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    IS_LAST_FIELD_NUMBER: _builtins.int
+    VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    page_token: _builtins.str
+    """from the answer to the page before"""
+    is_last: _builtins.bool
+    validate_only: _builtins.bool
+    """nothing is stored"""
+    @_builtins.property
+    def page(self) -> Global___SubmitBatchRequest:
+        """its rows count on from the page before, up to 100,000"""
+
+    def __init__(
+        self,
+        *,
+        page: Global___SubmitBatchRequest | None = ...,
+        page_token: _builtins.str = ...,
+        is_last: _builtins.bool = ...,
+        validate_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["page", b"page"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_last", b"is_last", "page", b"page", "page_token", b"page_token", "validate_only", b"validate_only"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SubmitBatchPageRequest: _TypeAlias = SubmitBatchPageRequest  # noqa: Y015
+
+@_typing.final
+class SubmitBatchPageResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    STATUS_FIELD_NUMBER: _builtins.int
+    BATCH_FIELD_NUMBER: _builtins.int
+    PROBLEMS_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    status: Global___BulkStatus.ValueType
+    next_page_token: _builtins.str
+    @_builtins.property
+    def batch(self) -> Global___Batch:
+        """with the last page"""
+
+    @_builtins.property
+    def problems(self) -> _containers.RepeatedCompositeFieldContainer[Global___Problem]:
+        """all of this page"""
+
+    def __init__(
+        self,
+        *,
+        status: Global___BulkStatus.ValueType = ...,
+        batch: Global___Batch | None = ...,
+        problems: _abc.Iterable[Global___Problem] | None = ...,
+        next_page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "next_page_token", b"next_page_token", "problems", b"problems", "status", b"status"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SubmitBatchPageResponse: _TypeAlias = SubmitBatchPageResponse  # noqa: Y015
+
+@_typing.final
 class DecideBatchRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     BATCH_ID_FIELD_NUMBER: _builtins.int
     APPROVE_FIELD_NUMBER: _builtins.int
     DIGEST_FIELD_NUMBER: _builtins.int
+    REFUSE_REPEATS_FIELD_NUMBER: _builtins.int
     batch_id: _builtins.str
     approve: _builtins.bool
     digest: _builtins.str
     """of what was looked at"""
+    refuse_repeats: _builtins.bool
+    """no approval where there is a Repeat"""
     def __init__(
         self,
         *,
         batch_id: _builtins.str = ...,
         approve: _builtins.bool = ...,
         digest: _builtins.str = ...,
+        refuse_repeats: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["approve", b"approve", "batch_id", b"batch_id", "digest", b"digest"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["approve", b"approve", "batch_id", b"batch_id", "digest", b"digest", "refuse_repeats", b"refuse_repeats"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -280,18 +426,24 @@ class DecideBatchResponse(_message.Message):
 
     STATUS_FIELD_NUMBER: _builtins.int
     BATCH_FIELD_NUMBER: _builtins.int
+    REPEATS_FIELD_NUMBER: _builtins.int
     status: Global___BulkStatus.ValueType
     @_builtins.property
     def batch(self) -> Global___Batch: ...
+    @_builtins.property
+    def repeats(self) -> _containers.RepeatedCompositeFieldContainer[Global___Repeat]:
+        """the first twenty"""
+
     def __init__(
         self,
         *,
         status: Global___BulkStatus.ValueType = ...,
         batch: Global___Batch | None = ...,
+        repeats: _abc.Iterable[Global___Repeat] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "status", b"status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "repeats", b"repeats", "status", b"status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -334,13 +486,19 @@ class RowOutcome(_message.Message):
     OUTCOME_FIELD_NUMBER: _builtins.int
     ERROR_CODE_FIELD_NUMBER: _builtins.int
     ERROR_MESSAGE_FIELD_NUMBER: _builtins.int
+    PAID_ELSEWHERE_FIELD_NUMBER: _builtins.int
+    PROSPECT_FIELD_NUMBER: _builtins.int
     decided: _builtins.bool
     error_code: _builtins.int
     error_message: _builtins.str
+    paid_elsewhere: _builtins.bool
+    """the outcome is that of its correction, or of what it corrects"""
     @_builtins.property
     def row(self) -> Global___Row: ...
     @_builtins.property
     def outcome(self) -> _payments_pb2.Outcome: ...
+    @_builtins.property
+    def prospect(self) -> Global___Prospect: ...
     def __init__(
         self,
         *,
@@ -349,10 +507,12 @@ class RowOutcome(_message.Message):
         outcome: _payments_pb2.Outcome | None = ...,
         error_code: _builtins.int = ...,
         error_message: _builtins.str = ...,
+        paid_elsewhere: _builtins.bool = ...,
+        prospect: Global___Prospect | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["outcome", b"outcome", "row", b"row"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["outcome", b"outcome", "prospect", b"prospect", "row", b"row"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["decided", b"decided", "error_code", b"error_code", "error_message", b"error_message", "outcome", b"outcome", "row", b"row"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["decided", b"decided", "error_code", b"error_code", "error_message", b"error_message", "outcome", b"outcome", "paid_elsewhere", b"paid_elsewhere", "prospect", b"prospect", "row", b"row"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -388,21 +548,28 @@ class GetBatchRequest(_message.Message):
     BATCH_ID_FIELD_NUMBER: _builtins.int
     FIRST_ROW_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
+    WITH_PROSPECTS_FIELD_NUMBER: _builtins.int
+    WITH_REPEATS_FIELD_NUMBER: _builtins.int
     batch_id: _builtins.str
     first_row: _builtins.int
     """0 = no rows, the batch only"""
     count: _builtins.int
     """at most 500"""
+    with_prospects: _builtins.bool
+    with_repeats: _builtins.bool
+    """while it waits for approval"""
     def __init__(
         self,
         *,
         batch_id: _builtins.str = ...,
         first_row: _builtins.int = ...,
         count: _builtins.int = ...,
+        with_prospects: _builtins.bool = ...,
+        with_repeats: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_id", b"batch_id", "count", b"count", "first_row", b"first_row"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_id", b"batch_id", "count", b"count", "first_row", b"first_row", "with_prospects", b"with_prospects", "with_repeats", b"with_repeats"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -415,21 +582,27 @@ class GetBatchResponse(_message.Message):
     STATUS_FIELD_NUMBER: _builtins.int
     BATCH_FIELD_NUMBER: _builtins.int
     ROWS_FIELD_NUMBER: _builtins.int
+    REPEATS_FIELD_NUMBER: _builtins.int
     status: Global___BulkStatus.ValueType
     @_builtins.property
     def batch(self) -> Global___Batch: ...
     @_builtins.property
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___RowOutcome]: ...
+    @_builtins.property
+    def repeats(self) -> _containers.RepeatedCompositeFieldContainer[Global___Repeat]:
+        """the first twenty"""
+
     def __init__(
         self,
         *,
         status: Global___BulkStatus.ValueType = ...,
         batch: Global___Batch | None = ...,
         rows: _abc.Iterable[Global___RowOutcome] | None = ...,
+        repeats: _abc.Iterable[Global___Repeat] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "rows", b"rows", "status", b"status"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "repeats", b"repeats", "rows", b"rows", "status", b"status"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -41,6 +41,11 @@ class BulkServiceStub:
                 request_serializer=kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchRequest.SerializeToString,
                 response_deserializer=kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchResponse.FromString,
                 _registered_method=True)
+        self.SubmitBatchPage = channel.unary_unary(
+                '/kibubu.bulk.v1.BulkService/SubmitBatchPage',
+                request_serializer=kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchPageRequest.SerializeToString,
+                response_deserializer=kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchPageResponse.FromString,
+                _registered_method=True)
         self.DecideBatch = channel.unary_unary(
                 '/kibubu.bulk.v1.BulkService/DecideBatch',
                 request_serializer=kibubu_dot_bulk_dot_v1_dot_bulk__pb2.DecideBatchRequest.SerializeToString,
@@ -70,6 +75,13 @@ class BulkServiceServicer:
 
     def SubmitBatch(self, request, context):
         """The rows go into the log as documents; nothing is paid. The same again changes nothing.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SubmitBatchPage(self, request, context):
+        """The same for more rows than one call holds, page by page. The batch exists once its last page is there.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -110,6 +122,11 @@ def add_BulkServiceServicer_to_server(servicer, server):
                     servicer.SubmitBatch,
                     request_deserializer=kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchRequest.FromString,
                     response_serializer=kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchResponse.SerializeToString,
+            ),
+            'SubmitBatchPage': grpc.unary_unary_rpc_method_handler(
+                    servicer.SubmitBatchPage,
+                    request_deserializer=kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchPageRequest.FromString,
+                    response_serializer=kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchPageResponse.SerializeToString,
             ),
             'DecideBatch': grpc.unary_unary_rpc_method_handler(
                     servicer.DecideBatch,
@@ -161,6 +178,33 @@ class BulkService:
             '/kibubu.bulk.v1.BulkService/SubmitBatch',
             kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchRequest.SerializeToString,
             kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SubmitBatchPage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.bulk.v1.BulkService/SubmitBatchPage',
+            kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchPageRequest.SerializeToString,
+            kibubu_dot_bulk_dot_v1_dot_bulk__pb2.SubmitBatchPageResponse.FromString,
             options,
             channel_credentials,
             insecure,

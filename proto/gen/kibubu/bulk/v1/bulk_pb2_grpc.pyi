@@ -37,6 +37,8 @@ class BulkServiceStub:
     def __new__(cls, channel: _aio.Channel) -> BulkServiceAsyncStub: ...
     SubmitBatch: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.SubmitBatchRequest, _bulk_pb2.SubmitBatchResponse]
     """The rows go into the log as documents; nothing is paid. The same again changes nothing."""
+    SubmitBatchPage: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.SubmitBatchPageRequest, _bulk_pb2.SubmitBatchPageResponse]
+    """The same for more rows than one call holds, page by page. The batch exists once its last page is there."""
     DecideBatch: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.DecideBatchRequest, _bulk_pb2.DecideBatchResponse]
     """One decision for ever, by somebody else than who submitted it."""
     PayRows: _grpc.UnaryUnaryMultiCallable[_bulk_pb2.PayRowsRequest, _bulk_pb2.PayRowsResponse]
@@ -56,6 +58,8 @@ class BulkServiceAsyncStub(BulkServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     SubmitBatch: _aio.UnaryUnaryMultiCallable[_bulk_pb2.SubmitBatchRequest, _bulk_pb2.SubmitBatchResponse]  # type: ignore[assignment]
     """The rows go into the log as documents; nothing is paid. The same again changes nothing."""
+    SubmitBatchPage: _aio.UnaryUnaryMultiCallable[_bulk_pb2.SubmitBatchPageRequest, _bulk_pb2.SubmitBatchPageResponse]  # type: ignore[assignment]
+    """The same for more rows than one call holds, page by page. The batch exists once its last page is there."""
     DecideBatch: _aio.UnaryUnaryMultiCallable[_bulk_pb2.DecideBatchRequest, _bulk_pb2.DecideBatchResponse]  # type: ignore[assignment]
     """One decision for ever, by somebody else than who submitted it."""
     PayRows: _aio.UnaryUnaryMultiCallable[_bulk_pb2.PayRowsRequest, _bulk_pb2.PayRowsResponse]  # type: ignore[assignment]
@@ -78,6 +82,14 @@ class BulkServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_bulk_pb2.SubmitBatchResponse, _abc.Awaitable[_bulk_pb2.SubmitBatchResponse]]:
         """The rows go into the log as documents; nothing is paid. The same again changes nothing."""
+
+    @_abc_1.abstractmethod
+    def SubmitBatchPage(
+        self,
+        request: _bulk_pb2.SubmitBatchPageRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_bulk_pb2.SubmitBatchPageResponse, _abc.Awaitable[_bulk_pb2.SubmitBatchPageResponse]]:
+        """The same for more rows than one call holds, page by page. The batch exists once its last page is there."""
 
     @_abc_1.abstractmethod
     def DecideBatch(

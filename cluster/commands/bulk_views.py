@@ -1,0 +1,132 @@
+"""A batch on the screen and in files. Names and references are other people's text: never markup, never a formula."""
+
+from __future__ import annotations
+
+import csv
+import sys
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import click
+from kibubu.bulk.v1 import bulk_pb2
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
+
+from cluster.money import currency_named, money, plain
+from cluster.operations import bulk as batches
+from cluster.operations.bulk_review import Review
+from cluster.operations.whole_file import whole_file
+from kibubu_tables.table import for_spreadsheet
+from kibubu_tables.values import as_text
+
+_NUMBERS = ("row", "rows", "amount", "before", "total")
+_console = Console(width=None if sys.stdout.isatty() else 120)
+
+
+def print_table(titles: Sequence[str], lines: Iterable[Sequence[str]]) -> None:
+    table = Table()
+    for title in titles:
+        table.add_column(title, justify="right" if title in _NUMBERS else "left", overflow="fold")
+    for line in lines:
+        table.add_row(*(Text("".join(filter(str.isprintable, cell))) for cell in line))
+    _console.print(table)
+
+
+def print_rows(batch: bulk_pb2.Batch, rows: Iterable[bulk_pb2.RowOutcome]) -> None:
+    text = currency_named(batch.currency).text
+    lines = (
+        (str(one.row.row), one.row.payee, batches.name_of(one), text(one.row.amount_minor), one.row.reference,
+         _outlook(one), one.outcome.receipt)
+        for one in rows
+    )  # fmt: skip
+    print_table(("row", "phone", "name", "amount", "reference", "outcome", "receipt"), lines)
+
+
+def _outlook(one: bulk_pb2.RowOutcome) -> str:
+    is_hindered = not one.decided and one.prospect.status_name not in ("ok", "")
+    return f"would be {one.prospect.status_name}" if is_hindered else batches.status_of(one)
+
+
+def print_review(review: Review, available_minor: int, shown: int) -> None:
+    batch, due = review.batch, review.due
+    if not review.rows[0].HasField("prospect"):
+        click.echo("! the leader is of an older release: it tells no names or fees, and does not look for repeats")
+    sum_minor, fees_minor = sum(one.row.amount_minor for one in due), sum(one.prospect.fee_minor for one in due)
+    click.echo(
+        f"to pay: {money(batch.currency, sum_minor)} and fees of {money(batch.currency, fees_minor)}; the account has"
+        f" {money(batch.currency, available_minor)}{', too little' if sum_minor + fees_minor > available_minor else ''}"
+    )
+    for what, rows in (
+        ("rows, the largest first", sorted(review.rows, key=lambda one: -one.row.amount_minor)),
+        ("rows cannot be paid as things are", review.hindered()),
+        ("rows are for somebody who has several", review.doubles()),
+    ):
+        if rows:
+            click.echo(f"{len(rows):,} {what}{_cut(len(rows), shown)}")
+            print_rows(batch, rows[:shown])
+    _print_differences(review, shown)
+
+
+def _print_differences(review: Review, shown: int) -> None:
+    if not review.compared:
+        click.echo("this payer has no earlier batch to compare with")
+        return
+    letters, counts = review.batch.currency, Counter(one.change for one in review.people)
+    click.echo(
+        f"against {money(letters, sum(one.before_minor for one in review.people))} paid by"
+        f" {', '.join(one.batch_id for one in review.compared)}:"
+        f" {', '.join(f'{count:,} {change}' for change, count in sorted(counts.items()))}"
+    )
+    text = currency_named(letters).text
+    for change in sorted(counts.keys() - {"the same"}):
+        people = [one for one in review.people if one.change == change]
+        click.echo(f"{change}{_cut(len(people), shown)}")
+        lines = ((one.phone, one.name, text(one.before_minor), text(one.amount_minor)) for one in people[:shown])
+        print_table(("phone", "name", "before", "amount"), lines)
+
+
+def _cut(count: int, shown: int) -> str:
+    return f" ({shown:,} are shown; for more: kibubu bulk review --rows, --csv):" if count > shown else ":"
+
+
+def repeat_lines(batch: bulk_pb2.Batch, repeats: Iterable[bulk_pb2.Repeat]) -> str:
+    return "\n".join(
+        f"! row {one.row.row}, {money(batch.currency, one.row.amount_minor)} to {one.row.payee}: batch {one.batch_id}"
+        f" pays this person already, in row {one.its_row}"
+        for one in repeats
+    )
+
+
+def write_people(path: Path, review: Review) -> None:
+    currency = currency_named(review.batch.currency)
+    lines = (
+        (for_spreadsheet(one.phone), one.name, plain(one.before_minor, currency), plain(one.amount_minor, currency),
+         one.change)
+        for one in review.people
+    )  # fmt: skip
+    _write(path, ("phone", "name", "before", "now", "change"), lines)
+
+
+def write_unpaid(path: Path, batch: bulk_pb2.Batch, refused: Iterable[bulk_pb2.RowOutcome]) -> None:
+    currency = currency_named(batch.currency)
+    lines = ((one.row.payee, plain(one.row.amount_minor, currency), one.row.reference) for one in refused)
+    _write(path, ("phone", "amount", "reference"), lines, "utf-8")
+
+
+def write_errors(path: Path, batch: bulk_pb2.Batch, refused: Iterable[bulk_pb2.RowOutcome]) -> None:
+    currency = currency_named(batch.currency)
+    lines = (
+        (one.outcome.status_name, one.row.corrects or f"{batch.batch_id}/row-{one.row.row}",
+         for_spreadsheet(one.row.payee), plain(one.row.amount_minor, currency), one.row.reference)
+        for one in refused
+    )  # fmt: skip
+    _write(path, ("problem", "corrects", "phone", "amount", "reference"), lines)
+
+
+def _write(path: Path, titles: Sequence[str], lines: Iterable[Sequence[str]], encoding: str = "utf-8-sig") -> None:
+    with whole_file(path) as partial, partial.open("w", encoding=encoding, newline="") as file:
+        writer = csv.writer(file)
+        writer.writerow(titles)
+        writer.writerows([as_text(cell) for cell in line] for line in lines)

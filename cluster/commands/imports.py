@@ -1,0 +1,51 @@
+"""`kibubu account import` and `kibubu fraud import-labels`: many at once from a table, as often as you like."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from cluster.commands.brought import ERRORS, FILE, as_saved, check_lines, hand_back
+from cluster.commands.person import AS, IN_CURRENCY, caller_as
+from cluster.operations import imports
+from cluster.tables.accounts import read_customers
+from cluster.tables.labels import read_labels
+from cluster.tables.tiers import TIER_MAX
+from kibubu_tables.problems import TableError
+from kibubu_tables.table import Saved
+
+
+@click.command("import")
+@FILE
+@click.option("--tier", type=click.IntRange(0, TIER_MAX), help="For lines that name none; 0 = without limits.")
+@IN_CURRENCY
+@ERRORS
+@as_saved
+@AS
+def import_accounts(
+    file: Path, tier: int | None, currency: str, errors: Path | None, saved: Saved, person: str
+) -> None:
+    """Open an account for each line of FILE, a table with the columns phone, name, tier and currency."""
+    with caller_as(person, TableError) as caller:
+        table, customers = read_customers(file, currency, tier, saved)
+        new, there = imports.without_account(caller, table, customers)
+        check_lines(table, file, errors)
+        click.echo(f"{imports.open_accounts(caller, table, new):,} accounts opened, {there:,} were there already")
+        hand_back(table, errors, {})
+
+
+@click.command("import-labels")
+@FILE
+@ERRORS
+@as_saved
+@AS
+def import_labels(file: Path, errors: Path | None, saved: Saved, person: str) -> None:
+    """Label the payments in FILE, a table with the columns payment (id or receipt), label, source and comment."""
+    with caller_as(person, TableError) as caller:
+        table, labels = read_labels(file, saved)
+        by_payment = imports.labels_by_payment(caller, table, labels)
+        check_lines(table, file, errors)
+        hand_back(table, errors, {})
+        for said in imports.put_labels(caller, by_payment, person):
+            click.echo(said)

@@ -1,0 +1,119 @@
+"""Accounts and fraud labels from a table: first held against the ledger, then written. What is there already is passed
+over, so a table that was cut off halfway is simply sent again."""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
+
+from cluster.calls import Caller, CallError
+from cluster.ids import ID_BYTES, new_id
+from cluster.operations import labels
+from cluster.tables.accounts import TIER, Customer
+from cluster.tables.columns import PHONE, refuse_doubles
+from cluster.tables.labels import PAYMENT, Label
+from cluster.vocabulary import COMMAND_DONE, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from kibubu_tables.header import folded
+from kibubu_tables.problems import quoted
+from kibubu_tables.table import Line, Table
+from node.ledger.currencies import CURRENCIES
+
+PAGE_ACCOUNTS = 500
+Customers = Sequence[tuple[Line, Customer]]
+
+
+def without_account(caller: Caller, table: Table, customers: Customers) -> tuple[Customers, int]:
+    """Those whose account can be opened, and how many have theirs. The others become problems of the table."""
+    tiers = {(one["number"], one["currency"]) for one in _document(caller, "tiers", "tiers").get("tier", ())}
+    new, there = [], 0
+    for page in _pages(customers):
+        request = ledger_pb2.LookupAccountsRequest(handles=[_handle(one) for _, one in page])
+        answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
+        for (line, one), account in zip(page, answer.accounts, strict=True):
+            if account.account_number and folded(account.name) == folded(one.name):
+                there += 1
+            elif account.account_number:
+                table.refuse(line, PHONE, f"is the number of {quoted(account.name)} (#{account.account_number})")
+            elif one.tier and (one.tier, one.currency) not in tiers:
+                table.refuse(line, TIER, f"there is no tier {one.tier} in {one.currency}")
+            else:
+                new.append((line, one))
+    return new, there
+
+
+def open_accounts(caller: Caller, table: Table, customers: Customers) -> int:
+    """How many were opened. The ledger gives a number one account, whatever the request's id."""
+    opened = 0
+    for page in _pages(customers):
+        request = ledger_pb2.CreateAccountsRequest(accounts=[_new_account(one) for _, one in page])
+        answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts, request)
+        for (line, _), result in zip(page, answer.results, strict=True):
+            if result.status in COMMAND_DONE:
+                opened += 1
+            else:
+                table.refuse(line, PHONE, f"refused: {result.status_name}")
+    return opened
+
+
+def _pages(customers: Customers) -> Iterator[Customers]:
+    return (customers[at : at + PAGE_ACCOUNTS] for at in range(0, len(customers), PAGE_ACCOUNTS))
+
+
+def _handle(customer: Customer) -> ledger_pb2.Handle:
+    return ledger_pb2.Handle(key="msisdn", value=customer.msisdn, ledger=CURRENCIES[customer.currency].number)
+
+
+def _new_account(customer: Customer) -> ledger_pb2.NewAccount:
+    handle = _handle(customer)
+    return ledger_pb2.NewAccount(
+        request_id=new_id(), ledger=handle.ledger, kind=int(AccountKind.CUSTOMER), flags=DEBITS_MUST_NOT_EXCEED_CREDITS,
+        name=customer.name, tier=customer.tier, handles=[handle],
+    )  # fmt: skip
+
+
+def labels_by_payment(caller: Caller, table: Table, read: Sequence[tuple[Line, Label]]) -> dict[bytes, Label]:
+    """Doubles are found by the payment itself: one line may have its id, another its receipt."""
+    found = [(line, _payment_id(caller, one.payment), one) for line, one in read]
+    for line, payment_id, one in found:
+        if not payment_id:
+            table.refuse(line, PAYMENT, f"there is no payment {one.payment}")
+    refuse_doubles(table, PAYMENT, ((line, payment_id) for line, payment_id, _ in found))
+    refused = table.refused()
+    return {payment_id: one for line, payment_id, one in found if line.number not in refused}
+
+
+def _payment_id(caller: Caller, named: str) -> bytes:
+    """Empty = there is none."""
+    is_id = len(named) == 2 * ID_BYTES
+    request = payments_pb2.LookupPaymentRequest(
+        payment_id=bytes.fromhex(named) if is_id else b"", receipt="" if is_id else named
+    )
+    try:
+        return caller.leader(
+            lambda c: payments_pb2_grpc.PaymentsServiceStub(c).LookupPayment, request
+        ).payment.payment_id
+    except CallError as error:
+        if "receipt:" not in str(error):
+            raise
+        return b""  # no receipt that could ever have been given
+
+
+def put_labels(caller: Caller, by_payment: Mapping[bytes, Label], author: str) -> Iterator[str]:
+    """A line for each. The same label is not put again: it would be young again, and wait anew to count as mature."""
+    for payment_id, one in by_payment.items():
+        before = _document(caller, labels.KIND, payment_id.hex())
+        if before == {"label": one.label, "source": one.source, "comment": one.comment}:
+            yield f"{payment_id.hex()} counts as {one.label} already"
+        else:
+            yield labels.label(caller, payment_id, one.label, one.source, one.comment, author)
+
+
+def _document(caller: Caller, kind: str, key: str) -> dict[str, Any]:
+    request = config_pb2.GetDocumentRequest(kind=kind, key=key)
+    found = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetDocument, request)
+    return tomllib.loads(found.document.body.decode())

@@ -1,0 +1,145 @@
+"""The cells of a PaySim file, piece by piece. The reader of tables says from the file's beginning where the header is
+and what separates cells and decimals; Polars streams the rest, and only cells that it cannot read go the slow way."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+
+from fraud.paysim.errors import DataError
+from kibubu_tables import text_files, values
+from kibubu_tables.header import Column, Header, best_header
+from kibubu_tables.problems import TableError
+from kibubu_tables.table import says_total
+
+PARQUET = b"PAR1"
+FAILED, NEW_BALANCE = "isunauthorizedoverdraft", "newbalanceorig"
+# The second PaySim generation spells some names otherwise.
+COLUMNS = (
+    Column("step", "hatua, étape, mataki, ìgbésẹ̀, passo", is_needed=True),
+    Column("type", "action, aina, iri, irú, tipo", is_needed=True),
+    Column("amount", "kiasi, montant, adadi, iye, valor", is_needed=True),
+    Column("nameOrig", is_needed=True),
+    Column("oldbalanceOrg", "oldBalanceOrig", is_needed=True),
+    Column("nameDest", is_needed=True),
+    Column("oldbalanceDest", is_needed=True),
+    Column("isFraud", "ulaghai, fraude, zamba, jìbìtì", is_needed=True),
+    Column(FAILED),
+    Column(NEW_BALANCE),
+)
+_MONEY = ("amount", "oldbalanceOrg", "oldbalanceDest")
+_TRUTH = {"true": 1.0, "false": 0.0}
+_TWO_READINGS = r"^-?[1-9][0-9]{0,2}[.,][0-9]{3}$"
+_SAMPLE_LINES = 500
+
+
+@dataclass(frozen=True, slots=True)
+class Frame:
+    cells: pl.DataFrame  # under our names, and `line`
+    decimal_mark: str
+
+    def line(self, at: int) -> int:
+        return int(self.cells["line"][at])
+
+    def numbers(self, name: str) -> npt.NDArray[np.float64]:
+        """NaN from the first cell that is no number. Raises DataError for one with two meanings."""
+        cells = self.cells[name]
+        if cells.dtype != pl.String:
+            return cells.cast(pl.Float64, strict=False).to_numpy()
+        quick = self._with_points(cells).cast(pl.Float64, strict=False)
+        if quick.has_nulls():
+            quick = self._with_points(cells.str.strip_chars()).cast(pl.Float64, strict=False)
+        unread = quick.is_null().arg_true()
+        numbers: npt.NDArray[np.float64] = quick.to_numpy(writable=len(unread) > 0)
+        for at, cell in zip(unread, cells.gather(unread), strict=True):
+            numbers[at] = self._as_written(values.cleaned(cell or ""), name, at)
+            if np.isnan(numbers[at]):
+                break
+        return numbers
+
+    def _with_points(self, cells: pl.Series) -> pl.Series:
+        if self.decimal_mark == ".":
+            return cells
+        return cells.str.replace(_TWO_READINGS, "").str.replace(",", ".", literal=True)
+
+    def _as_written(self, text: str, name: str, at: int) -> float:
+        if name in ("isFraud", FAILED) and text.lower() in _TRUTH:
+            return _TRUTH[text.lower()]
+        try:
+            number = values.number(text.removeprefix("-"), self.decimal_mark)
+        except values.AmbiguousError as error:
+            raise DataError(f"line {self.line(at)}: {name}: {error}") from error
+        return np.nan if number is None else float(-number if text.startswith("-") else number)
+
+
+def head_of(path: Path, size: int = text_files.HEAD_BYTES) -> bytes:
+    try:
+        with path.open("rb") as file:
+            return file.read(size)
+    except OSError as error:
+        raise DataError(f"{path}: {error.strerror}") from error
+
+
+def begins_with(path: Path, magic: bytes) -> bool:
+    return head_of(path, len(magic)) == magic
+
+
+def frames(path: Path, rows: int) -> Iterator[Frame]:
+    """Of CSV in UTF-8 or of Parquet, without empty lines and totals. Raises DataError."""
+    line = 1
+    try:
+        file, places, line, decimal_mark = _parquet(path) if begins_with(path, PARQUET) else _csv(path)
+        # All columns are read: with a selection pushed down, Polars would not notice lines that are too long.
+        for whole in file.collect_batches(chunk_size=rows, maintain_order=True, engine="streaming"):
+            cells = whole.select(pl.nth(at).alias(name) for name, at in places.items()).with_columns(
+                pl.col("type").cast(pl.String), pl.col("nameOrig", "nameDest").cast(pl.String).str.strip_chars()
+            )
+            yield Frame(_payments(cells.with_row_index("line", line)), decimal_mark)
+            line += whole.height
+    except (pl.exceptions.PolarsError, OSError) as error:
+        raise DataError(f"{path}: line {line} or later: {str(error).splitlines()[0]}") from error
+    except TableError as error:
+        raise DataError(f"{path}: {error}") from error
+
+
+def _payments(cells: pl.DataFrame) -> pl.DataFrame:
+    to_nobody = cells["nameDest"].fill_null("") == ""
+    if not to_nobody.any():
+        return cells
+    texts = {line: " ".join(str(one or "") for one in row) for line, *row in cells.filter(to_nobody).iter_rows()}
+    passed_over = [line for line, text in texts.items() if not text.strip(" \t`") or says_total(text)]
+    return cells.filter(~pl.col("line").is_in(passed_over))
+
+
+def _parquet(path: Path) -> tuple[pl.LazyFrame, dict[str, int], int, str]:
+    file = pl.scan_parquet(path, low_memory=True, glob=False)
+    return file, _places(best_header([(1, file.collect_schema().names())], COLUMNS)), 1, "."
+
+
+def _csv(path: Path) -> tuple[pl.LazyFrame, dict[str, int], int, str]:
+    """The file, the place of each column, the first row's line, the decimal mark."""
+    head = head_of(path).decode("utf-8-sig", "replace")
+    if not head.strip():
+        raise TableError("the file is empty")
+    separator, header = text_files.layout_of(head, COLUMNS)
+    places = _places(header)
+    file = pl.scan_csv(
+        path, separator=separator, skip_lines=header.line - 1, infer_schema=False, encoding="utf8-lossy",
+        low_memory=True, glob=False,
+    )  # fmt: skip
+    lines = islice(text_files.first_lines(head, separator), header.line, _SAMPLE_LINES)
+    amounts = (cell for _, cells in lines for name in _MONEY for cell in cells[places[name] : places[name] + 1])
+    return file, places, header.line + 1, values.decimal_mark_of(amounts, separator)
+
+
+def _places(header: Header) -> dict[str, int]:
+    if missing := header.missing(COLUMNS):
+        there = "".join(filter(str.isprintable, ", ".join(header.titles)[:400]))
+        raise TableError(f"line {header.line}: missing columns: {', '.join(missing)}; there are: {there}")
+    return {column.name: header.place_of(column, own_name_wins=True) for column in header.places}

@@ -1,0 +1,66 @@
+"""Makes of a PaySim file one that Polars can stream. It is read twice and in pieces, and Polars would unpack or decode
+it whole in memory."""
+
+from __future__ import annotations
+
+import csv
+import gzip
+import shutil
+import tempfile
+import zlib
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from fraud.paysim.errors import DataError
+from fraud.paysim.frames import COLUMNS, PARQUET, begins_with, head_of
+from kibubu_process.saved_text import unicode_encoding
+from kibubu_tables import workbooks
+from kibubu_tables.problems import TableError
+
+_GZIP = b"\x1f\x8b"
+_PIECE = 1 << 20
+
+
+@contextmanager
+def readable(path: Path) -> Iterator[Path]:
+    """The file itself, or a copy on disk for as long as it is read. Raises DataError."""
+    with ExitStack() as copies:
+        if begins_with(path, _GZIP):
+            path = copies.enter_context(_copied(path, _gunzip, "unpacked"))
+        head = head_of(path)
+        is_plain = unicode_encoding(head) == "utf-8-sig" and (b"\n" in head or b"\r" not in head)
+        if workbooks.is_workbook(head):
+            path = copies.enter_context(_copied(path, _of_sheet, "read"))
+        elif not is_plain and not head.startswith(PARQUET):
+            path = copies.enter_context(_copied(path, _as_utf8, "decoded"))
+        yield path
+
+
+@contextmanager
+def _copied(path: Path, copy: Callable[[Path, Path], None], done: str) -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="kibubu-train-") as folder:
+        target = Path(folder) / path.name.removesuffix(".gz")
+        try:
+            copy(path, target)
+        except (OSError, EOFError, zlib.error, UnicodeError, TableError) as error:
+            raise DataError(f"{path}: cannot be {done}: {error}") from error
+        yield target
+
+
+def _gunzip(path: Path, target: Path) -> None:
+    with path.open("rb") as packed, gzip.open(packed) as source, target.open("wb") as file:
+        while piece := source.read(_PIECE):
+            file.write(piece)
+            if workbooks.is_bomb(packed.tell(), file.tell()):
+                raise TableError("it grows more than any log of payments does; if it is one, unpack it first")
+
+
+def _of_sheet(path: Path, target: Path) -> None:
+    with target.open("w", encoding="utf-8", newline="") as file:
+        csv.writer(file).writerows(cells for _, cells in workbooks.sheet_lines(path, COLUMNS))
+
+
+def _as_utf8(path: Path, target: Path) -> None:
+    with path.open(encoding=unicode_encoding(head_of(path))) as source, target.open("w", encoding="utf-8") as file:
+        shutil.copyfileobj(source, file, _PIECE)

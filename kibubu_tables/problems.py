@@ -1,0 +1,31 @@
+"""What is wrong with a table, and where."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from kibubu_tables.limits import PROBLEMS_MAX
+
+_QUOTED_CHARACTERS_MAX = 40
+
+
+class Problem(NamedTuple):
+    line: int
+    column: str
+    rule: str
+
+    def __str__(self) -> str:
+        return f"line {self.line}, {self.column}: {self.rule}"
+
+
+class TableError(Exception):
+    """Each line of the message is one problem."""
+
+    def __init__(self, problems: str | Sequence[Problem | str]) -> None:
+        super().__init__(problems if isinstance(problems, str) else "\n".join(map(str, problems[:PROBLEMS_MAX])))
+
+
+def quoted(text: str) -> str:
+    """Short, and harmless on a terminal."""
+    return repr(text[:_QUOTED_CHARACTERS_MAX])

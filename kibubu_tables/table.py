@@ -1,0 +1,194 @@
+"""A table as people bring it, read into lines whose cells are asked for by column. What is wrong with a cell is
+collected, so that all of it is told at once, and its line can be handed back."""
+
+from __future__ import annotations
+
+import csv
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple, TextIO, TypeVar
+
+from kibubu_client.amounts import currencies_named
+from kibubu_tables import limits, text_files, values, workbooks
+from kibubu_tables.header import Cells, Column, Header, best_header, folded, name_and_unit, spellings
+from kibubu_tables.problems import Problem, TableError, quoted
+
+Value = TypeVar("Value")
+PROBLEM = Column("problem")  # in the copy of the errors
+_TOTAL = spellings("total, totals, subtotal, sum, jumla, totaux, somme, soustotal, soma, jimla, jimilla, apapo, lapapo")
+_LONG_NUMBER = re.compile(r"(\+?[0-9]{2,6})([0-9]{3})([0-9]{6})")
+_DIGIT = re.compile(r"[0-9]")
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """What the person says of the file, where it cannot be seen."""
+
+    encoding: str = ""
+    decimal_mark: str = ""
+    sheet: str = ""
+
+
+AS_FOUND = Saved()
+
+
+class Line(NamedTuple):
+    number: int
+    cells: list[str]
+
+
+class Table:
+    def __init__(self, header: Header, lines: list[Line], separator: str, saved: Saved) -> None:
+        self.header = header
+        self.lines = lines  # below the header, without empty ones
+        self.problems: list[Problem] = []
+        self.places = {column: header.place_of(column, own_name_wins=not column.is_needed) for column in header.places}
+        self._separator = separator
+        self._saved = saved
+        self._decimal_marks: dict[Column, str] = {}
+
+    def text(self, line: Line, column: Column) -> str:
+        at = self.places.get(column, len(line.cells))
+        return line.cells[at] if at < len(line.cells) else ""
+
+    def value(self, line: Line, column: Column, read: Callable[[str], Value]) -> Value | None:
+        """None = it is a problem, or left out where it may be."""
+        text = self.text(line, column)
+        try:
+            return read(text) if text or column.is_needed else None
+        except ValueError as error:
+            self.refuse(line, column, str(error))
+            return None
+
+    def amount_minor(self, line: Line, column: Column, letters: str) -> int | None:
+        return self.value(line, column, lambda text: self._amount_minor(text, column, letters))
+
+    def _amount_minor(self, text: str, column: Column, letters: str) -> int:
+        title = self.header.titles[self.places[column]]
+        unit = name_and_unit(title)[1]
+        if "%" in title or (unit and letters not in currencies_named(unit)):  # (USD), ('000), (cents)
+            raise ValueError(f"must be in {letters}, and the column's title is {quoted(title)}")
+        if column not in self._decimal_marks:
+            cells = {self.text(line, column) for line in self.lines}
+            self._decimal_marks[column] = self._saved.decimal_mark or values.decimal_mark_of(cells, self._separator)
+        try:
+            return values.amount_minor(text, letters, self._decimal_marks[column])
+        except values.AmbiguousError as error:
+            mark = "comma" if re.search(r"[0-9]\.[0-9]", text) else "point"
+            raise ValueError(f"{error}, or for the first say --decimal-mark {mark}") from error
+
+    def refuse(self, line: Line, column: Column, rule: str) -> None:
+        self.problems.append(Problem(line.number, column.name, rule))
+
+    def refused(self) -> set[int]:
+        return {problem.line for problem in self.problems}
+
+    def error(self) -> TableError:
+        return TableError(sorted(self.problems, key=lambda problem: problem.line))
+
+    def check(self) -> None:
+        if self.problems:
+            raise self.error()
+
+    def unread(self) -> dict[int, str]:
+        """The titles that are none of ours, by place."""
+        return {at: title for at, title in enumerate(self.header.titles) if at not in self.places.values()}
+
+    def write_errors(self, file: TextIO, added: Mapping[Column, Callable[[Line], str]]) -> None:
+        """The lines with a problem. What is added stands in front, so that a line with a cell too many stays one."""
+        told: dict[int, list[str]] = {}
+        for problem in self.problems:
+            told.setdefault(problem.line, []).append(f"{problem.column}: {problem.rule}")
+        front = {PROBLEM: lambda line: " / ".join(told[line.number]), **added}
+        replaced = {self.places.get(column) for column in front}
+        writer = csv.writer(file, delimiter=self._separator)
+
+        def write(first: Iterable[str], cells: list[str]) -> None:
+            writer.writerow(
+                map(for_spreadsheet, [*first, *(one for at, one in enumerate(cells) if at not in replaced)])
+            )
+
+        write((column.name for column in front), self.header.titles)
+        for line in self.lines:
+            if line.number in told:
+                write((make(line) for make in front.values()), line.cells)
+
+
+def for_spreadsheet(cell: str) -> str:
+    """Neither a formula, nor a phone number that would come back as 2.54712E+11."""
+    long = _LONG_NUMBER.fullmatch(cell)
+    return values.as_text(" ".join(long.groups()) if long else cell)
+
+
+def says_total(cell: str) -> bool:
+    return any(folded(word) in _TOTAL for word in cell.split(None, 2)[:2])
+
+
+def read_table(path: Path, columns: Sequence[Column], saved: Saved = AS_FOUND) -> Table:
+    """Raises TableError for what is wrong with the file as a whole."""
+    known = (*columns, PROBLEM)
+    separator, cells = _opened(path, known, saved)
+    lines = list(_filled(cells))
+    header = best_header(lines, known)
+    if missing := header.missing(known):
+        there = f"it has {', '.join(map(quoted, header.titles[:12]))}" if lines else "the file is empty"
+        ours = ", ".join(column.name for column in columns)
+        raise TableError([f"line {header.line}: has no column {one} ({there}); ours are {ours}" for one in missing])
+    # A printed report repeats its header on each page.
+    below = [line for line in lines if line.number > header.line and line.cells != header.titles]
+    table = Table(header, below, separator, saved)
+    _check_above(table, [line for line in lines if line.number < header.line])
+    if not below:
+        raise TableError("the file has no rows")
+    for line in below:
+        if len(line.cells) > len(header.titles):
+            rule = "the line has more fields than the first: give each column a title, and put 2,000 in quotes"
+            table.refuse(line, columns[0], rule)
+    return table
+
+
+def _opened(path: Path, columns: Sequence[Column], saved: Saved) -> tuple[str, Iterator[Cells]]:
+    with path.open("rb") as file:
+        content = file.read(limits.FILE_BYTES_MAX + 1)
+    if len(content) > limits.FILE_BYTES_MAX:
+        raise TableError(f"{path.name}: at most {limits.FILE_BYTES_MAX:,} bytes")
+    if workbooks.is_workbook(content):
+        return ",", workbooks.sheet_lines(path, columns, saved.sheet)
+    text = text_files.decoded(content, saved.encoding).rstrip()
+    if max(text.count("\n"), text.count("\r")) >= limits.LINES_MAX:
+        raise TableError(f"{path.name}: at most {limits.LINES_MAX:,} lines")
+    separator, _ = text_files.layout_of(text[: text_files.HEAD_BYTES], columns)
+    return separator, text_files.lines_of(text, separator)
+
+
+def _filled(lines: Iterable[Cells]) -> Iterator[Line]:
+    rows = cells_total = 0
+    for number, raw in lines:
+        cells_total += len(raw)
+        if len(raw) > limits.COLUMNS_MAX or cells_total > limits.CELLS_MAX:
+            raise TableError(f"line {number}: at most {limits.COLUMNS_MAX} columns and {limits.CELLS_MAX:,} cells")
+        cells = [cell and values.cleaned(cell) for cell in raw]
+        while cells and not cells[-1]:
+            cells.pop()
+        rows += bool(cells)
+        if rows > limits.FILLED_LINES_MAX:
+            raise TableError(f"line {number}: at most {limits.FILLED_LINES_MAX:,} lines that are not empty")
+        if cells:
+            yield Line(number, cells)
+
+
+def _check_above(table: Table, above: list[Line]) -> None:
+    """Titles are passed over; rows that sorting has put above the header must not vanish with them."""
+    needed = [column for column in table.places if column.is_needed]
+    for line in above:
+        cells = [table.text(line, column) for column in needed]
+        for row in table.lines[:1]:
+            if all(cells) and _shape(cells) == _shape(table.text(row, column) for column in needed):
+                raise TableError(f"line {line.number}: looks like a row, above the header: move it, or take it out")
+
+
+def _shape(cells: Iterable[str]) -> list[bool]:
+    """Which are mostly digits."""
+    return [3 * len(_DIGIT.findall(cell)) > len(cell) for cell in cells]

@@ -1,0 +1,101 @@
+"""A sheet of an .xlsx file as lines of text. openpyxl streams it, so a cell far out costs no memory, and parses it with
+defusedxml."""
+
+from __future__ import annotations
+
+import re
+import warnings
+import zipfile
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+from kibubu_tables import limits
+from kibubu_tables.header import Cells, Column, best_header
+from kibubu_tables.problems import TableError, quoted
+
+ZIP, _OLD_EXCEL = b"PK\x03\x04", b"\xd0\xcf\x11\xe0"
+# A program wrote the formula, and no spreadsheet has worked it out: openpyxl would call the cell empty.
+_NO_VALUE = re.compile(rb'<c r="(\w+)"(?: s="\d+"| t="n")*><f[^<]*</f>(?:<v ?/>|<v></v>)?</c>')
+_SHOWN_CURRENCY = re.compile(r'\[\$([A-Z]{3})[\]-]|"([A-Z]{3}) ?"')
+
+
+def is_workbook(head: bytes) -> bool:
+    return head.startswith((ZIP, _OLD_EXCEL))
+
+
+def is_bomb(packed_bytes: int, unpacked_bytes: int) -> bool:
+    return unpacked_bytes > max(limits.PACKING_FREE_BYTES, limits.PACKING_RATIO_MAX * packed_bytes)
+
+
+def sheet_lines(path: Path, columns: Sequence[Column], sheet: str = "") -> Iterator[Cells]:
+    """Of the sheet that is named, or else of the one that has the columns. Raises TableError."""
+    import openpyxl  # slow to import, and most tables are text
+
+    try:
+        _check_archive(path)
+        with path.open("rb") as file, warnings.catch_warnings(action="ignore"):  # of styles that it does not know
+            book = openpyxl.load_workbook(file, read_only=True, data_only=True, keep_links=False)
+            yield from _lines(_chosen(book.worksheets, columns, sheet))
+    except TableError:
+        raise
+    except Exception as error:  # openpyxl passes on whatever a damaged file causes
+        raise TableError(
+            f"{path.name}: is no .xlsx that can be read: save it as .xlsx or CSV, without a password;"
+            " if it is a ZIP archive: unpack it first"
+        ) from error
+
+
+def _check_archive(path: Path) -> None:
+    """zipfile never unpacks more than the sizes that are checked here."""
+    with zipfile.ZipFile(path) as archive:
+        members = archive.infolist()
+        unpacked_bytes = sum(member.file_size for member in members)
+        is_dense = any(is_bomb(member.compress_size, member.file_size) for member in members)
+        if unpacked_bytes > limits.UNPACKED_BYTES_MAX or is_dense or is_bomb(path.stat().st_size, unpacked_bytes):
+            raise TableError(f"{path.name}: unpacks to too much, {unpacked_bytes:,} bytes: save the sheet as CSV")
+        for member in members:
+            if member.filename.startswith("xl/worksheets/") and (found := _NO_VALUE.search(archive.read(member))):
+                cell = quoted(found[1].decode())
+                raise TableError(
+                    f"cell {cell}: a formula without its value: open the file in a spreadsheet and save it"
+                )
+
+
+def _chosen(sheets: Sequence[Any], columns: Sequence[Column], name: str) -> Any:
+    if len(sheets) > limits.SHEETS_MAX:
+        raise TableError(f"a workbook has at most {limits.SHEETS_MAX} sheets")
+    shown = [one for one in sheets if one.sheet_state == "visible"]
+    if name:
+        found = [one for one in shown if one.title.strip().casefold() == name.strip().casefold()]
+    else:
+        found = [one for one in shown if not best_header(_lines(one), columns).missing(columns)] or shown[:1]
+    if len(found) != 1:
+        titles = ", ".join(quoted(one.title) for one in found or shown)
+        raise TableError(f"which of the sheets {titles} is meant? Name it with --sheet, or save it alone")
+    return found[0]
+
+
+def _lines(sheet: Any) -> Iterator[Cells]:
+    sheet.reset_dimensions()  # some programs state a wrong size, and rows beyond it would be lost
+    for number, cells in enumerate(sheet.iter_rows(), 1):
+        if number > limits.LINES_MAX or len(cells) > limits.COLUMNS_MAX:
+            raise TableError(f"line {number}: at most {limits.LINES_MAX:,} lines of {limits.COLUMNS_MAX} columns")
+        yield number, [_text(cell) for cell in cells]
+
+
+def _text(cell: Any) -> str:
+    value = cell.value
+    if isinstance(value, datetime):
+        return value.isoformat(" ").removesuffix(" 00:00:00")
+    if isinstance(value, bool) or not isinstance(value, int | float):
+        return "" if value is None else str(value)
+    number = Decimal(f"{value:.15g}")  # the digits that a spreadsheet keeps: 0.1 + 0.2 is 0.3 there
+    if "%" in cell.number_format:
+        return f"{number.scaleb(2):f}%"
+    # A fourth decimal says that the point in 1.234 groups no thousands.
+    text = f"{number:f}0" if number.as_tuple().exponent == -3 else f"{number:f}"
+    currency = _SHOWN_CURRENCY.search(cell.number_format)
+    return f"{currency[1] or currency[2]} {text}" if currency else text

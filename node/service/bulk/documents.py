@@ -1,0 +1,88 @@
+"""Batches of payments as documents: the rows in parts, a header that stands for all of them, and one decision.
+
+    bulk  ID/rows/0 ...   rows in JSON, at most BODY_BYTES_MAX a part       written first
+    bulk  ID              payer, currency, how many, sum, digest; the maker   then the batch exists
+    bulk  ID/decision     approve or reject, of which digest; the checker     once
+
+Documents are never taken back, so neither is any of this. A batch that corrects others is of version 2: its rows have a
+fourth value, on which release 0.1.0 fails instead of paying them under other ids. Any other is written as it always
+was, without a version.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from kibubu.bulk.v1 import bulk_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from kibubu_client.phones import normalised
+from node.ledger.documents import BODY_BYTES_MAX
+
+KIND = "bulk"
+WITH_CORRECTIONS = 2
+_PART_BYTES = BODY_BYTES_MAX - 2_048  # a row is smaller than what is left
+
+
+class StoredRow(NamedTuple):
+    payee: str
+    amount_minor: int
+    reference: str
+    corrects: str = ""
+
+
+def digest_of(*parts: str) -> bytes:
+    return hashlib.blake2b("\x1f".join(("bulk", *parts)).encode(), digest_size=16).digest()
+
+
+def part_key(batch_id: str, number: int) -> str:
+    return f"{batch_id}/rows/{number}"
+
+
+def parts_of(request: bulk_pb2.SubmitBatchRequest) -> list[bytes]:
+    parts: list[list[bytes]] = [[]]
+    size = 0
+    for row in request.rows:
+        values = (normalised(row.payee, request.currency), row.amount_minor, row.reference)
+        line = json.dumps((*values, row.corrects) if row.corrects else values).encode()
+        if size + len(line) + 1 > _PART_BYTES:
+            parts.append([])
+            size = 0
+        parts[-1].append(line)
+        size += len(line) + 1
+    return [b"\n".join(part) for part in parts]
+
+
+def rows_in(parts: Iterable[bytes]) -> list[StoredRow]:
+    return [StoredRow(*values) for part in parts for values in json.loads(b"[%b]" % part.replace(b"\n", b","))]
+
+
+def header_of(request: bulk_pb2.SubmitBatchRequest, parts: Sequence[bytes], rows: Sequence[StoredRow]) -> bytes:
+    """The digest is that of [payer, currency, rows] in JSON, however the rows were cut into pages and parts."""
+    payer, currency = (json.dumps(text).encode() for text in (request.payer, request.currency))
+    content = b"[%b, %b, [%b]]" % (payer, currency, b", ".join(part.replace(b"\n", b", ") for part in parts))
+    header = {
+        "payer": request.payer, "currency": request.currency, "rows": len(rows), "parts": len(parts),
+        "total_minor": sum(row.amount_minor for row in rows), "digest": hashlib.sha256(content).hexdigest(),
+    }  # fmt: skip
+    corrected = sorted({row.corrects.partition("/")[0] for row in rows if row.corrects})
+    return json.dumps(header | ({"version": WITH_CORRECTIONS, "corrects": corrected} if corrected else {})).encode()
+
+
+def part_commands(batch_id: str, parts: Sequence[bytes], first: int, maker: str) -> list[raft_pb2.Command]:
+    return [put(part_key(batch_id, number), body, maker) for number, body in enumerate(parts, first)]
+
+
+def decision_command(batch_id: str, digest: str, checker: str, *, approve: bool) -> raft_pb2.Command:
+    body = json.dumps({"decision": "approve" if approve else "reject", "digest": digest}).encode()
+    return put(f"{batch_id}/decision", body, checker)
+
+
+def put(key: str, body: bytes, author: str, kind: str = KIND) -> raft_pb2.Command:
+    """Only where there is none yet. The request's id follows from its content, so a retry is the same."""
+    document = raft_pb2.PutDocument(kind=kind, key=key, body=body, author=author, replaces_version=0)
+    request_id = digest_of("put", key, author, hashlib.sha256(body).hexdigest())
+    return raft_pb2.Command(request_id=request_id, put_document=document)
