@@ -133,7 +133,7 @@ class Standings:
 
     def column(self, account: int, column: Column) -> int:
         """0 where there is no account."""
-        return int(self.store.columns[account, column]) if account else 0
+        return int(self.store.columns.item(account, column)) if account else 0
 
     def is_dormant(self, account: int) -> bool:
         used = usage_of(self.store.columns[account], self.store.tiers, self.view.time_ns())
