@@ -36,6 +36,8 @@ def build_app(config: EdgeConfig, registry: CollectorRegistry) -> UssdApp:
 
 def _warnings(config: EdgeConfig) -> Iterator[str]:
     """Of what an operator must mend, though the edge can begin."""
+    if not config.settings.customer_care:
+        yield 'screens cannot say which number to call, and send people to an agent: set it, as customer_care = "234"'
     if config.takes_pins_in_clear:
         yield (
             "PINs MAY REACH THIS EDGE IN THE CLEAR, over whatever network lies between it and its gateways: put a TLS "

@@ -31,7 +31,7 @@ from ussd_edge.limits import (
     HANDSETS_MAX,
 )
 from ussd_edge.menu import texts
-from ussd_edge.menu.asks import Screen
+from ussd_edge.menu.paging import Screen
 from ussd_edge.rates import RateLimit
 from ussd_edge.readiness import Readiness
 from ussd_edge.sessions import Sealer
@@ -64,6 +64,8 @@ class EdgeSettings:
     browser_phone: bool = False
     sms_file: Path | None = None  # of the outbox, for the phone in the browser
     trusted_proxies: tuple[Network, ...] = ()  # whose X-Forwarded-For says where a gateway's call comes from
+    customer_care: str = ""
+    menu_numbering: str = "classic"
 
 
 class UssdApp:
@@ -80,7 +82,7 @@ class UssdApp:
     ) -> None:
         self._make_client, self._make_store, self._clock_ms = make_client, make_store, clock_ms
         self._settings = settings
-        self._words_of = load_words(currency_of(settings.currency))
+        self._words_of = load_words(currency_of(settings.currency), settings.customer_care, settings.menu_numbering)
         self._words = self._words_of[settings.default_language]
         phone = BrowserPhone(settings.service_code, settings.gateways, settings.sms_file)
         self._phone = phone if settings.browser_phone else None

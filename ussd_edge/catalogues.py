@@ -18,13 +18,15 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import Client, KibubuError, id_bytes, new_id
 from kibubu_client.currencies import Currency
+from ussd_edge.ledger.holder import Holder
 from ussd_edge.limits import (
     LANGUAGE_DEADLINE_S,
     LANGUAGE_REMEMBERED_S_MAX,
     LANGUAGE_S_MAX,
     LANGUAGE_UNKNOWN_S_MAX,
 )
-from ussd_edge.menu.texts import ENGLISH, LANGUAGES, Sentences, Words
+from ussd_edge.menu.texts import ENGLISH, LANGUAGES, Sentences
+from ussd_edge.menu.words import Words
 from ussd_edge.septets import without_marks
 from ussd_edge.sessions import store_key
 from ussd_edge.store import SessionStore, StoreDownError
@@ -37,9 +39,11 @@ SOURCE_LANGUAGE = "en"  # the code's own
 _WRITTEN_WITHOUT_MARKS = frozenset({"yo"})
 
 
-def load_words(currency: Currency) -> Mapping[str, Words]:
+def load_words(currency: Currency, customer_care: str = "", numbering: str = "classic") -> Mapping[str, Words]:
     """The screens in every language. Raises OSError when a compiled catalogue is not there."""
-    return MappingProxyType({language: Words(currency, _load(MENU_DOMAIN, language)) for language in LANGUAGES})
+    return MappingProxyType(
+        {language: Words(currency, _load(MENU_DOMAIN, language), customer_care, numbering) for language in LANGUAGES}
+    )
 
 
 def load_sentences() -> Mapping[str, Sentences]:
@@ -64,7 +68,7 @@ class Languages(Protocol):
     def default(self) -> str:
         """The language of a phone whose choice is not known."""
 
-    async def language_of(self, msisdn: str) -> str: ...
+    async def language_of(self, holder: Holder) -> str: ...
 
     async def choose(self, msisdn: str, language: str) -> None: ...
 
@@ -82,17 +86,17 @@ class LedgerLanguages:
     def default(self) -> str:
         return self._default
 
-    async def language_of(self, msisdn: str) -> str:
+    async def language_of(self, holder: Holder) -> str:
         with contextlib.suppress(StoreDownError):
-            stored = await self._store.get(store_key("language", msisdn))
+            stored = await self._store.get(store_key("language", holder.msisdn))
             if stored in LANGUAGES:
                 return stored
         language, seconds_max = self._default, LANGUAGE_UNKNOWN_S_MAX
         with contextlib.suppress(KibubuError):
-            chosen = await self._client.language(msisdn, self._currency, deadline_s=LANGUAGE_DEADLINE_S)
+            chosen = await holder.language()
             language = chosen if chosen in LANGUAGES else self._default
             seconds_max = LANGUAGE_REMEMBERED_S_MAX
-        await self._remember(msisdn, language, seconds_max)
+        await self._remember(holder.msisdn, language, seconds_max)
         return language
 
     async def choose(self, msisdn: str, language: str) -> None:

@@ -17,6 +17,7 @@ from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.settings import (
     Address,
+    CustomerCare,
     FilePath,
     Listen,
     Networks,
@@ -33,6 +34,7 @@ from ussd_edge.gateways import GATEWAYS
 from ussd_edge.guard import Access
 from ussd_edge.https import server_context
 from ussd_edge.limits import HANDSET_STEPS_PER_MINUTE_MAX
+from ussd_edge.menu.journeys import NUMBERINGS
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.redis_servers import Replication
 from ussd_edge.sessions import SessionKeyError, load_key
@@ -83,6 +85,10 @@ class EdgeFile(Table, frozen=True):
         f"NAME is one of {', '.join(GATEWAYS)}",
     ]
     default_language: Annotated[str, one_of(LANGUAGES), "of the menu; a phone may choose another"] = "en"
+    customer_care: CustomerCare = ""
+    menu_numbering: Annotated[
+        str, one_of(NUMBERINGS), "of the main menu; a change breaks codes that people have saved"
+    ] = "classic"
     trusted_proxies: Annotated[Networks, "whose X-Forwarded-For says where a call comes from"] = ()
     behind_tls: Annotated[bool, "a TLS proxy or a VPN carries what gateways send, PINs included"] = False
     handset_steps_per_minute_max: Annotated[Rate, "of one phone"] = HANDSET_STEPS_PER_MINUTE_MAX
@@ -152,6 +158,8 @@ def _settings(file: EdgeFile) -> EdgeSettings:
         gateways={name: gateway_settings(name, gateway) for name, gateway in file.gateways.items()},
         session_key=session_key,
         default_language=file.default_language,
+        customer_care=file.customer_care,
+        menu_numbering=file.menu_numbering,
         browser_phone=file.development.browser_phone,
         sms_file=file.development.sms_file,
         trusted_proxies=tuple(map(ip_network, file.trusted_proxies)),

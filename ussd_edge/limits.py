@@ -42,6 +42,7 @@ ANSWER_MS_LEAST, ANSWER_MS_MOST = 1_000, 60_000
 KEEPING_S_MAX = 0.5  # the part of that time that is reserved for storing the session
 LEDGER_DEADLINE_S = 4.0
 LANGUAGE_DEADLINE_S = LATELY_DEADLINE_S = 1.0
+HINT_DEADLINE_S = 1.0  # for a profile or the last payees; after it the plain screen is shown
 STORE_TIMEOUT_S = 0.5
 STORE_CALL_S_MAX = 1.0  # of one try, with finding the primary and waiting for a connection
 STORE_PAUSE_S = 0.1  # between two tries while Redis fails over

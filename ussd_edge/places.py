@@ -5,13 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ussd_edge.menu.marks import Input, stoppable_s, text_of
-from ussd_edge.menu.resuming import GO_ON, START_AGAIN
+from ussd_edge.menu.paging import NEXT
+from ussd_edge.menu.walk import GO_ON
 from ussd_edge.sessions import Dropped, Origin
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a session stands, its newest input included. `offered`: the phone was asked whether to go on with it."""
+    """Where a session stands, its newest input included. `offered`: the first screen tells of that session."""
 
     origin: Origin
     inputs: tuple[Input, ...]
@@ -21,15 +22,16 @@ class Place:
 
 
 def chosen(place: Place) -> Place:
-    """The place after the phone has said whether it goes on with what was dropped; the same while it has not."""
+    """The place after the first screen that tells of a dropped session: GO_ON leads into that session, every other key
+    begins a new one. The same place while pages are turned or the payment is looked up again."""
     dropped = place.offered
     if dropped is None:
         return place
-    if stoppable_s(dropped.inputs):  # a payment that may still be stopped: there is no time for a question
-        return Place(dropped.origin, dropped.inputs + place.inputs)
     for at, raw in enumerate(place.inputs):
         if text_of(raw) == GO_ON and not dropped.looks:
-            return Place(dropped.origin, dropped.inputs + place.inputs[at + 1 :])
-        if text_of(raw) in START_AGAIN:
-            return Place(place.origin, place.inputs[at + 1 :])
+            stops = stoppable_s(dropped.inputs)  # then the key itself is that session's next input
+            return Place(dropped.origin, dropped.inputs + place.inputs[at if stops else at + 1 :])
+        if text_of(raw) not in (NEXT, GO_ON):
+            # All inputs keep their places, so that a payment has the same id if the offer is forgotten.
+            return Place(place.origin, place.inputs)
     return place

@@ -9,19 +9,21 @@ from __future__ import annotations
 import base64
 import binascii
 import hashlib
+import hmac
 import json
 import os
 import re
 import stat
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable, WrongPin
+from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable, Turn, WrongPin
 
 KEY_BYTES = 32
 _NONCE_BYTES = 12
@@ -29,6 +31,7 @@ EVER_MS = 1
 # In a sealed path a mark is a control character, which no phone has a key for, and a number. Edges of different
 # releases share a store, so these forms are fixed.
 _WRONG_PIN, _STOPPABLE, _CHALLENGED, _STALE_QUOTE = "\x18", "\x19", "\x1a", "\x18q"
+_TURN = "\x18t"  # and JSON; an edge that does not know it ends the session, as for any input that is too long
 _MARKS: dict[str, Callable[[int], Mark]] = {_WRONG_PIN: WrongPin, _STOPPABLE: Stoppable, _CHALLENGED: Challenged}
 _NUMBER = re.compile(r"[0-9]{1,3}")
 
@@ -51,12 +54,14 @@ class Origin:
 @dataclass(frozen=True, slots=True)
 class Dropped:
     """An unfinished session that the phone may resume. `tried_ms`: the time of a PIN whose outcome stayed unknown, 0 =
-    there was none. `looks`: the phone is offered to look the payment up again, not to resume."""
+    there was none. `looks`: the phone is offered to look the payment up again, not to resume. `told`: what the
+    first screen says of it."""
 
     origin: Origin
     inputs: tuple[Input, ...]
     tried_ms: int = 0
     looks: bool = False
+    told: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +72,7 @@ class Kept:
     offered: Dropped | None = None
     ended: bool = False
     tried: bool = False  # the session dropped at a PIN whose outcome is unknown
+    told: str = ""  # how its payment ended
 
 
 def load_key(path: Path) -> bytes:
@@ -87,6 +93,11 @@ class Sealer:
 
     def __init__(self, key: bytes) -> None:
         self._cipher = AESGCM(key)
+        self._digest_key = hmac.digest(key, b"kibubu digest", "sha256")
+
+    def digest(self, *parts: str) -> str:
+        """A keyed hash, the same on every edge."""
+        return hmac.digest(self._digest_key, _bound(parts), "sha256")[:16].hex()
 
     def seal(self, kept: Kept, *context: str) -> str:
         return self.seal_plain(_plain(kept), *context)
@@ -134,19 +145,24 @@ def _plain(kept: Kept) -> dict[str, Any]:
         plain["e"] = 1
     if kept.tried:
         plain["u"] = 1
+    if kept.told:
+        plain["w"] = kept.told
     if kept.offered is not None:
         dropped, origin = kept.offered, kept.offered.origin
         plain["d"] = [origin.gateway, origin.session_id, list(map(_encoded, dropped.inputs))]
         plain["d"] += [origin.begun_ms, dropped.tried_ms, dropped.looks]
+        if dropped.told:
+            plain["dw"] = dropped.told
     return plain
 
 
 def _kept(plain: dict[str, Any]) -> Kept:
     dropped = plain.get("d")
     offered = Dropped(Origin(*dropped[:2], *dropped[3:4]), _path(dropped[2]), *dropped[4:]) if dropped else None
+    offered = offered and replace(offered, told=plain.get("dw", ""))
     gateway, session_id = plain["o"]
     origin = Origin(gateway, session_id, plain.get("b", 0))
-    return Kept(origin, _path(plain["i"]), int(plain["t"]), offered, "e" in plain, "u" in plain)
+    return Kept(origin, _path(plain["i"]), int(plain["t"]), offered, "e" in plain, "u" in plain, plain.get("w", ""))
 
 
 def _path(stored: list[str]) -> tuple[Input, ...]:
@@ -156,6 +172,8 @@ def _path(stored: list[str]) -> tuple[Input, ...]:
 def _decoded(stored: str) -> Input:
     if stored[:1] in _MARKS and _NUMBER.fullmatch(stored[1:]):
         return _MARKS[stored[0]](int(stored[1:]))
+    if stored.startswith(_TURN):
+        return msgspec.json.decode(stored.removeprefix(_TURN), type=Turn)
     return StaleQuote() if stored == _STALE_QUOTE else stored
 
 
@@ -171,3 +189,5 @@ def _encoded(one: Input) -> str:
             return f"{_CHALLENGED}{question}"
         case StaleQuote():
             return _STALE_QUOTE
+        case Turn():
+            return _TURN + msgspec.json.encode(one).decode()

@@ -11,7 +11,7 @@ import hashlib
 from kibubu.payments.v1 import payments_pb2
 
 from ussd_edge.limits import CLOCKS_APART_MS_MAX, PROMISE_S_MAX
-from ussd_edge.menu.asks import Order
+from ussd_edge.menu.orders import Order
 from ussd_edge.sessions import EVER_MS, Origin
 
 

@@ -12,41 +12,47 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from kibubu_client import Client
 from ussd_edge.catalogues import Languages
+from ussd_edge.dropped import DroppedSessions
 from ussd_edge.gateways.seam import Gateway, Phase, Step
 from ussd_edge.lately import Lately
 from ussd_edge.ledger import LedgerAnswers
+from ussd_edge.ledger.holder import Holder
 from ussd_edge.limits import (
     ANSWER_MS_MAX,
     KEEPING_S_MAX,
     LATELY_DEADLINE_S,
     REPLAY_CHARACTERS_MIN,
     REPLAY_MS_MAX,
-    RESUME_S_MAX,
     RETRY_MS_MAX,
     SESSION_S_MAX,
 )
-from ussd_edge.menu import texts
-from ussd_edge.menu.asks import MAY_BE_STOPPED, NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, Ask, Screen
-from ussd_edge.menu.marks import Mark, stoppable_s
-from ussd_edge.menu.resuming import GO_ON, Left, lately, left, offer
+from ussd_edge.menu import resuming, texts
+from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
+from ussd_edge.menu.asks import Asking, Result
+from ussd_edge.menu.marks import Mark, text_of
+from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import converse, dialled_inputs
-from ussd_edge.menu.texts import Words
+from ussd_edge.menu.walk import GO_ON, Phone
+from ussd_edge.menu.words import Words
 from ussd_edge.places import Place, chosen
 from ussd_edge.promises import Promises
 from ussd_edge.sessions import EVER_MS, Dropped, Kept, Origin, Sealer, store_key
 from ussd_edge.step_ids import StepIds
 from ussd_edge.store import Found, SessionStore, StoreDownError
 
-_OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, "error"})  # the session stays resumable, to learn the real outcome
 
+@dataclass(frozen=True, slots=True)
+class _Call:
+    """Who is answered in this step, and until when the ledger is waited for, by the event loop's clock."""
 
-Result = TypeVar("Result")
+    holder: Holder
+    phone: Phone
+    until_s: float
 
 
 @dataclass(slots=True)
@@ -83,6 +89,8 @@ class Steps:
         self._languages = languages
         self._currency = words_of[languages.default].currency
         self._clock_ms = clock_ms
+        self._numbering = words_of[languages.default].numbering
+        self._dropped = DroppedSessions(store, sealer, clock_ms)
         self._lately = Lately(store, clock_ms)
 
     async def take(self, gateway: Gateway, step: Step, within_s: float = ANSWER_MS_MAX / 1_000) -> tuple[Screen, str]:
@@ -99,22 +107,22 @@ class Steps:
     async def _taken(
         self, gateway: Gateway, step: Step, fallback: _Fallback, ledger_until_s: float
     ) -> tuple[Screen, str]:
-        language = await self._languages.language_of(step.msisdn)
+        holder = Holder(self._client, step.msisdn, self._currency.letters)
+        language = await self._languages.language_of(holder)
+        call = _Call(holder, Phone(step.msisdn, self._words_of, language, gateway.screen_septets_max), ledger_until_s)
         words = fallback.words = self._words_of[language]
         place = await self._place(gateway, step)
         if place is None:
             return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
-        if place.offered is not None and not place.inputs:
-            place = await self._offering(gateway, step, place, place.offered, language, ledger_until_s)
-        place, fallback.is_placed = chosen(place), True
         if place.pin_dialled:
             return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
-        screen = await self._screen(place, step, language, ledger_until_s)
-        if not (place.inputs or place.offered or screen.ends):
-            screen = await self._with_lately(screen, place, step, words, ledger_until_s)
+        if not place.inputs:
+            place = await self._offering(gateway, step, place, call)
+        place, fallback.is_placed = chosen(place), True
+        screen = await self._screen(place, call)
         if place.is_unknown:
             place = self._begun_now(place) if _begins(screen) else replace(place, is_unknown=False)
-        if screen.ends or screen.outcome == MAY_BE_STOPPED:
+        if screen.ends or screen.told or screen.outcome == MAY_BE_STOPPED:
             fallback.screen = screen
         elif screen.language not in ("", language):
             await self._languages.choose(step.msisdn, screen.language)
@@ -147,13 +155,13 @@ class Steps:
             kept = await self._stored(gateway, step)
             if kept is not None:
                 return Place(kept.origin, step.inputs, kept.offered)
-            dropped = None if step.inputs else await self._dropped(step, origin)
+            dropped = None if step.inputs else await self._dropped.before(step.msisdn, origin)
             if dropped is not None:
                 return Place(origin, (), dropped, is_unknown=True)
         return Place(origin, step.inputs, is_unknown=not origin.begun_ms)
 
     async def _begun(self, gateway: Gateway, step: Step) -> Place:
-        tail = dialled_inputs(step.tail or (), self._currency)
+        tail = dialled_inputs(step.tail or (), self._currency, self._numbering)
         if tail is None:
             return Place(Origin(gateway.name, step.session_id), (), pin_dialled=True)
         now_ms = self._clock_ms()
@@ -165,11 +173,7 @@ class Steps:
             retry_ms_max = REPLAY_MS_MAX if gateway.numbers_come_again else RETRY_MS_MAX
             if kept is not None and now_ms - kept.at_ms < retry_ms_max:
                 origin = kept.origin  # all of it is sent again
-        offered = None
-        if not tail:
-            with contextlib.suppress(StoreDownError):
-                offered = await self._dropped(step, origin)
-        return Place(origin, tail, offered)
+        return Place(origin, tail, None if tail else await self._dropped.before(step.msisdn, origin))
 
     def _begun_now(self, place: Place) -> Place:
         origin = place.origin
@@ -184,16 +188,12 @@ class Steps:
 
     # --- the screen -------------------------------------------------------------------------------------------------
 
-    async def _offering(
-        self, gateway: Gateway, step: Step, place: Place, dropped: Dropped, language: str, until_s: float
-    ) -> Place:
-        """Updates the dropped session from the ledger, and stores the offer if the gateway sends whole paths."""
-        if not stoppable_s(dropped.inputs):
-            conversation = left(self._left(dropped), step.msisdn, self._words_of, language)
-            now = await self._run(conversation, dropped.origin, step, until_s)
-            tried_ms = dropped.tried_ms if now.tried_s is not None else 0
-            dropped = Dropped(dropped.origin, now.inputs, tried_ms, now.looks)
-        if place.is_unknown:
+    async def _offering(self, gateway: Gateway, step: Step, place: Place, call: _Call) -> Place:
+        """Finds what the first screen tells of the last session, and stores it if the gateway sends whole paths."""
+        dropped = await self._looked_up(place.offered, call) if place.offered else await self._sent_lately(place, call)
+        if dropped is None:
+            return place
+        if step.phase is Phase.PATH:
             place = self._begun_now(place)
             try:
                 await self._store_session(gateway, step, Kept(place.origin, (), self._clock_ms(), dropped))
@@ -201,46 +201,42 @@ class Steps:
                 return replace(place, offered=None)
         return replace(place, offered=dropped, is_unknown=False)
 
-    def _left(self, dropped: Dropped) -> Left:
+    async def _looked_up(self, dropped: Dropped, call: _Call) -> Dropped:
+        if dropped.told and not resuming.offers_key(dropped.told):
+            return dropped
         tried_s = (self._clock_ms() - dropped.tried_ms) / 1_000 if dropped.tried_ms else None
-        return Left(dropped.inputs, tried_s, dropped.looks)
+        asking = resuming.look_up(dropped.inputs, tried_s, call.phone, only_looks=dropped.looks)
+        left = await self._run(asking, dropped.origin, call)
+        return Dropped(dropped.origin, left.inputs, dropped.tried_ms if left.looks else 0, left.looks, left.told)
 
-    async def _screen(self, place: Place, step: Step, language: str, until_s: float) -> Screen:
-        if place.offered is None:
-            conversation = converse(place.inputs, step.msisdn, self._words_of, language)
-            return await self._run(conversation, place.origin, step, until_s)
-        looked = place.offered.looks and place.inputs[-1:] == (GO_ON,)
-        complaint = texts.NOT_A_CHOICE if place.inputs and not looked else ""
-        conversation = offer(self._left(place.offered), complaint, step.msisdn, self._words_of, language)
-        return await self._run(conversation, place.offered.origin, step, until_s)
-
-    async def _with_lately(self, screen: Screen, place: Place, step: Step, words: Words, until_s: float) -> Screen:
+    async def _sent_lately(self, place: Place, call: _Call) -> Dropped | None:
         with contextlib.suppress(StoreDownError):
-            lost_ms = await self._lately.lost_ms()
-            if lost_ms:
-                soon_s = min(until_s, asyncio.get_running_loop().time() + LATELY_DEADLINE_S)
-                return await self._run(lately(screen, lost_ms, words), place.origin, step, soon_s)
-        return screen
+            if lost_ms := await self._lately.lost_ms():
+                soon = replace(call, until_s=min(call.until_s, asyncio.get_running_loop().time() + LATELY_DEADLINE_S))
+                asking = resuming.lately(lost_ms, self._words_of[call.phone.language])
+                if told := await self._run(asking, place.origin, soon):
+                    return Dropped(place.origin, (), looks=True, told=told)
+        return None
 
-    async def _run(
-        self, conversation: Generator[Ask, Answer, Result], origin: Origin, step: Step, until_s: float
-    ) -> Result:
-        promises = Promises(self._store, self._sealer, origin, step.msisdn, self._clock_ms)
-        ids = StepIds(origin, step.msisdn, self._clock_ms())
-        answers = LedgerAnswers(self._client, ids, step.msisdn, self._currency.letters, promises)
-        try:
-            ask = next(conversation)
-            while True:
-                ask = conversation.send(await answers.answer(ask, until_s))
-        except StopIteration as stop:
-            result: Result = stop.value
-            return result
+    async def _screen(self, place: Place, call: _Call) -> Screen:
+        dropped = place.offered
+        if dropped is None:
+            return await self._run(converse(place.inputs, call.phone), place.origin, call)
+        if GO_ON in map(text_of, place.inputs):
+            dropped = await self._looked_up(dropped, call)
+        return await self._run(resuming.first_screen(dropped.told, place.inputs, call.phone), place.origin, call)
+
+    async def _run(self, asking: Asking[Result], origin: Origin, call: _Call) -> Result:
+        promises = Promises(self._store, self._sealer, origin, call.phone.number, self._clock_ms)
+        ids = StepIds(origin, call.phone.number, self._clock_ms())
+        return await LedgerAnswers(call.holder, ids, promises).run(asking, call.until_s)
 
     # --- what is kept -----------------------------------------------------------------------------------------------
 
     async def _kept_for_next(self, gateway: Gateway, step: Step, place: Place, screen: Screen) -> str:
         """An ended session is stored without its last input, so that a retry of that input is the same step."""
-        await self._remember_dropped(step, place, screen)
+        if place.offered is None and (step.inputs or step.tail):  # a first screen leaves the last session as it is
+            await self._dropped.remember(step.msisdn, place.origin, screen)
         if step.phase is Phase.PATH:
             if place.is_unknown:
                 with contextlib.suppress(StoreDownError):
@@ -255,30 +251,6 @@ class Steps:
         with contextlib.suppress(*([StoreDownError] if screen.ends else [])):  # a final screen is shown in any case
             await self._store_session(gateway, step, kept)
         return ""
-
-    async def _remember_dropped(self, step: Step, place: Place, screen: Screen) -> None:
-        context = ("dropped", step.msisdn)
-        with contextlib.suppress(StoreDownError):
-            if place.offered is not None or not (step.inputs or step.tail):
-                return  # not decided yet, or a first screen: there is nothing to go on with
-            if not screen.ends and screen.depth:
-                sealed = self._sealer.seal(Kept(place.origin, screen.path, self._clock_ms()), *context)
-                await self._store.put(store_key(*context), sealed, RESUME_S_MAX)
-            elif screen.outcome == UNKNOWN and not stoppable_s(screen.path[:-1]):
-                kept = Kept(place.origin, screen.path[:-1], self._clock_ms(), tried=True)
-                await self._store.put(store_key(*context), self._sealer.seal(kept, *context), RESUME_S_MAX)
-            elif screen.outcome not in _OPEN_ENDS:
-                await self._store.drop(store_key(*context))
-
-    async def _dropped(self, step: Step, origin: Origin) -> Dropped | None:
-        context = ("dropped", step.msisdn)
-        kept = self._opened(await self._store.get(store_key(*context)), context, RESUME_S_MAX)
-        if kept is None or kept.origin == origin:
-            return None
-        stop_s = stoppable_s(kept.inputs)
-        if stop_s and self._clock_ms() - kept.at_ms >= stop_s * 1_000:
-            return None  # too late to stop it, and nothing else is left to do
-        return Dropped(kept.origin, kept.inputs, kept.at_ms if kept.tried else 0)
 
     async def _stored(self, gateway: Gateway, step: Step) -> Kept | None:
         context = _context(gateway, step)

@@ -1,4 +1,4 @@
-"""The real USSD edge as an ASGI application for any server, its ledger out of reach: the main menu asks nothing of it.
+"""The real USSD edge as an ASGI application for any server, without a ledger: the main menu gets a fixed profile.
 
 KIBUBU_BENCH_CERTIFICATES names a folder with a certificate of the edge.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from kibubu.payments.v1 import payments_pb2
 from prometheus_client import CollectorRegistry
 
 from cluster.setup.certificates import tls_paths
@@ -20,9 +21,17 @@ from ussd_edge.store import EmbeddedStore
 CERTIFICATES_VARIABLE = "KIBUBU_BENCH_CERTIFICATES"
 
 
+class _NoLedger(Client):
+    async def profile(self, msisdn: str, currency: str, *, deadline_s: float | None = None) -> payments_pb2.Profile:
+        return payments_pb2.Profile(has_account=True)
+
+    async def returnable(self, msisdn: str, currency: str, as_of_ns: int = 0) -> list[payments_pb2.Returnable]:
+        return []
+
+
 def _client() -> Client:
     paths = tls_paths(Path(os.environ[CERTIFICATES_VARIABLE]), "edge", "edge")
-    return Client(["127.0.0.1:1"], TlsFiles(paths.ca, paths.cert, paths.key))
+    return _NoLedger(["127.0.0.1:1"], TlsFiles(paths.ca, paths.cert, paths.key))
 
 
 _STEPS_MAX = 1_000_000  # one handset sends as fast as it can, and must not be rate-limited

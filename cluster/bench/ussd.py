@@ -19,11 +19,8 @@ PATH = "/ussd/africastalking"
 AMOUNT_KES = "150"
 _HEADER_END = b"\r\n\r\n"
 _LENGTH = b"content-length:"
-_STARTS = (b"CON Kibubu", b"CON Enter phone", b"CON Enter amount", b"CON Send KES", b"END Sent KES")  # of the answers
-# Instead of the first: the journey that the last stretch cut short, and what became of its payment.
-_STOPPED = (b"CON You stopped before the end", b"CON Sent KES", b"CON We still do not know", b"CON KES")
-_MENU = b"\nKibubu\n"
-_AGAIN = "2"  # start again
+# What each answer must hold. The last payment may stand above the menu, the last payees above the number.
+_EXPECTED = (b"Kibubu\n", b"Enter phone number", b"CON Enter amount", b"\nEnter PIN", b"END Sent KES")
 _HELD = b"END Your payment is being checked"  # instead of the last: an analyst will look at it
 
 
@@ -38,11 +35,9 @@ def request(session: str, msisdn: str, text: str) -> bytes:
     ).encode() + body
 
 
-def journey(session: str, payer: str, payee: str, *, again: bool = False) -> list[bytes]:
-    """Send money, one screen at a time: the menu, its first choice, the number, the amount, the PIN. `again`: after the
-    screen that offers to go on with a journey which was cut short."""
-    path = [_AGAIN] if again else []
-    texts = ["*".join(path)]
+def journey(session: str, payer: str, payee: str) -> list[bytes]:
+    """Send money, one screen at a time: the menu, its first choice, the number, the amount, the PIN."""
+    path, texts = [], [""]
     for given in ("1", payee, AMOUNT_KES, DEMO_PIN):
         path.append(given)
         texts.append("*".join(path))
@@ -73,7 +68,6 @@ class Phone(asyncio.Protocol):
         self._end_s = end_s
         self._think_s = think_s
         self._received = b""
-        self._who = ("", "", "")  # session, payer, payee
         self._requests: list[bytes] = []
         self._step = 0
         self._sent_s = 0.0
@@ -81,11 +75,10 @@ class Phone(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # a stream; uvloop's has another base class
-        self._begin(random.uniform(0, len(_STARTS) * self._think_s))
+        self._begin(random.uniform(0, len(_EXPECTED) * self._think_s))
 
     def _begin(self, think_s: float | None = None) -> None:
-        self._who = (secrets.token_hex(8), *self._payers.take())
-        self._requests, self._step = journey(*self._who), 0
+        self._requests, self._step = journey(secrets.token_hex(8), *self._payers.take()), 0
         self._ask(think_s)
 
     def _ask(self, think_s: float | None = None) -> None:
@@ -123,14 +116,9 @@ class Phone(asyncio.Protocol):
 
     def _note(self, answer: bytes, now_s: float) -> None:
         body = answer[answer.find(_HEADER_END) + len(_HEADER_END) :]
-        if self._step == 0 and body.startswith(_STOPPED):
-            self._requests = journey(*self._who, again=True)
-            self._ask()
-            return
-        is_last = self._step == len(_STARTS) - 1
+        is_last = self._step == len(_EXPECTED) - 1
         is_held = is_last and body.startswith(_HELD)
-        is_menu = self._step == 0 and _MENU in body  # an edge that has just begun tells the last payment above it
-        is_expected = is_held or is_menu or body.startswith(_STARTS[self._step])
+        is_expected = is_held or _EXPECTED[self._step] in body
         if not answer.startswith(b"HTTP/1.1 200") or not is_expected:
             self._tally.others[f"step {self._step}: {body[:40].decode(errors='replace')}"] += 1
             self._begin()

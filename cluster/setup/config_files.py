@@ -124,6 +124,7 @@ def edge_config(layout: Layout) -> str:
     return f"""nodes = [{nodes}]
 currency = {_quoted(CURRENCY)}
 service_code = {_quoted(SERVICE_CODE)}
+customer_care = {_quoted(CUSTOMER_CARE)}
 handset_steps_per_minute_max = {_HANDSET_STEPS_PER_MINUTE_MAX}
 
 [sessions]

@@ -8,11 +8,15 @@ from pathlib import Path
 import click
 
 from cluster.cli import main
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus, PaymentStatus, Status
 from node.payments.gsma import GSMA
 from node.service.customers.statuses import CustomerStatus
 from tests.architecture.settings_tables import with_fresh_tables
 from ussd_edge.menu import texts
+from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.refusals import REFUSED, refused
+from ussd_edge.menu.words import Words
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
@@ -59,7 +63,8 @@ def outcomes() -> str:
         "| | status | the phone says | GSMA |",
         "|---|---|---|---|",
     ]  # fmt: skip
-    said = {**texts.REFUSED, "ok": ""}
+    words = Words(CURRENCIES["KES"], texts.ENGLISH, customer_care="234")
+    said = {status: refused(words, Answer(status)) for status in REFUSED}
     for status in PaymentStatus:
         name = status.name.lower()
         lines.append(f"| {status} | `{name}` | {said.get(name, '')} | {GSMA[status].code} |")

@@ -74,7 +74,9 @@ async def test_it_arrives_as_promised_once_and_both_phones_read_of_it(
     phone = wire(msisdn=payer, session=secrets.token_hex(8))
     async with connected(cluster) as client:
         shown = await phone.journey(client, "12", f"+{payee}", "1000")
-        assert shown.text.startswith("Send KES 1,000.00 to Nakato? Gets UGX 28,450, rate 28.45, until "), shown.text
+        assert shown.text.startswith(f"Send KES 1,000.00 to Nakato +{payee}? Gets UGX 28,450, rate 28.45, until "), (
+            shown.text
+        )
         rate("20", 300)  # what was promised is kept
         last = phone.typed(DEMO_PIN)
         many = await asyncio.gather(*(replay(phone, client, last) for _ in range(5)))
@@ -102,7 +104,9 @@ async def test_a_rate_that_ran_out_is_never_paid(
         rate("29", 300)
         await asyncio.to_thread(wait_for, lambda: time.monotonic() > over_s)  # the promise's own time
         anew = await phone.type(client, DEMO_PIN)
-        assert anew.text.startswith(f"{texts.RATE_CHANGED}\nSend KES 1,000.00 to Nakato? Gets UGX 29,000, rate 29, ")
+        assert anew.text.startswith(
+            f"{texts.RATE_CHANGED}\nSend KES 1,000.00 to Nakato +{payee}? Gets UGX 29,000, rate 29, "
+        )
         assert (balance_minor(operator, payer), ugx(operator, payee)) == (1_000_000, 0)
         read_s = time.monotonic() + 1.1  # a PIN that comes sooner is the gateway's retry: nobody reads so fast
         await asyncio.to_thread(wait_for, lambda: time.monotonic() > read_s)

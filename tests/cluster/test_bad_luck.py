@@ -126,7 +126,9 @@ def test_two_phones_drain_one_account(cluster: Layout, operator: Caller, custome
     with ThreadPoolExecutor(12) as both:
         screens = list(both.map(draw, range(12)))
     sent = sum(screen.startswith("END Sent KES 2,000.00") for screen in screens)
-    poor = sum(screen == "END You do not have enough money for this and its fee." for screen in screens)
+    poor = sum(
+        screen == "END You have 1,868.00. This costs 2,033.00 with its fee. Nothing was paid." for screen in screens
+    )
     assert (sent, poor) == (4, 8), screens
     received = balance_minor(operator, first) + balance_minor(operator, second) - 2_000_000
     assert received == sent * 200_000
@@ -163,12 +165,12 @@ def test_numbers_in_every_form_reach_the_same_account(cluster: Layout, operator:
     national = payee[3:]
     for form in (f"0{national}", national, f"+{payee}", payee):
         shown = dial(cluster, payer, f"1*{form}*100", session())
-        assert shown.startswith("CON Send KES 100.00 to Njeri?"), (form, shown)
+        assert shown.startswith(f"CON Send KES 100.00 to Njeri 0{national}?"), (form, shown)
     foreign = dial(cluster, payer, "1*+256772000001*100", session())
-    assert foreign.startswith("CON No customer has this number.")
+    assert foreign.startswith("CON Send KES 100.00 to Nakato +256772000001? Gets UGX")
 
 
-@pytest.mark.parametrize("amount", ["1,000", "KES 100", "1 000", "1e3", "-5", "0.00", "0.001", "abc", "١٠٠", "9" * 12])
+@pytest.mark.parametrize("amount", ["1.000", "USD 100", "10 00", "1e3", "-5", "0.00", "0.001", "abc", "١٠٠", "9" * 12])
 def test_what_is_no_amount_is_asked_for_again(
     cluster: Layout, operator: Caller, customer: Customer, amount: str
 ) -> None:

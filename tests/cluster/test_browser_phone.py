@@ -134,10 +134,10 @@ def test_a_journey_by_clicks(name: str, phone: Phone, operator: Caller, customer
 def test_it_speaks_every_gateway(gateway: str, phone: Phone, operator: Caller, customer: Customer) -> None:
     payer, payee = customer(), customer(name="Njeri")
     phone.use(payer, gateway)
-    assert "Send KES 20.00 to Njeri?" in phone.dial(f"*384*100*1*{payee}*20#")
+    assert f"Send KES 20.00 to Njeri 0{payee[3:]}?" in phone.dial(f"*384*100*1*{payee}*20#")
     phone.click("#drop")
-    assert phone.dial("*384*100#").startswith("You stopped before the end.")
-    phone.send("1")
+    assert phone.dial("*384*100#").startswith("Not paid yet: KES 20.00 to Njeri.\n99 Go on\n")
+    phone.send("99")
     assert phone.send(DEMO_PIN).startswith("Sent KES 20.00 to Njeri.")
     assert balance_minor(operator, payee) == 1_002_000
 

@@ -47,7 +47,7 @@ def test_money_moves_by_ussd_and_a_retry_moves_none(cluster: Layout, operator: C
     session = secrets.token_hex(8)
     assert dial(cluster, payer, "", session).startswith("CON Kibubu\n1 Send money")
     shown = dial(cluster, payer, f"1*{payee}*500", session)
-    assert "Send KES 500.00 to Njeri? Fee KES 7.00." in shown
+    assert f"Send KES 500.00 to Njeri 0{payee[3:]}? Fee KES 7.00." in shown
     assert "PIN" in shown
     assert balance_minor(operator, payer) == 1_000_000
     done = dial(cluster, payer, f"1*{payee}*500*{DEMO_PIN}", session)

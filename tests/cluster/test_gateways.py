@@ -13,13 +13,12 @@ from cluster.calls import Caller
 from cluster.layout import Layout
 from cluster.setup.demo import DEMO_PIN
 from tests.cluster.phone import Customer, balance_minor
-from tests.ussd_edge.phone import ENGLISH
 from tests.ussd_edge.wires import LAST_INPUT, WIRES, Wire, replay
 from ussd_edge.menu import texts
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 NewWire = Callable[..., Wire]
-RESUME = ENGLISH.resume
+RESUME = "Not paid yet: KES 10.00 to Njeri.\n99 Go on\nKibubu\n1 Send money"
 
 
 def connected(layout: Layout) -> httpx.AsyncClient:
@@ -34,7 +33,7 @@ async def test_the_last_step_five_times_at_once_and_once_more_is_one_payment(
     phone = wire(msisdn=payer, session=secrets.token_hex(8))
     async with connected(cluster) as client:
         shown = await phone.journey(client, "1", payee, "50")
-        assert "Send KES 50.00 to Njeri? No fee." in shown.text
+        assert f"Send KES 50.00 to Njeri 0{payee[3:]}? No fee." in shown.text
         last = phone.typed(DEMO_PIN)
         many = await asyncio.gather(*(replay(phone, client, last) for _ in range(5)))
         many.append(await replay(phone, client, last))
@@ -54,8 +53,8 @@ async def test_a_dropped_session_goes_on_and_pays_once(cluster: Layout, operator
             phone = wire(msisdn=payer, session=secrets.token_hex(8))
             await phone.journey(client, "1", payee, "10")
             again = wire(msisdn=payer, session=secrets.token_hex(8))
-            assert (await again.dial(client)).text == RESUME
-            await again.type(client, "1")
+            assert (await again.dial(client)).text.startswith(RESUME)
+            await again.type(client, "99")
             assert "Sent KES 10.00" in (await again.type(client, DEMO_PIN)).text
             await replay(phone, client, phone.typed(DEMO_PIN))  # the dropped one's PIN arrives after all
     assert balance_minor(operator, payee) == 1_000_000 + 1_000 * len(WIRES)

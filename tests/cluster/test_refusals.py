@@ -274,7 +274,7 @@ def post(layout: Layout, form: dict[str, str]) -> httpx.Response:
         ({"text": "1*254712000002*10*12"}, 200, "CON A PIN has 4 digits."),
         ({"text": "1*254712000002*10*12345"}, 200, "CON A PIN has 4 digits."),
         ({"text": "1*254712000002*-10"}, 200, "CON Amount like 500"),
-        ({"text": "1*254799999999*10"}, 200, "CON No customer has this number."),
+        ({"text": "1*254799999999*10"}, 200, "CON No customer has 0799999999."),
         ({"text": "2*999999*10"}, 200, "CON No business has this till."),
         ({"text": "1*254712000002*9999999"}, 200, "CON The most that you can pay at once is KES 250,000.00."),
         ({"serviceCode": "*999#"}, 200, "END This service code is not in use."),

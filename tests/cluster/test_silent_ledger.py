@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 GATEWAY_PATIENCE_S = 10.0  # Africa's Talking waits so long for a connection and 15 s for an answer; the others no less
 OPENING_MINOR, AMOUNT, COST_MINOR = 1_000_000, "500", 50_700
 PAYEE = "Kamau"
-GO_ON = "1"
+GO_ON = "99"
 NOT_KNOWN = "Do NOT pay again now: an SMS will tell you when it has."
 # Of what was never sent, all calls that may be under way being so already, or was sent only to who does not lead.
 PAID_NOTHING = "This try paid nothing. Dial again and go on: you pay only once."
@@ -44,7 +44,7 @@ def at_edge(layout: Layout) -> httpx.AsyncClient:
 async def to_the_pin(layout: Layout, phones: list[Wire], payee: str) -> None:
     async with at_edge(layout) as edge:
         for shown in await asyncio.gather(*(phone.journey(edge, "1", payee, AMOUNT) for phone in phones)):
-            assert f"Send KES 500.00 to {PAYEE}? Fee KES 7.00." in shown.text
+            assert f"Send KES 500.00 to {PAYEE} 0{payee[3:]}? Fee KES 7.00." in shown.text
 
 
 async def pins(layout: Layout, phones: list[Wire]) -> list[Shown | BaseException]:
@@ -85,7 +85,7 @@ def nothing_else_is_told(layout: Layout, customer: Customer, payee: str) -> None
 
 def assert_told_once_and_true(layout: Layout, operator: Caller, phone: Wire, shown: Shown, payee: str) -> None:
     more = r"Fee 7\.00\. Balance 9,493\.00\." if shown.ends else r"It was at \d\d:\d\d\."  # that without a PIN
-    found = re.search(rf"Sent KES 500\.00 to {PAYEE}\. {more} ([A-Z0-9]{{10}})(\n00 Home)?$", shown.text)
+    found = re.search(rf"Sent KES 500\.00 to {PAYEE}\. {more} ([A-Z0-9]{{10}})(\nKibubu\n|$)", shown.text)
     assert found, shown.text
     told = [text for _, text in texts_to(layout, phone.msisdn)]
     assert len(told) == 1

@@ -73,7 +73,9 @@ def test_a_send_is_stopped_with_one_key_and_only_its_payer_hears_of_it(
     stop_for(120)
     payer, payee, at = customer(name="Njeri"), customer(name="Kamau"), session()
     shown = send(cluster, payer, payee, 500, at)
-    assert re.match(r"CON KES 500\.00 to Kamau in 1(20|1\d) s\. Fee 7\.00\.\n1 Stop\n00 Home", shown), shown
+    assert re.match(
+        r"CON KES 500\.00 goes to Kamau in 1(20|1\d) s\. Fee 7\.00\.\n99 Stop this payment\n00 Home", shown
+    ), shown
     assert dial(cluster, payer, f"1*{payee}*500*{DEMO_PIN}*1", at).startswith(
         "END Stopped. KES 500.00 for Kamau is yours again. Balance 10,000.00."
     )
@@ -91,7 +93,7 @@ def test_a_later_dial_offers_it_at_once_and_the_menu_lists_it(
     payer, payee = customer(name="Njeri"), customer(name="Kamau")
     send(cluster, payer, payee, 500, session())
     later = session()
-    assert re.match(r"CON KES 500\.00 to Kamau in \d+ s\.", dial(cluster, payer, "", later))
+    assert re.match(r"CON KES 500\.00 goes to Kamau in \d+ s\.", dial(cluster, payer, "", later))
     assert dial(cluster, payer, "00", later).startswith("CON Kibubu\n1 Send money")
     listed = dial(cluster, payer, "00*9*7", later)
     number = re.search(r"\n(\d{3}): 500\.00 Kamau", listed)
@@ -171,9 +173,9 @@ async def test_a_question_is_answered_and_the_payment_then_stopped(
         before = balance_minor(operator, payee), available_minor(operator, payer)
         asked = await replay(phone, client, phone.sent[-1])
         sent = await phone.type(client, right(asked.text, payee))
-        assert re.match(rf"KES {amount}\.00 to Kamau in 1(20|1\d) s\. Fee 7\.00\.\n1 Stop\n00 Home", sent.text), (
-            sent.text
-        )
+        assert re.match(
+            rf"KES {amount}\.00 goes to Kamau in 1(20|1\d) s\. Fee 7\.00\.\n99 Stop this payment\n00 Home", sent.text
+        ), sent.text
         assert balance_minor(operator, payee) == before[0]
         assert available_minor(operator, payer) == before[1] - 100 * amount - 700
     if dies:
@@ -188,7 +190,7 @@ async def test_a_question_is_answered_and_the_payment_then_stopped(
             assert number is not None, listed.text
             stopped = await phone.type(client, number[1])
         else:
-            assert f"KES {amount}.00 to Kamau in 1" in again.text, again.text
+            assert f"KES {amount}.00 goes to Kamau in 1" in again.text, again.text
             stopped = await phone.type(client, "1")
             twice = await replay(phone, client, phone.sent[-1])
             assert twice == stopped or twice.text == "You stopped this payment. Nothing was paid."

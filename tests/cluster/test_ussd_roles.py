@@ -31,7 +31,7 @@ def test_cash_goes_in_and_out_at_an_agent(cluster: Layout, operator: Caller, cus
     person = customer(name="Barasa")
     floated = balance_minor(operator, AGENT)
     asked = dial(cluster, AGENT, f"10*1*{person}*700", session())
-    assert asked.startswith("CON Did you get KES 700.00 in cash from Barasa? No fee.")
+    assert asked.startswith(f"CON Did you get KES 700.00 in cash from Barasa 0{person[3:]}? No fee.")
     done = dial(cluster, AGENT, f"10*1*{person}*700*{DEMO_PIN}", session())
     assert done.startswith("END Deposited KES 700.00 for Barasa."), done
     assert balance_minor(operator, person) == 1_070_000
@@ -60,7 +60,7 @@ def test_float_moves_between_agents_and_a_business_pays_out(
     assert balance_minor(operator, OTHER_AGENT) == other + 90_000
     assert dial(cluster, customer(), f"2*123456*300*{DEMO_PIN}", session()).startswith("END Paid KES 300.00")
     asked = dial(cluster, SHOP, f"11*1*{person}*120", session())
-    assert asked.startswith("CON Pay KES 120.00 to Wairimu? "), asked
+    assert asked.startswith(f"CON Pay KES 120.00 to Wairimu 0{person[3:]}? "), asked
     paid = dial(cluster, SHOP, f"11*1*{person}*120*{DEMO_PIN}", session())
     assert paid.startswith("END Paid KES 120.00 to Wairimu."), paid
     assert balance_minor(operator, person) == 1_012_000
@@ -70,7 +70,9 @@ def test_float_moves_between_agents_and_a_business_pays_out(
 
 def test_a_business_asks_and_is_paid_and_gives_back(cluster: Layout, operator: Caller, customer: Customer) -> None:
     person = customer()
-    assert dial(cluster, SHOP, f"11*3*{person}*400", session()).startswith(f"CON Ask {person} for KES 400?\nEnter PIN")
+    assert dial(cluster, SHOP, f"11*3*{person}*400", session()).startswith(
+        f"CON Ask 0{person[3:]} for KES 400.00?\nEnter PIN"
+    )
     assert "2 tries left" in dial(cluster, SHOP, f"11*3*{person}*400*1111", session())
     asked = dial(cluster, SHOP, f"11*3*{person}*400*{DEMO_PIN}", session())
     assert asked == "END The customer was asked to pay."
@@ -84,7 +86,7 @@ def test_a_business_asks_and_is_paid_and_gives_back(cluster: Layout, operator: C
     assert back.startswith("END KES 150.00 went back to"), back
     assert balance_minor(operator, person) == 975_000
     too_much = dial(cluster, SHOP, f"11*2*{receipt_in(paid)}*300", session())
-    assert too_much == "CON This is more than what is left of the payment.\n0 Back\n00 Home"
+    assert too_much == "CON This is more than what is left of the payment.\nEnter amount in KES\n0 Back\n00 Home"
 
 
 def test_money_for_a_wrong_number_is_reserved_and_comes_back(
@@ -111,7 +113,7 @@ def test_a_voucher_is_paid_out_at_an_agent(cluster: Layout, operator: Caller, cu
     token, floated = receipt_in(sent), balance_minor(operator, AGENT)
     wrong = f"{(int(secret[1]) + 1) % 10**6:06}"
     refused = dial(cluster, AGENT, f"10*3*{token}*{wrong}*{DEMO_PIN}", session())
-    assert refused == "END The secret is wrong. Do not pay it out."
+    assert refused == "END The secret is wrong. Do not pay it out. Nothing was paid."
     done = dial(cluster, AGENT, f"10*3*{token}*{secret[1]}*{DEMO_PIN}", session())
     assert done.startswith("END Hand out KES 600.00 in cash."), done
     assert balance_minor(operator, AGENT) >= floated + 60_000
@@ -125,7 +127,7 @@ def test_a_pin_is_changed_and_an_account_blocked(cluster: Layout, operator: Call
     assert "2 tries left" in dial(cluster, person, f"1*{friend}*100*{DEMO_PIN}", session())
     assert dial(cluster, person, f"1*{friend}*100*8051", session()).startswith("END Sent KES 100.00")
     blocked = dial(cluster, friend, f"9*6*{person}*8051", session())
-    assert blocked == "END The account is blocked. Nothing can be paid from it."
+    assert blocked == "END The account is locked. Nothing can be paid from it. Call us: 234."
     stopped = dial(cluster, person, f"1*{friend}*100*8051", session())
     assert stopped.startswith("END Your"), stopped
     assert balance_minor(operator, friend) == 1_010_000

@@ -5,44 +5,47 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from hashlib import sha256
 
-from kibubu_client.currencies import CURRENCIES, Currency
+from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind
 from node.payments.tariffs import load_tariffs
 from ussd_edge.catalogues import load_words
-from ussd_edge.gateways import africastalking
-from ussd_edge.gateways.seam import Phase, Showing, Step
+from ussd_edge.gateways import GATEWAYS
 from ussd_edge.menu import texts
+from ussd_edge.menu.answers import CHALLENGED, STOPPABLE, WAS_STOPPED, Answer, Offer, Profile, Recent, Waiting
 from ussd_edge.menu.asks import (
-    CHALLENGED,
-    STOPPABLE,
-    WAS_STOPPED,
-    Answer,
     Ask,
     AskAnswer,
     AskBalance,
     AskBlock,
     AskChangePin,
+    AskCheckPin,
+    AskDigest,
     AskForPayment,
+    Asking,
     AskMade,
+    AskOffer,
+    AskOfHint,
+    AskOfMemory,
     AskPay,
     AskQuote,
     AskRefuse,
     AskReturnable,
+    AskSetPin,
     AskStop,
     AskStopNumbered,
     AskStoppable,
     AskWaiting,
-    Kind,
-    Order,
-    Recent,
-    Screen,
-    Waiting,
+    Result,
 )
-from ussd_edge.menu.journeys import HOME as MENU
-from ussd_edge.menu.marks import Input
+from ussd_edge.menu.marks import Input, Turn
+from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import converse
-from ussd_edge.menu.texts import Words
+from ussd_edge.menu.walk import Phone
+from ussd_edge.menu.words import Words
+from ussd_edge.septets import SCREEN_SEPTETS_MAX
 
 OWN_NUMBER = "254712000001"
 PIN = "2468"
@@ -52,7 +55,9 @@ ASKED_ABOUT = "0712000005"  # paying this number is asked about first
 OVER_DAY_MINOR = 19_999_900  # just as much is more than OWN_NUMBER can still pay today
 KES = CURRENCIES["KES"]
 ENGLISH = Words(KES, texts.ENGLISH)
-HOME, BACK = MENU.pages(ENGLISH)[0], ENGLISH.back
+CARE = "234"
+PLAIN = Profile()  # of a ledger that does not say whose phone it is
+CUSTOMER = Profile(is_known=True, is_agent=False, is_business=False)
 _KENYA = load_tariffs().dated[0]
 _NAMES = {
     (Kind.SEND_MONEY, "0712000002"): "Otieno",
@@ -93,13 +98,21 @@ class SmallLedger:
             return Answer("ok", waiting=(Waiting(7, "Mama Mboga", 40_000), Waiting(5, "Kibubu Power", 120_000)))
         if isinstance(ask, AskReturnable):
             return Answer(
-                "ok", waiting=(Waiting(417, "JANE W.", 50_000), Waiting(532, "Otieno", 30_000, is_requested=True))
+                "ok",
+                waiting=(
+                    Waiting(417, "JANE W.", 50_000, time_ns=_QUOTED_AT_NS),
+                    Waiting(532, "Otieno", 30_000, is_requested=True),
+                ),
             )
         if isinstance(ask, AskRefuse):
             return Answer("ok" if ask.request in (5, 7) else "request_not_found")
         if isinstance(ask, AskChangePin | AskBlock):
             what = "block" if isinstance(ask, AskBlock) else "change"
             return self._once(f"{ask.step} {what}", lambda: self._try_pin(ask.pin) or Answer("ok"))
+        if isinstance(ask, AskCheckPin):
+            return self._once(f"{ask.step} check", lambda: self._try_pin(ask.pin) or Answer("ok", permit="permit"))
+        if isinstance(ask, AskSetPin):
+            return Answer("new_pin_too_easy" if ask.new_pin == "1111" else "ok")
         if isinstance(ask, AskForPayment):
             known = Answer("ok" if ask.payer == "0712000002" else "payer_not_found")
             return self._once(f"{ask.step} ask", lambda: self._try_pin(ask.pin) or known)
@@ -109,6 +122,8 @@ class SmallLedger:
             return self._stop(ask)
         if isinstance(ask, AskPay):
             return self._now(self._once(f"{ask.step} {ask.order!r}", lambda: self._decide(ask)))
+        if not isinstance(ask, AskBalance):
+            return Answer("not_applied")
         return self._once(f"{ask.step} balance", lambda: self._decide(ask))
 
     def _now(self, told: Answer) -> Answer:
@@ -223,7 +238,7 @@ class SmallLedger:
             return Answer("reversal_is_reserved")
         total_minor = order.amount_minor + quote.fee_minor
         if total_minor > self.balance_minor:
-            return Answer("insufficient_funds")
+            return Answer("insufficient_funds", fee_minor=quote.fee_minor, has_minor=self.balance_minor)
         self.balance_minor -= total_minor
         if order.kind is Kind.SEND_TO_UNREGISTERED:
             return Answer(
@@ -247,24 +262,60 @@ class SmallLedger:
         )
 
 
+class Memory:
+    """The edge's, for one session. A screen that a test has skipped counts as a plain one: no list, no refusal."""
+
+    def __init__(self) -> None:
+        self._offers: dict[object, Offer] = {}
+        self._turns: dict[object, Turn | None] = {}
+
+    def __call__(self, ask: AskOfMemory) -> Answer:
+        if isinstance(ask, AskDigest):
+            return Answer("ok", digest=sha256(ask.pin.encode()).hexdigest())
+        if isinstance(ask, AskOffer):
+            return Answer("ok", offer=self._offers.setdefault((ask.screen, ask.about), ask.keep or Offer()))
+        key = ask.step, ask.typed
+        self._turns[key] = ask.keep or self._turns.get(key)
+        return Answer("ok", turn=self._turns[key])
+
+
+def answered(
+    asking: Asking[Result], ledger: Callable[[Ask], Answer], memory: Memory | None = None, profile: Profile = PLAIN
+) -> Result:
+    memory = memory or Memory()
+    try:
+        ask = next(asking)
+        while True:
+            if isinstance(ask, AskOfHint):
+                ask = asking.send(Answer("ok", profile=profile))
+            else:
+                ask = asking.send(memory(ask) if isinstance(ask, AskOfMemory) else ledger(ask))
+    except StopIteration as stop:
+        result: Result = stop.value
+        return result
+
+
 def screen(
     inputs: Sequence[Input],
     ledger: Callable[[Ask], Answer],
     own_number: str = OWN_NUMBER,
     words_of: Mapping[str, Words] | None = None,
     language: str = "en",
+    *,
+    memory: Memory | None = None,
+    profile: Profile = PLAIN,
+    septets_max: int = SCREEN_SEPTETS_MAX,
 ) -> Screen:
-    conversation = converse(tuple(inputs), own_number, words_of or {"en": ENGLISH}, language)
-    try:
-        ask = next(conversation)
-        while True:
-            ask = conversation.send(ledger(ask))
-    except StopIteration as stop:
-        shown: Screen = stop.value
-        return shown
+    phone = Phone(own_number, words_of or {"en": ENGLISH}, language, septets_max)
+    return answered(converse(tuple(inputs), phone), ledger, memory, profile)
 
 
-def dialled(inputs: Sequence[str], ledger: Callable[[Ask], Answer], currency: Currency = KES) -> str:
-    """What the phone shows, as the gateway gets it."""
-    shown = screen(inputs, ledger, words_of=load_words(currency))
-    return africastalking.render(Step(Phase.PATH, "s1"), Showing(shown.fitted, shown.ends)).body.decode()
+def home(gateway: str, language: str = "en", profile: Profile = PLAIN) -> str:
+    """The main menu's first page, with nothing above it."""
+    septets_max = GATEWAYS[gateway].screen_septets_max
+    return screen(
+        (), SmallLedger(), OWN_NUMBER, load_words(KES), language, profile=profile, septets_max=septets_max
+    ).text
+
+
+HOME = screen((), SmallLedger()).text

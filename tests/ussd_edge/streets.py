@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
 import httpx
 from prometheus_client import CollectorRegistry
@@ -12,7 +13,7 @@ from prometheus_client import CollectorRegistry
 from node.ledger.columns import Column
 from tests.service.one_node import PIN
 from tests.ussd_edge.edge import KEY, OPEN, serving
-from tests.ussd_edge.test_random_lives import Town
+from tests.ussd_edge.town import Town
 from tests.ussd_edge.wires import CODE, Wire
 from ussd_edge.app import EdgeSettings, UssdApp
 from ussd_edge.store import EmbeddedStore
@@ -31,8 +32,13 @@ class Streets:
         self.town.leader.now_ns += int(seconds * 1_000_000_000)
 
     @asynccontextmanager
-    async def edge(self, store: EmbeddedStore | None = None, currency: str = "KES") -> AsyncIterator[httpx.AsyncClient]:
-        kept, settings = store or EmbeddedStore(), EdgeSettings(currency, CODE, OPEN, KEY, 10_000)
+    async def edge(
+        self, store: EmbeddedStore | None = None, currency: str = "KES", **more: Any
+    ) -> AsyncIterator[httpx.AsyncClient]:
+        kept, settings = (
+            store or EmbeddedStore(),
+            EdgeSettings(currency, CODE, OPEN, KEY, 10_000, customer_care="234", **more),
+        )
         app = UssdApp(
             lambda: self.town.client, lambda: kept, settings, CollectorRegistry(),
             clock_ms=lambda: self.town.leader.now_ns // 1_000_000,

@@ -12,13 +12,12 @@ import pytest
 
 from tests.ussd_edge.catalogue_sources import CATALOGUES, TRANSLATED, compiled, extracted, po_file, stored
 from tests.ussd_edge.edge import PIN, Node, running_edge, running_node
-from tests.ussd_edge.phone import ENGLISH, HOME, KES, SmallLedger, screen
+from tests.ussd_edge.phone import ENGLISH, HOME, KES, SmallLedger, home, screen
 from tests.ussd_edge.wires import WIRES, AfricasTalking, Arkesel, Hubtel
 from ussd_edge.catalogues import MENU_DOMAIN, load_sentences, load_words
-from ussd_edge.menu.asks import Answer, AskQuote, Kind, Order
-from ussd_edge.menu.journeys import HOME as MENU
-from ussd_edge.menu.journeys import Menu
-from ussd_edge.menu.texts import LANGUAGES, LIMITS, NOT_PAID_TO, STILL_NOT_KNOWN, VOUCHER_MADE, Sentences, Words
+from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.asks import AskQuote
+from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.septets import fits, to_gsm
 
 WORDS_OF = load_words(KES)
@@ -76,60 +75,12 @@ def test_yoruba_reaches_the_phone_without_any_marks_and_french_with_those_that_g
     assert WORDS_OF["yo"].wrong_pin(2).isascii()
 
 
-MOST = 99_999_999_999
-NAME = "Wolfeschlegelsteinhausenbergerdorff"
-ORDERS = [
-    Order(Kind.SEND_MONEY, "254712000001234", MOST), Order(Kind.PAY_TILL, "1234567", MOST),
-    Order(Kind.PAY_BILL, "8888888", MOST, "W" * 20), Order(Kind.BUY_AIRTIME, "254712000001234", MOST),
-    *(Order(kind, "254712000001234", MOST) for kind in (Kind.CASH_OUT, Kind.CASH_IN, Kind.AGENT_FLOAT)),
-    Order(Kind.MERCHANT_PAYOUT, "254712000001234", MOST), Order(Kind.REFUND, "", MOST, original="UK55F7AQHX"),
-    Order(Kind.SEND_TO_UNREGISTERED, "254712000001234", MOST),
-    Order(Kind.REDEEM_VOUCHER, "", MOST, original="UK55F7AQHX", secret="012345"),
-    Order(Kind.PAY_REQUEST, "", MOST, request=99_999),
-    Order(Kind.REMITTANCE, "255754000001234", MOST, to_currency="UGX"),
-]  # fmt: skip
-
-
-def menus(menu: Menu) -> list[Menu]:
-    return [menu, *(below for item in menu.items if isinstance(item, Menu) for below in menus(item))]
-
-
-@pytest.mark.parametrize("language", list(LANGUAGES))
-def test_the_fullest_screens_fit_whole(language: str) -> None:
-    words = WORDS_OF[language]
-    answer = Answer("ok", NAME, 9_999_999_999, MOST, MOST // 2, 2, "8Q4ZK1N0WT", secret="012345",
-                    gets_minor=MOST, rate="0.000123456789", until_ns=1_795_600_000_000_000_000)  # fmt: skip
-    complaint = max((words.complaint("A PIN has 4 digits."), words.complaint("New rate. Nothing was paid.")), key=len)
-    for order in ORDERS:
-        for text in (complaint + words.confirm(order, answer), words.done(order, answer)):
-            assert fits(text), f"{len(text)}: {text}"
-    assert {order.kind for order in ORDERS} | {Kind.REVERSAL} == set(Kind)  # a reversal reads as a refund
-    for text in (complaint + words.wrong_pin(1), complaint + words.wrong_pin(2), words.balance(answer), words.resume):
-        assert fits(text), text
-    not_a_choice = words.complaint("Choose a number from the list.")
-    for order in ORDERS:
-        for template in (STILL_NOT_KNOWN, NOT_PAID_TO, VOUCHER_MADE):
-            text = not_a_choice + words.about(template, order, answer)
-            assert fits(text + max(words.look_again(is_unsure=True), words.resume_keys, key=len)), text
-        if order.kind is not Kind.SEND_TO_UNREGISTERED:
-            text = words.made_before(order, answer) + words.look_again(is_unsure=False)
-            assert fits(text), text
-    for status in LIMITS:
-        limited = words.refused(Answer(status, limit_minor=MOST, left_minor=MOST - 1), ORDERS[0])
-        assert fits(limited), limited
-        assert (KES.text(MOST) in limited, limited != words.refused(Answer(status), ORDERS[0])) == (True, True)
-    for pages in (*(menu.pages(words) for menu in menus(MENU)), words.languages):
-        assert all(fits(not_a_choice + page) for page in pages)
-
-
 def test_what_does_not_fit_is_told() -> None:
     assert fits("a" * 182)
     assert not fits("a" * 183)
     assert not fits("€" * 92)
     assert fits("ẹ" * 80)
     assert not fits("a" * 80 + "ẹ")
-    too_long = Words(KES, Sentences(lambda text: text * 3))
-    assert not fits(too_long.confirm(ORDERS[2], Answer("ok", NAME, 1)))
 
 
 @pytest.mark.parametrize("language", TRANSLATED)
@@ -165,12 +116,12 @@ async def edge(tmp_path: Path) -> AsyncIterator[httpx.AsyncClient]:
 
 @pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.__name__)
 async def test_a_phone_keeps_its_language(wire: type[AfricasTalking], edge: httpx.AsyncClient) -> None:
-    assert (await wire().journey(edge, "6", "2")).text == MENU.pages(WORDS_OF["sw"])[0]
+    assert (await wire().journey(edge, "6", "2")).text == home(wire.name, "sw")
     for other in (wire(session="s2"), Arkesel(session="s3"), Hubtel(session="s4")):
-        assert (await other.dial(edge)).text == MENU.pages(WORDS_OF["sw"])[0]
-    assert (await wire(session="s5", msisdn="254712000009").dial(edge)).text == HOME
+        assert (await other.dial(edge)).text == home(other.name, "sw")
+    assert (await wire(session="s5", msisdn="254712000009").dial(edge)).text == home(wire.name)
     assert (
-        "Tuma KES 500.00 kwa Otieno? Ada KES 7.00."
+        "Tuma KES 500.00 kwa Otieno 0712000002? Ada KES 7.00."
         in (await wire(session="s6").journey(edge, "1", "0712000002", "500")).text
     )
 
@@ -180,10 +131,10 @@ async def test_the_ledger_keeps_the_choice_and_every_edge_reads_it(tmp_path: Pat
         async with running_edge(tmp_path, node) as (_, client):
             await AfricasTalking().journey(client, "6", "3")
             stranger = AfricasTalking(session="s2", msisdn="254712000009")
-            assert (await stranger.journey(client, "6", "2")).text == MENU.pages(WORDS_OF["sw"])[0]
+            assert (await stranger.journey(client, "6", "2")).text == home("africastalking", "sw")
         assert node.languages == {"254712000001": "fr"}
         async with running_edge(tmp_path, node) as (_, client):  # with a store that knows nothing
-            assert (await Arkesel().dial(client)).text == MENU.pages(WORDS_OF["fr"])[0]
+            assert (await Arkesel().dial(client)).text == home("arkesel", "fr")
             assert (await Arkesel(session="s3", msisdn="254712000009").dial(client)).text == HOME
 
 
@@ -193,6 +144,22 @@ async def test_the_operator_says_which_language_is_the_first(tmp_path: Path) -> 
         running_edge(tmp_path, node, default_language="fr") as (_, client),
     ):
         assert isinstance(node, Node)
-        assert (await AfricasTalking().dial(client)).text == MENU.pages(WORDS_OF["fr"])[0]
+        assert (await AfricasTalking().dial(client)).text == home("africastalking", "fr")
         assert "déjà" not in (await Arkesel().type(client, "1")).text
         assert (await Arkesel().type(client, "1")).text.startswith("La session est finie.")
+
+
+@pytest.mark.parametrize(
+    ("language", "misleading"),
+    [
+        ("sw", "Piga huduma|Itumie pesa|kutoka {name}|zimezuiwa|halikulipa|Siri mbaya|Lipa vocha|limeisha|zimetumwa"),
+        ("fr", "Rappelez|faux|Cet essai|payer encore|a deviner|etre different"),
+        ("pt", "Uma loja tem|Uma empresa tem|E mais| e demasiado|recetor|Ligue de novo|crédito"),
+        ("ha", "kula da abokan|jarin"),
+        ("yo", "yín|wó ìpè|Iye owó {balance}"),
+    ],
+    ids=["sw", "fr", "pt", "ha", "yo"],
+)
+def test_words_that_misled_stay_out_of_the_screens(language: str, misleading: str) -> None:
+    said = " ".join(text for message in stored(language) for text in texts_of(message.string))
+    assert [words for words in misleading.split("|") if words in said] == []

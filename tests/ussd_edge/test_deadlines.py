@@ -74,8 +74,7 @@ async def test_a_ledger_that_stops_answering_at_the_pin(
     node.gate.set()
     again = wire(session="s2")
     await again.dial(edge)
-    await again.type(edge, "1")  # go on
-    assert "Sent KES 500.00" in (await again.type(edge, PIN)).text
+    assert "Sent KES 500.00" in (await again.type(edge, "99")).text  # looked up again
     assert len(node.paid) == 1
     assert len({one for batch in node.batches for one in batch}) == 1
 

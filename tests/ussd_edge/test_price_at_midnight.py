@@ -29,7 +29,7 @@ async def test_a_new_price_is_shown_before_it_is_paid(
         assert "Fee KES 7.00." in (await phone.journey(edge, "1", "0712000002", "500")).text
         streets.pass_s(10)
         anew = await phone.type(edge, PIN)
-        assert anew.text.startswith(f"{texts.PRICE_CHANGED}\nSend KES 500.00 to Otieno? Fee KES 8.00.")
+        assert anew.text.startswith(f"{texts.PRICE_CHANGED}\nSend KES 500.00 to Otieno 0712000002? Fee KES 8.00.")
         assert streets.balance("wanjiku") == 1_000_000
         streets.pass_s(5)
         assert "Fee 8.00." in (await phone.type(edge, PIN)).text

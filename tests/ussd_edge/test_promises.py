@@ -68,7 +68,7 @@ async def edge(tmp_path: Path) -> AsyncIterator[Edge]:
 async def test_what_was_shown_is_what_is_paid(wire: NewWire, edge: Edge) -> None:
     phone = wire()
     shown = await edge.asked(phone)
-    assert f"Send KES 1,000.00 to Nakato? {AT_OLD}" in shown
+    assert f"Send KES 1,000.00 to Nakato {NAKATO}? {AT_OLD}" in shown
     assert "Fee KES 7.00." in shown
     assert (await phone.type(edge.client, PIN)).text.startswith(SENT_OLD)
     assert edge.paid() == [b"28.45"]
@@ -90,7 +90,7 @@ async def test_the_last_step_five_times_at_once_and_an_hour_later_pays_once(wire
     assert late.ends
     assert edge.paid() == [b"28.45"]
     if wire in WHOLE_PATH:
-        assert late.text.startswith("Sent KES 1,000.00 to 256772000001, who gets UGX 28,450.")
+        assert late.text.startswith("Sent KES 1,000.00 to +256772000001, who gets UGX 28,450.")
 
 
 @by_wire
@@ -100,7 +100,10 @@ async def test_a_rate_that_ran_out_is_shown_anew_and_never_paid_silently(wire: N
     edge.node.rate = "29"
     first_pin = phone.typed(PIN)
     anew = await replay(phone, edge.client, first_pin)
-    assert anew.text.startswith(f"{texts.RATE_CHANGED}\nSend KES 1,000.00 to Nakato? {AT_NEW}")
+    assert anew.text.startswith(f"{texts.RATE_CHANGED}\nSend KES 1,000.00 to Nakato {NAKATO}?")
+    if "\n98 More" in anew.text:  # a small screen: a PIN before the last page only turns the page
+        anew = await phone.type(edge.client, PIN)
+    assert AT_NEW in anew.text
     assert (anew.ends, edge.paid()) == (False, [])
     if wire in WHOLE_PATH:
         assert (await replay(phone, edge.client, first_pin)).text == anew.text  # the gateway's retry confirms nothing
@@ -139,7 +142,7 @@ async def test_a_payment_at_home_never_costs_more_than_was_shown(wire: NewWire, 
     edge.node.fee_minor = 800
     first_pin = phone.typed(PIN)
     anew = await replay(phone, edge.client, first_pin)
-    assert anew.text.startswith(f"{texts.PRICE_CHANGED}\nSend KES 500.00 to Otieno? Fee KES 8.00.")
+    assert anew.text.startswith(f"{texts.PRICE_CHANGED}\nSend KES 500.00 to Otieno 0712000002? Fee KES 8.00.")
     assert (anew.ends, edge.paid()) == (False, [])
     assert "Fee 8.00." in (await phone.type(edge.client, PIN)).text
     await replay(phone, edge.client, first_pin)
@@ -176,7 +179,7 @@ async def test_a_dropped_session_that_is_gone_on_with_keeps_its_promise(wire: Ne
     await edge.asked(phone)
     again = wire(session="s2")
     await again.dial(edge.client)
-    assert AT_OLD in (await again.type(edge.client, "1")).text
+    assert AT_OLD in (await again.type(edge.client, "99")).text
     assert SENT_OLD in (await again.type(edge.client, PIN)).text
     await replay(phone, edge.client, phone.typed(PIN))  # the dropped one's PIN arrives after all
     assert edge.paid() == [b"28.45"]

@@ -6,26 +6,22 @@ from __future__ import annotations
 import asyncio
 import tempfile
 from pathlib import Path
-from typing import Any, NoReturn
 
 import numpy as np
 import pytest
 from hypothesis import HealthCheck, event, given, settings
 from hypothesis import strategies as st
-from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.columns import Column
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.payments.requests_servicer import PayRequestsServicer
-from node.service.payments.servicer import PaymentsServicer
-from tests.service.leader import Leader
-from tests.service.one_node import PIN, PIN_KEY, OneNode
+from tests.service.one_node import PIN
 from tests.ussd_edge.phone import KES
+from tests.ussd_edge.town import Town
 from ussd_edge.catalogues import load_words
 from ussd_edge.ledger import LedgerAnswers
-from ussd_edge.menu.asks import Screen
+from ussd_edge.ledger.holder import Holder
+from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import converse
+from ussd_edge.menu.walk import Phone
 from ussd_edge.promises import Promises
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length
 from ussd_edge.sessions import Origin, Sealer
@@ -37,89 +33,19 @@ CUSTOMER, AGENT, SHOP = "254712000001", "254711000001", "254711000009"
 PHONES = {"customer": CUSTOMER, "agent": AGENT, "business": SHOP, "another customer": "254712000002"}
 
 
-class _Context:
-    """What a servicer needs of gRPC, where everything is answered."""
-
-    def set_trailing_metadata(self, _: object) -> None: ...
-
-    def auth_context(self) -> dict[str, list[bytes]]:
-        return {"peer_uri": [b"spiffe://kibubu/edge/edge"]}
-
-    async def abort(self, code: object, reason: str) -> NoReturn:
-        raise AssertionError(f"{code}: {reason}")
-
-
-class DirectClient:
-    """The calls of kibubu_client that the edge makes, to a leader in this process."""
-
-    def __init__(self, node: OneNode, leader: Leader) -> None:
-        guard, barrier = Guard(node, leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
-        self._payments: Any = PaymentsServicer(leader.view, leader.pipeline, barrier, guard, leader.admission, PIN_KEY)
-        self._requests: Any = PayRequestsServicer(
-            node.store, leader.view, leader.pipeline, leader.admission, barrier, guard
-        )
-
-    async def close(self) -> None: ...
-
-    async def language(self, msisdn: str, currency: str, *, deadline_s: float) -> str:
-        return ""
-
-    async def quote(self, payment: payments_pb2.Payment) -> Any:
-        return await self._payments.QuotePayment(payments_pb2.QuotePaymentRequest(payment=payment), _Context())
-
-    async def pay(self, request: payments_pb2.MakePaymentRequest) -> Any:
-        return (await self._payments.MakePayment(request, _Context())).outcome
-
-    async def lookup_payment(self, payment_id: bytes, msisdn: str = "") -> Any:
-        request = payments_pb2.LookupPaymentRequest(payment_id=payment_id, msisdn=msisdn)
-        return await self._payments.LookupPayment(request, _Context())
-
-    async def check_balance(self, request: Any) -> Any:
-        return await self._payments.CheckBalance(request, _Context())
-
-    async def returnable(self, msisdn: str, currency: str) -> Any:
-        asked = payments_pb2.ListReturnableRequest(msisdn=msisdn, currency=currency)
-        return (await self._payments.ListReturnable(asked, _Context())).payments
-
-    async def change_pin(self, request: Any) -> Any:
-        return await self._payments.ChangePin(request, _Context())
-
-    async def block_account(self, request: Any) -> Any:
-        return await self._payments.BlockAccount(request, _Context())
-
-    async def waiting(self, msisdn: str, currency: str) -> Any:
-        return await self._requests.ListWaiting(
-            payments_pb2.ListWaitingRequest(msisdn=msisdn, currency=currency), _Context()
-        )
-
-    async def request_payment(self, request: Any) -> Any:
-        return await self._requests.RequestPayment(request, _Context())
-
-    async def decline_pay_request(self, _: bytes, msisdn: str, *, number: int, currency: str) -> Any:
-        request = payments_pb2.DeclinePayRequestRequest(payer_msisdn=msisdn, number=number, currency=currency)
-        return await self._requests.DeclinePayRequest(request, _Context())
-
-
-class Town:
+class Lives(Town):
     """Several phones, each in a session of its own, on one ledger."""
 
     def __init__(self, folder: Path) -> None:
-        self.node = OneNode(folder)
-        self.people = self.node.people() | self.node.agents() | self.node.abroad()
-        self.node.set_pin(self.people["till"], PIN)
-        self.lead(Leader(self.node))
+        super().__init__(folder)
         self.store, self.sealer = EmbeddedStore(), Sealer(b"k" * 32)
         self.receipts, self.secrets = ["UK55F7AQHX"], ["012345"]
-
-    def lead(self, leader: Leader) -> None:
-        self.leader = leader
-        self.client: Any = DirectClient(self.node, leader)
 
     async def shows(self, who: str, session: int, inputs: list[str], language: str) -> Screen:
         origin = Origin("test", f"{who}.{session}")
         promises = Promises(self.store, self.sealer, origin, PHONES[who], lambda: 1)
-        answers = LedgerAnswers(self.client, StepIds(origin, PHONES[who], 1), PHONES[who], "KES", promises)
-        conversation = converse(tuple(inputs), PHONES[who], WORDS_OF, language)
+        answers = LedgerAnswers(Holder(self.client, PHONES[who], "KES"), StepIds(origin, PHONES[who], 1), promises)
+        conversation = converse(tuple(inputs), Phone(PHONES[who], WORDS_OF, language))
         try:
             ask = next(conversation)
             while True:
@@ -130,9 +56,6 @@ class Town:
         except StopIteration as stop:
             screen: Screen = stop.value
             return screen
-
-    def check(self) -> None:
-        self.node.assert_balanced()
 
 
 PAYEES = st.sampled_from(
@@ -178,7 +101,7 @@ LIVES = st.lists(
 @given(LIVES)
 def test_any_life_with_a_phone_leaves_the_books_balanced(lives: list[tuple[str, int, list[str], str]]) -> None:
     async def live(folder: Path) -> None:
-        town = Town(folder)
+        town = Lives(folder)
         try:
             for who, session, typed, language in lives:
                 await _session(town, who, session, typed, language)
@@ -189,7 +112,7 @@ def test_any_life_with_a_phone_leaves_the_books_balanced(lives: list[tuple[str, 
         asyncio.run(live(Path(folder)))
 
 
-async def _session(town: Town, who: str, session: int, typed: list[str], language: str) -> None:
+async def _session(town: Lives, who: str, session: int, typed: list[str], language: str) -> None:
     """Key by key, as a gateway that sends all inputs each time; the last screen once more, which changes nothing."""
     known = {"<receipt>": town.receipts[-1], "<secret>": town.secrets[-1]}
     inputs = [known.get(one, one) for one in typed]
@@ -211,7 +134,7 @@ async def _session(town: Town, who: str, session: int, typed: list[str], languag
 @pytest.mark.parametrize("language", list(WORDS_OF))
 async def test_every_role_gets_something_done(tmp_path: Path, language: str) -> None:
     """A canary: were the lives above all refused, they would prove nothing."""
-    town = Town(tmp_path)
+    town = Lives(tmp_path)
     done = [
         ("agent", ["10", "1", "0712000002", "100", PIN]), ("customer", ["7", "20001", "500.50", PIN]),
         ("business", ["11", "3", "0712000001", "100", PIN]), ("customer", ["9", "3", "1", PIN]),

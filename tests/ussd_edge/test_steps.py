@@ -13,7 +13,7 @@ import pytest
 
 from tests.kibubu_client.scripted import BREAKS, LATE, OK
 from tests.ussd_edge.edge import KEY, OPEN, PIN, Clock, Node, running_edge
-from tests.ussd_edge.phone import ENGLISH, HOME
+from tests.ussd_edge.phone import home
 from tests.ussd_edge.wires import (
     LAST_INPUT,
     WIRES,
@@ -36,6 +36,7 @@ from ussd_edge.limits import (
     SESSIONS_MAX,
 )
 from ussd_edge.menu import texts
+from ussd_edge.menu.resuming import STILL_NOT_KNOWN
 from ussd_edge.sessions import Kept, Origin, Sealer
 from ussd_edge.store import EmbeddedStore, StoreDownError
 
@@ -44,7 +45,8 @@ each_wire = pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.__name_
 each_last = pytest.mark.parametrize("wire", LAST_INPUT, ids=lambda wire: wire.__name__)
 in_store = pytest.mark.parametrize("wire", [w for w in LAST_INPUT if w is not Hubtel], ids=lambda wire: wire.__name__)
 NewWire = Callable[..., Wire]
-RESUME = ENGLISH.resume
+MENU = "Kibubu\n1 Send money\n"
+RESUME = f"Not paid yet: KES 500.00 to Otieno.\n99 Go on\n{MENU}"
 
 
 @pytest.fixture
@@ -61,10 +63,10 @@ async def edge(node: Node, tmp_path: Path, clock: Clock) -> AsyncIterator[httpx.
 @each_wire
 async def test_a_payment(wire: NewWire, edge: httpx.AsyncClient, node: Node) -> None:
     phone = wire()
-    assert await phone.dial(edge) == Shown(HOME, ends=False)
+    assert await phone.dial(edge) == Shown(home(phone.name), ends=False)
     assert (await phone.type(edge, "1")).text.startswith(texts.NUMBER)
     await phone.type(edge, "0712000002")
-    assert "Send KES 500.00 to Otieno? Fee KES 7.00." in (await phone.type(edge, "500")).text
+    assert "Send KES 500.00 to Otieno 0712000002? Fee KES 7.00." in (await phone.type(edge, "500")).text
     assert node.paid == []
     done = await phone.type(edge, PIN)
     assert done.ends
@@ -135,7 +137,7 @@ async def test_two_sessions_pay_twice(wire: NewWire, edge: httpx.AsyncClient, no
 async def test_direct_dial(wire: NewWire, edge: httpx.AsyncClient, node: Node) -> None:
     phone = wire()
     shown = await phone.dial(edge, "1*0712345678*500")
-    assert "Send KES 500.00 to Otieno? Fee KES 7.00." in shown.text
+    assert "Send KES 500.00 to Otieno 0712345678? Fee KES 7.00." in shown.text
     assert not shown.ends
     assert (await phone.type(edge, PIN)).ends
     assert node.paid[0].payee == "0712345678"
@@ -221,6 +223,9 @@ class Down(EmbeddedStore):
     async def put(self, key: str, value: str, seconds_max: int) -> None:
         raise StoreDownError("down")
 
+    async def add(self, key: str, value: str, seconds_max: int) -> bool:
+        raise StoreDownError("down")
+
     async def drop(self, key: str) -> None:
         raise StoreDownError("down")
 
@@ -270,19 +275,20 @@ async def test_a_retry_that_comes_at_once_is_not_a_second_input(wire: NewWire, n
 async def test_a_dropped_session_goes_on_where_it_stopped(wire: NewWire, edge: httpx.AsyncClient, node: Node) -> None:
     await wire(session="s1").journey(edge, *SEND)
     again = wire(session="s2")
-    assert await again.dial(edge) == Shown(RESUME, ends=False)
-    assert (await again.type(edge, "7")).text == f"{texts.NOT_A_CHOICE}\n{RESUME}"
-    assert "Send KES 500.00 to Otieno?" in (await again.type(edge, "1")).text
+    assert (await again.dial(edge)).text.startswith(RESUME)
+    assert "\n12 Send abroad\n" in (await again.type(edge, "98")).text
+    assert "Send KES 500.00 to Otieno 0712000002?" in (await again.type(edge, "99")).text
     assert (await again.type(edge, PIN)).ends
     assert len(node.paid) == 1
-    assert (await wire(session="s3").dial(edge)).text == HOME  # there is nothing to go on with
+    later = (await wire(session="s3").dial(edge)).text
+    assert (later.startswith("Sent KES 500.00"), "\n99 " in later) == (True, False)  # there is nothing to go on with
 
 
 @each_wire
 async def test_or_it_starts_again(wire: NewWire, edge: httpx.AsyncClient, node: Node) -> None:
     await wire(session="s1").journey(edge, *SEND)
     again = wire(session="s2")
-    assert await again.journey(edge, "2") == Shown(HOME, ends=False)
+    assert (await again.dial(edge)).text.startswith(RESUME)
     for text in ("2", "123456", "300", PIN):
         shown = await again.type(edge, text)
     assert shown.ends
@@ -292,7 +298,7 @@ async def test_or_it_starts_again(wire: NewWire, edge: httpx.AsyncClient, node: 
 async def test_another_gateway_may_go_on(edge: httpx.AsyncClient, node: Node) -> None:
     await Arkesel().journey(edge, *SEND)
     again = AfricasTalking(session="s2")
-    await again.journey(edge, "1", PIN)
+    await again.journey(edge, "99", PIN)
     assert len(node.paid) == 1
 
 
@@ -301,9 +307,9 @@ async def test_nobody_goes_on_with_what_is_old_or_not_theirs(
     wire: NewWire, edge: httpx.AsyncClient, clock: Clock
 ) -> None:
     await wire(session="s1").journey(edge, *SEND)
-    assert (await wire(session="s2", msisdn="254712000009").dial(edge)).text == HOME
+    assert (await wire(session="s2", msisdn="254712000009").dial(edge)).text == home(wire().name)
     clock.now_ms += (RESUME_S_MAX + 1) * 1_000
-    assert (await wire(session="s3").dial(edge)).text == HOME
+    assert (await wire(session="s3").dial(edge)).text == home(wire().name)
 
 
 @pytest.mark.parametrize("word", [BREAKS, LATE])
@@ -312,9 +318,9 @@ async def test_an_unknown_outcome_is_looked_up_before_anything_is_offered(
     wire: NewWire, node: Node, tmp_path: Path, clock: Clock, word: str
 ) -> None:
     """The ledger has got nothing, which is certain after a while; going on then is still the same payment."""
-    unsure = texts.STILL_NOT_KNOWN.format(amount="KES 500.00", name="Otieno") + "\n1 Look again\n00 Home"
+    unsure = STILL_NOT_KNOWN.format(amount="KES 500.00", name="Otieno") + "\n99 Look again\nKibubu\n"
     clock.step_ms = 200
-    unpaid = texts.NOT_PAID_TO.format(amount="KES 500.00", name="Otieno")
+    unpaid = "KES 500.00 for Otieno was not paid."
     async with running_edge(tmp_path, node, deadline_s=0.3, clock_ms=clock) as (_, client):
         phone = wire(session="s1")
         await phone.journey(client, *SEND)
@@ -323,14 +329,13 @@ async def test_an_unknown_outcome_is_looked_up_before_anything_is_offered(
         node.script = deque([OK])
         lost = node.batches[-1][0]
         again = wire(session="s2")
-        assert await again.dial(client) == Shown(unsure, ends=False)
-        assert (await again.type(client, "1")).text == unsure
-        assert (await again.type(client, "5")).text == f"{texts.NOT_A_CHOICE}\n{unsure}"
+        assert (await again.dial(client)).text.startswith(unsure)
+        assert (await again.type(client, "99")).text.startswith(unsure)
         clock.now_ms += 30_000
-        assert (await again.type(client, "1")).text == f"{unpaid}\n00 Home"
+        assert (await again.type(client, "99")).text.startswith(f"{unpaid}\n{MENU}")
         later = wire(session="s3")
-        assert (await later.dial(client)).text == f"{unpaid}\n1 Go on\n2 Start again"
-        await later.type(client, "1")
+        assert (await later.dial(client)).text.startswith(RESUME)
+        await later.type(client, "99")
         assert "Sent KES 500.00" in (await later.type(client, PIN)).text
         assert node.batches[-1] == [lost]
         assert len(node.paid) == 1
@@ -356,9 +361,9 @@ async def test_an_edge_that_is_killed_between_pin_and_answer(wire: NewWire, node
         shown = await again.dial(second)
         if node.paid:
             assert shown.text.startswith("Sent KES 500.00 to 0712000002.")
-            assert await again.type(second, "00") == Shown(HOME, ends=False)
+            assert await again.type(second, "00") == Shown(home(again.name), ends=False)
         else:
-            await again.type(second, "1")
+            await again.type(second, "99")
             assert (await again.type(second, PIN)).ends
     assert len(node.paid) == 1
     assert len({one for batch in node.batches for one in batch}) == 1
@@ -380,10 +385,10 @@ async def test_the_embedded_store_forgets_the_oldest() -> None:
 async def test_a_handset_that_asks_too_often_waits_and_others_do_not(node: Node, tmp_path: Path) -> None:
     async with running_edge(tmp_path, node, gateways=OPEN, handset_steps_per_minute_max=5) as (_, client):
         shown = [await AfricasTalking(session=f"s{n}").dial(client) for n in range(6)]
-        assert [one.text == HOME for one in shown] == [True] * 5 + [False]
+        assert [one.text == home("africastalking") for one in shown] == [True] * 5 + [False]
         assert shown[-1] == Shown(texts.TOO_OFTEN, ends=True)
         assert (await Nalo().dial(client)).text == texts.TOO_OFTEN  # by whichever gateway
-        assert (await Nalo(msisdn="254712000009").dial(client)).text == HOME
+        assert (await Nalo(msisdn="254712000009").dial(client)).text == home("nalo")
 
 
 @pytest.mark.parametrize("wire", [Arkesel, Hubtel])
@@ -398,14 +403,14 @@ async def test_a_session_lasts_to_its_last_millisecond(
     assert len(node.paid) == paid
 
 
-@pytest.mark.parametrize(("more_ms", "text"), [(0, RESUME), (1, HOME)], ids=["at", "above"])
+@pytest.mark.parametrize(("more_ms", "text"), [(0, RESUME), (1, MENU)], ids=["at", "above"])
 async def test_a_dropped_session_is_offered_to_its_last_millisecond(
     edge: httpx.AsyncClient, clock: Clock, more_ms: int, text: str
 ) -> None:
     clock.step_ms = 0
     await Arkesel(session="s1").journey(edge, *SEND)
     clock.now_ms += RESUME_S_MAX * 1_000 + more_ms
-    assert (await Arkesel(session="s2").dial(edge)).text == text
+    assert (await Arkesel(session="s2").dial(edge)).text.startswith(text)
 
 
 @pytest.mark.parametrize(

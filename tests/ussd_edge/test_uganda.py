@@ -38,7 +38,9 @@ async def test_screen_charge_and_sms_agree(uganda: Streets) -> None:
         phone = AfricasTalking(msisdn=NAKATO)
         refused = await phone.journey(edge, "1", MUKASA, "500.50")
         assert refused.text.startswith("Whole amount, like 5000: there are no cents.\nEnter amount in UGX")
-        assert (await phone.type(edge, "5000")).text.startswith("Send UGX 5,000 to Mukasa? Fee UGX 57.\nEnter PIN")
+        assert (await phone.type(edge, "5000")).text.startswith(
+            "Send UGX 5,000 to Mukasa 0772000002? Fee UGX 57.\nEnter PIN"
+        )
         done = await phone.type(edge, PIN)
     assert done.text.startswith("Sent UGX 5,000 to Mukasa. Fee 57. Balance 94,943. ")
     assert (uganda.balance("nakato"), uganda.balance("mukasa")) == (94_943, 5_000)

@@ -10,12 +10,12 @@ import pytest
 from kibubu_client import UnknownOutcomeError
 from tests.service.leader import Leader
 from tests.service.one_node import PIN
-from tests.ussd_edge.phone import ENGLISH, HOME
 from tests.ussd_edge.streets import FARE, Streets
-from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Shown
+from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel
 from ussd_edge.menu import texts
 
 SEND = ("1", "0712000002", "500")
+MENU = "Kibubu\n1 Send money\n"
 some_wires = pytest.mark.parametrize("wire", [AfricasTalking, Arkesel, Hubtel], ids=lambda wire: wire.__name__)
 
 
@@ -51,23 +51,24 @@ async def test_what_was_paid_is_said_first_and_paid_once(wire: Any, streets: Str
         again = wire(session="s2")
         shown = await again.dial(edge)
         assert shown.text.startswith("Sent KES 500.00 to Otieno. It was at 09:00. ")
-        assert (shown.ends, shown.text[-8:]) == (False, "\n00 Home")
+        assert (shown.ends, MENU in shown.text) == (False, True)
         assert "Balance" not in shown.text  # no PIN was typed
-        assert (await again.type(edge, "1")).text == shown.text  # by habit, the first line of the menu
-        assert await again.type(edge, "00") == Shown(HOME, ends=False)
-        assert await wire(session="s3").dial(edge) == Shown(HOME, ends=False)
+        assert texts.NUMBER in (await again.type(edge, "1")).text  # by habit, the first line of the menu
+        assert (await again.type(edge, "00")).text.startswith(MENU)
+        assert (await wire(session="s3").dial(edge)).text.startswith(MENU)
     assert streets.balance("otieno") == 1_050_000
 
 
-async def test_a_voucher_whose_secret_was_not_heard_is_gone_on_with(streets: Streets, line: CutLine) -> None:
+async def test_a_voucher_whose_secret_was_not_heard_says_where_it_is(streets: Streets, line: CutLine) -> None:
     async with streets.edge() as edge:
         await Arkesel(session="s1").journey(edge, "8", "0712000099", "500", PIN)
         line.is_cut, paid_once = False, streets.balance("wanjiku")
         again = Arkesel(session="s2")
-        made = "The voucher of KES 500.00 for 0712000099 is made. Go on to see its secret."
-        assert (await again.dial(edge)).text == f"{made}\n1 Go on\n2 Start again"
-        await again.type(edge, "1")
-        assert "Secret " in (await again.type(edge, PIN)).text
+        made = "The voucher of KES 500.00 for 0712000099 is made. Its secret is under My account."
+        assert (await again.dial(edge)).text.startswith(f"{made}\n{MENU}")
+        await again.type(edge, "9")
+        await again.type(edge, "9")
+        assert "500.00 for 0712000099: secret " in (await again.type(edge, PIN)).text
     assert streets.balance("wanjiku") == paid_once < 950_000
 
 
@@ -78,7 +79,8 @@ async def test_one_that_can_still_be_stopped_is_offered_for_that(streets: Street
         await Arkesel(session="s1").journey(edge, *SEND, PIN)
         line.is_cut = False
         again = Arkesel(session="s2")
-        assert "\n1 Stop\n00 Home" in (await again.dial(edge)).text
+        assert f"\n99 Stop this payment\n{MENU}" in (await again.dial(edge)).text
+        assert (await again.type(edge, "99")).text.startswith("Stopped.")
 
 
 async def test_a_refusal_that_was_not_heard_is_told(streets: Streets, line: CutLine) -> None:
@@ -86,7 +88,7 @@ async def test_a_refusal_that_was_not_heard_is_told(streets: Streets, line: CutL
         await Arkesel(session="s1").journey(edge, "1", "0712000002", "9999", PIN)
         line.is_cut = False
         shown = await Arkesel(session="s2").dial(edge)
-        assert shown.text == f"{ENGLISH('You do not have enough money for this and its fee.')}\n00 Home"
+        assert shown.text.startswith("KES 9,999.00 for Otieno was not paid. You do not have enough money")
 
 
 async def test_a_pin_that_was_wrong_unheard_leaves_the_next_one(streets: Streets, line: CutLine) -> None:
@@ -94,8 +96,8 @@ async def test_a_pin_that_was_wrong_unheard_leaves_the_next_one(streets: Streets
         await Arkesel(session="s1").journey(edge, *FARE, "1111")
         line.is_cut = False
         again = Arkesel(session="s2")
-        assert (await again.dial(edge)).text == ENGLISH.resume
-        assert "2 tries left" in (await again.type(edge, "1")).text
+        assert (await again.dial(edge)).text.startswith("Not paid yet: KES 50.00 to 123456.\n99 Go on")
+        assert "2 tries left" in (await again.type(edge, "99")).text
         streets.pass_s(3)
         assert (await again.type(edge, PIN)).text.startswith("Paid KES 50.00")
     assert streets.fares == 1
@@ -127,7 +129,7 @@ async def test_what_names_no_sum_itself_is_told_in_general(streets: Streets, lin
         line.is_cut = True
         await Arkesel(session="s2").journey(edge, "9", "2", receipt, PIN)
         line.lookup_payment = line.quote = silent  # type: ignore[attr-defined]
-        assert (await Arkesel(session="s3").dial(edge)).text == f"{texts.NOT_KNOWN}\n1 Look again\n00 Home"
+        assert (await Arkesel(session="s3").dial(edge)).text.startswith(f"{texts.NOT_KNOWN}\n99 Look again\n")
 
 
 async def test_a_store_that_was_lost_in_between_leaves_the_last_payments(streets: Streets, line: CutLine) -> None:
@@ -137,9 +139,12 @@ async def test_a_store_that_was_lost_in_between_leaves_the_last_payments(streets
     line.is_cut = False
     streets.pass_s(60)
     async with streets.edge() as edge:
-        assert await Arkesel(session="s2").dial(edge) == Shown(f"09:00 -500.00 Otieno\n{HOME}", ends=False)
-        assert (await Arkesel(session="s3", msisdn="254712000002").dial(edge)).text == HOME
+        lately = f"Sent KES 500.00 to Otieno. It was at 09:00.\n{MENU}"
+        assert (await Arkesel(session="s2").dial(edge)).text.startswith(lately)
+        assert (await Arkesel(session="s3", msisdn="254712000002").dial(edge)).text.startswith(MENU)
         await Arkesel(session="s4").journey(edge, "1", "0712000003", "100", PIN)  # of this one, more is known
-        assert (await AfricasTalking(session="s5").dial(edge)).text == f"09:00 -500.00 Otieno\n{HOME}"
+        assert (await AfricasTalking(session="s5").dial(edge)).text.startswith("Sent KES 100.00 to Achieng.")
+        await Arkesel(session="s7").journey(edge, "0")
+        assert (await AfricasTalking(session="s8").dial(edge)).text.startswith(lately)
         streets.pass_s(600)
-        assert (await Arkesel(session="s6").dial(edge)).text == HOME
+        assert (await Arkesel(session="s6").dial(edge)).text.startswith(MENU)

@@ -25,7 +25,3 @@ def read_number(text: str, home_currency: str) -> tuple[str, str]:
 def language_of(digits: str) -> str:
     """In which a number's country is written to, unless its owner has chosen; "" = no country that we know."""
     return LANGUAGE_OF.get(phones.country_of(digits), "")
-
-
-def national(number: str, currency: str = "KES") -> str:
-    return phones.national(number, currency)

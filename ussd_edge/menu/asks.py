@@ -1,46 +1,14 @@
-"""What the menu wants to know or to have done, and what it shows: the line between the pure menu and the network."""
+"""What the menu wants to know or to have done: the line between the pure menu and the network."""
 
 from __future__ import annotations
 
+from collections.abc import Generator
 from dataclasses import dataclass, field
-from enum import IntEnum
+from typing import TypeVar
 
-from ussd_edge.menu.marks import Input
-from ussd_edge.septets import SCREEN_SEPTETS_MAX, shortened
-
-
-class Kind(IntEnum):
-    """The numbers of kibubu.payments.v1.PaymentKind."""
-
-    SEND_MONEY = 1
-    PAY_TILL = 2
-    PAY_BILL = 3
-    BUY_AIRTIME = 4
-    SEND_TO_UNREGISTERED = 6
-    CASH_IN = 7
-    CASH_OUT = 8
-    AGENT_FLOAT = 9
-    MERCHANT_PAYOUT = 10
-    REDEEM_VOUCHER = 11
-    REVERSAL = 12
-    REFUND = 13
-    REMITTANCE = 14
-    PAY_REQUEST = 15
-
-
-@dataclass(frozen=True, slots=True)
-class Order:
-    """What a person wants to be paid. `original`: the receipt of what is to go back, or its number in the phone's list,
-    or the receipt of the voucher that is to be paid out with its `secret`; then no amount = all of it."""
-
-    kind: Kind
-    payee: str
-    amount_minor: int
-    reference: str = ""
-    original: str = ""
-    secret: str = ""
-    request: int = 0  # the customer's number of a request to pay, which says all the rest
-    to_currency: str = ""  # of money that goes abroad
+from ussd_edge.menu.answers import Answer, Offer
+from ussd_edge.menu.marks import Turn
+from ussd_edge.menu.orders import Order
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +28,7 @@ class AskPay:
     pin: str
     step: int
     screen: int = 0
+    offer: Offer | None = field(default=None, compare=False)  # of that screen, unless it is forgotten
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +39,7 @@ class AskAnswer:
     answer: str
     step: int
     screen: int = 0
+    offer: Offer | None = field(default=None, compare=False)  # of that screen, unless it is forgotten
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +85,7 @@ class AskBalance:
     pin: str
     step: int
     recent: int = 0
+    with_vouchers: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,90 +131,113 @@ class AskBlock:
     step: int
 
 
+@dataclass(frozen=True, slots=True)
+class AskProfile:
+    """Whose phone this is."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskHabits:
+    """Whom this phone pays often."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskIdentity:
+    """What kind of payee a number belongs to."""
+
+    number: str
+
+
+@dataclass(frozen=True, slots=True)
+class AskDispute:
+    """Refuse to give back what this reversal has reserved."""
+
+    receipt: str
+
+
+@dataclass(frozen=True, slots=True)
+class AskForgetBiller:
+    paybill: str
+    reference: str
+
+
+@dataclass(frozen=True, slots=True)
+class AskCheckPin:
+    """A permit for a new PIN, by the old one."""
+
+    pin: str
+    step: int
+
+
+@dataclass(frozen=True, slots=True)
+class AskCheckId:
+    """A permit for a first or forgotten PIN, by the ID number."""
+
+    id_number: str
+    step: int
+
+
+@dataclass(frozen=True, slots=True)
+class AskSetPin:
+    permit: str
+    new_pin: str
+    step: int
+    validate_only: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class AskRegister:
+    """`given`: number, names, kind of ID, ID number and date of birth, as far as they are typed."""
+
+    given: tuple[str, ...]
+    by_agent: bool
+    language: str
+    pin: str
+    step: int
+    validate_only: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class AskCancel:
+    """End the registration or the PIN reset that waits for this phone."""
+
+    step: int
+
+
+@dataclass(frozen=True, slots=True)
+class AskOffer:
+    """What a screen offered. With `keep`: that is its offer, unless it has one already."""
+
+    screen: int
+    about: Order | str
+    keep: Offer | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class AskTurn:
+    """Where an input led, `typed` being the accepted ones and itself. With `keep`: it led there."""
+
+    step: int
+    typed: tuple[str, ...]
+    keep: Turn | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class AskDigest:
+    """A keyed hash of a PIN, good for this session alone."""
+
+    pin: str
+
+
 AskOfList = AskWaiting | AskReturnable | AskStoppable
+AskOfHint = AskProfile | AskHabits | AskIdentity  # the menu does without these where the ledger is slow
 AskOfStop = AskMade | AskLeft | AskStop | AskStoppable | AskStopNumbered
-AskOfRequest = AskWaiting | AskReturnable | AskRefuse | AskForPayment
-Ask = AskAnswer | AskOfStop | AskOfRequest | AskChangePin | AskBlock | AskQuote | AskPay | AskBalance
+AskOfPayment = AskQuote | AskPay | AskAnswer | AskOfStop
+AskOfRequest = AskWaiting | AskRefuse | AskForPayment
+AskOfAccount = AskBalance | AskReturnable | AskDispute | AskHabits | AskIdentity | AskForgetBiller | AskOfRequest
+AskOfCustomer = AskChangePin | AskBlock | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel
+AskOfMemory = AskOffer | AskTurn | AskDigest  # the edge answers these itself
+Ask = AskOfPayment | AskOfAccount | AskOfCustomer | AskProfile | AskOfMemory
 
-
-@dataclass(frozen=True, slots=True)
-class Recent:
-    """A past payment; a negative amount went out."""
-
-    timestamp_ns: int
-    amount_minor: int
-    name: str
-
-
-@dataclass(frozen=True, slots=True)
-class Waiting:
-    """An item of a list that this phone can choose from: a request to pay, or a payment that can be stopped or
-    returned. `is_requested`: the other party has asked for that."""
-
-    number: int
-    name: str
-    amount_minor: int
-    is_requested: bool = False
-    time_ns: int = 0  # when it was paid
-
-
-@dataclass(frozen=True, slots=True)
-class Answer:
-    """`status` is a PaymentStatus name, or UNKNOWN or NOT_APPLIED where there was no answer."""
-
-    status: str
-    payee_name: str = ""
-    fee_minor: int = 0
-    balance_minor: int = 0
-    available_minor: int = 0
-    tries_left: int = 0
-    receipt: str = ""
-    recent: tuple[Recent, ...] = ()
-    amount_minor: int = 0  # where the order names none: what a reversal is of
-    secret: str = ""  # of a voucher
-    waiting: tuple[Waiting, ...] = ()
-    question: int = 0  # with CHALLENGED: what the payer must answer first, a number of kibubu.payments.v1.Question
-    gets_minor: int = 0  # what the receiver abroad gets, in `currency`
-    currency: str = ""
-    rate: str = ""
-    until_ns: int = 0  # when the quote expires
-    time_ns: int = 0  # when it was decided
-    stop_s: int = 0  # of a payment that could be stopped when it was made: how long
-    left_s: int = 0  # ... and how much of that is left
-    limit_minor: int = 0  # refused by a limit of the payer's: which number, 0 = this is not known
-    left_minor: int = 0  # ... and what can still be paid today
-    asked_name: str = ""  # who has the money that is to go back, and is asked first
-
-
-NEW_QUOTE = frozenset(
-    {"quote_has_expired", "quote_malformed", "price_has_changed"}
-)  # nothing was paid: another is shown
-# Whatever is typed for a PIN then, none is compared and nothing is paid: so the screen may stay, with a way back.
-REFUSED_BEFORE_PIN = frozenset({
-    "payee_not_found", "payee_is_no_customer", "payer_is_payee", "payee_closed", "payee_frozen",
-    "amount_outside_tariff", "payee_is_registered", "original_not_found", "original_is_not_reversible",
-    "reversals_exceed_original",
-    "reversal_window_is_over", "payer_is_no_party_of_the_original", "voucher_not_found",
-})  # fmt: skip
-UNKNOWN, NOT_APPLIED = "unknown", "not_applied"
-NOT_MADE = "not_made"
-STOPPABLE = "may_still_be_stopped"  # the money is reserved, and nobody else has it yet
-WAS_STOPPED = "was_stopped"
-MAY_BE_STOPPED = "may_be_stopped"  # the outcome of a screen behind such a payment
-SESSION_LOST = "session_lost"  # this step pays nothing, because it might be a retry
-CHALLENGED = "payment_challenged"  # nothing was paid yet
-
-
-@dataclass(frozen=True, slots=True)
-class Screen:
-    text: str
-    ends: bool
-    outcome: str  # for the metrics: continue, or how it ended
-    path: tuple[Input, ...] = field(default=(), compare=False)  # the inputs that led here, without PINs
-    language: str = ""
-    depth: int = 0  # how many of them would be lost if the session dropped
-
-    @property
-    def fitted(self) -> str:
-        """The text as every phone can show it, within one screen."""
-        return shortened(self.text, SCREEN_SEPTETS_MAX)
+Result = TypeVar("Result")
+Asking = Generator[Ask, Answer, Result]

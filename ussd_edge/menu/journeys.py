@@ -1,30 +1,20 @@
-"""What can be done on the phone: a tree of menus, at its leaves journeys, each a few fields and then the PIN."""
+"""What can be done on the phone: a tree of menus, at its leaves journeys, each a few fields and then the PIN.
+
+An item's key is its place in the tree. People save codes that dial straight through, so items are only ever added at
+the end; which ones are shown, and in which order, is up to menus.py.
+"""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from kibubu_client.amounts import typed_minor
 from kibubu_client.currencies import Currency
-from ussd_edge.menu import abroad, texts
-from ussd_edge.menu.asks import (
-    Ask,
-    AskBalance,
-    AskBlock,
-    AskChangePin,
-    AskForPayment,
-    AskPay,
-    AskRefuse,
-    AskStopNumbered,
-    Kind,
-    Order,
-)
-from ussd_edge.menu.texts import LANGUAGES, N_, Words
-
-Act = AskBlock | AskChangePin | AskForPayment | AskRefuse | AskStopNumbered
-STATEMENT_LINES = 5
-_PHONE = re.compile(r"\+?[0-9]{9,15}", re.ASCII)
+from ussd_edge.menu import abroad, fields, texts
+from ussd_edge.menu.fields import AMOUNT, NUMBER, PIN, Field, payee_of
+from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.texts import N_
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,115 +25,51 @@ class Caller:
     currency: Currency
 
 
-@dataclass(frozen=True, slots=True)
-class Field:
-    """One input to ask for. `shown` returns its pages; only a list has more than one."""
-
-    shown: Callable[[Words], list[str]]
-    accepts: Callable[[str, Currency], bool]
-    complaint: str
-    is_secret: bool = False  # what was typed is never kept
+MakeOrder = Callable[[Sequence[str], Caller], Order]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Journey:
-    """After the fields comes `last`, a PIN or a yes, with `confirm` above it. `order` makes what is to be paid out of
-    the fields and who calls; `act` what else is to be done, out of the fields, the last input and its
-    place, and `done` says that it is. Neither = a balance check, with so many of the last payments as `recent`
-    says."""
+    """After the fields comes `last`, mostly the PIN. `order` makes a payment of the fields; what the other journeys do
+    is in services.py."""
 
     item: str
-    fields: tuple[Field, ...]
-    order: Callable[[Sequence[str], Caller], Order] | None = None
-    recent: int = 0
-    act: Callable[[Sequence[str], str, int, Caller], Act] | None = None
-    last: Field | None = None
-    confirm: str = ""  # shown above a yes
-    done: str = ""
+    fields: tuple[Field, ...] = ()
+    order: MakeOrder | None = None
+    last: Field = PIN
+    needs_account: bool = True
 
 
-@dataclass(frozen=True, slots=True)
-class LanguageChoice:
-    item: str
-
-
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Menu:
     """`title` heads its page, `item` is its line in the menu above."""
 
     item: str
     title: str
-    items: tuple[Menu | Journey | LanguageChoice, ...]
-
-    def pages(self, words: Words) -> list[str]:
-        return words.menu(self.title, tuple(one.item for one in self.items), is_home=not self.item)
-
-    def field(self) -> Field:
-        return Field(self.pages, self.has, texts.NOT_A_CHOICE)
-
-    def has(self, text: str, _: Currency) -> bool:
-        return text in _NUMBERS[: len(self.items)]
-
-    def chosen(self, text: str) -> Menu | Journey | LanguageChoice:
-        return self.items[int(text) - 1]
+    items: tuple[Menu | Journey, ...]
 
 
-_NUMBERS = tuple(str(number) for number in range(1, 21))  # no digit of another script, no zero in front
-
-
-def _plain(number: str) -> str:
-    """A phone number without what people, and their lists of contacts, put between the digits."""
-    return re.sub(r"[ ().-]", "", number)
-
-
-def _prompt(prompt: str) -> Callable[[Words], list[str]]:
-    return lambda words: [words.prompt(prompt)]
-
-
-def _matches(pattern: str) -> Callable[[str, Currency], bool]:
-    compiled = re.compile(pattern, re.ASCII)
-    return lambda text, _: compiled.fullmatch(text) is not None
-
-
-_NUMBER = Field(_prompt(texts.NUMBER), lambda text, _: bool(_PHONE.fullmatch(_plain(text))), texts.NOT_A_NUMBER)
-_NUMBER_ABROAD = Field(
-    _prompt(texts.NUMBER_ABROAD),
-    lambda text, home: bool(abroad.read_number(text, home.letters)[0]),
-    texts.NOT_A_NUMBER_ABROAD,
-)
-_TILL = Field(_prompt(texts.TILL), _matches(r"[0-9]{5,7}"), texts.NOT_A_TILL)
-_PAYBILL = Field(_prompt(texts.PAYBILL), _matches(r"[0-9]{5,7}"), texts.NOT_A_PAYBILL)
-_AGENT_NUMBER = Field(_prompt(texts.AGENT_NUMBER), _matches(r"[0-9]{4,7}"), texts.NOT_AN_AGENT)
-_REFERENCE = Field(_prompt(texts.REFERENCE), _matches(r"[0-9A-Za-z #/._-]{1,20}"), texts.NOT_A_REFERENCE)
-_RECEIPT = Field(_prompt(texts.RECEIPT), _matches(r"[0-9A-Za-z]{10}"), texts.NOT_A_RECEIPT)
-_SECRET = Field(_prompt(texts.SECRET), _matches(r"[0-9]{6}"), texts.NOT_A_SECRET)
-_AMOUNT_FIELD = Field(_prompt(texts.AMOUNT), lambda text, currency: currency.minor_of(text) > 0, texts.NOT_AN_AMOUNT)
-LANGUAGE = Field(lambda words: words.languages, _matches(rf"[1-{len(LANGUAGES)}]"), texts.NOT_A_CHOICE)
-PIN = Field(_prompt(texts.PIN), _matches(r"[0-9]{4}"), texts.NOT_A_PIN, is_secret=True)
-NEW_PIN = Field(_prompt(texts.NEW_PIN), _matches(r"[0-9]{4}([0-9]{4})\1"), texts.NOT_A_NEW_PIN, is_secret=True)
-
-
-REQUEST = Field(_prompt(texts.REQUEST), _matches(r"[1-9][0-9]{0,4}"), texts.NOT_A_REQUEST)
-RETURN = Field(_prompt(texts.RECEIPT), _matches(r"[1-9][0-9]{2}|[0-9A-Za-z]{10}"), texts.NOT_A_RETURN)
-STOP = Field(_prompt(texts.STOP_NUMBER), _matches(r"[1-9][0-9]{2}"), texts.NOT_A_STOP)
-YES = Field(_prompt(texts.YES), _matches(r"1"), texts.NOT_A_CHOICE)
-
-
-def _payee_and_amount(kind: Kind) -> Callable[[Sequence[str], Caller], Order]:
-    return lambda given, who: Order(kind, _plain(given[0]).lstrip("+"), who.currency.minor_of(given[1]))
+def _payee_and_amount(kind: Kind) -> MakeOrder:
+    return lambda given, who: Order(kind, payee_of(given[0], who.currency), typed_minor(given[1], who.currency))
 
 
 def _abroad(given: Sequence[str], who: Caller) -> Order:
     digits, currency = abroad.read_number(given[0], who.currency.letters)
-    return Order(Kind.REMITTANCE, digits, who.currency.minor_of(given[1]), to_currency=currency)
+    return Order(Kind.REMITTANCE, digits, typed_minor(given[1], who.currency), to_currency=currency)
+
+
+def _voucher(given: Sequence[str], who: Caller) -> Order:
+    """Only agents at home pay vouchers out."""
+    is_abroad = fields.NUMBER_ABROAD.accepts(given[0], who.currency)
+    return (_abroad if is_abroad else _payee_and_amount(Kind.SEND_TO_UNREGISTERED))(given, who)
 
 
 def _bill(given: Sequence[str], who: Caller) -> Order:
-    return Order(Kind.PAY_BILL, given[0], who.currency.minor_of(given[2]), given[1])
+    return Order(Kind.PAY_BILL, payee_of(given[0], who.currency), typed_minor(given[2], who.currency), given[1])
 
 
 def _own_airtime(given: Sequence[str], who: Caller) -> Order:
-    return Order(Kind.BUY_AIRTIME, who.number, who.currency.minor_of(given[0]))
+    return Order(Kind.BUY_AIRTIME, who.number, typed_minor(given[0], who.currency))
 
 
 def _reversal(given: Sequence[str], _: Caller) -> Order:
@@ -154,115 +80,77 @@ def _request(given: Sequence[str], _: Caller) -> Order:
     return Order(Kind.PAY_REQUEST, "", 0, request=int(given[0]))
 
 
-def _refusal(given: Sequence[str], _: str, __: int, ___: Caller) -> AskRefuse:
-    return AskRefuse(int(given[0]))
-
-
-def _stop(_: Sequence[str], typed: str, __: int, ___: Caller) -> AskStopNumbered:
-    return AskStopNumbered(int(typed))
-
-
-def _new_pin(_: Sequence[str], typed: str, step: int, __: Caller) -> AskChangePin:
-    return AskChangePin(typed[:4], typed[4:8], step)
-
-
-def _block(given: Sequence[str], typed: str, step: int, _: Caller) -> AskBlock:
-    return AskBlock(_plain(given[0]).lstrip("+"), typed, step)
-
-
-def _payment_request(given: Sequence[str], typed: str, step: int, who: Caller) -> AskForPayment:
-    return AskForPayment(typed, _plain(given[0]).lstrip("+"), who.currency.minor_of(given[1]), step)
-
-
 def _redemption(given: Sequence[str], _: Caller) -> Order:
     return Order(Kind.REDEEM_VOUCHER, "", 0, original=given[0].upper(), secret=given[1])
 
 
 def _refund(given: Sequence[str], who: Caller) -> Order:
-    return Order(Kind.REFUND, "", who.currency.minor_of(given[1]), original=given[0].upper())
+    return Order(Kind.REFUND, "", typed_minor(given[1], who.currency), original=given[0].upper())
 
 
-RETURN_A_PAYMENT = Journey(N_("Return a payment"), (RETURN,), _reversal)
-PAY_A_REQUEST = Journey(N_("Pay a request"), (REQUEST,), _request)
-_AIRTIME = Menu(
-    N_("Buy airtime"),
-    N_("Airtime for"),
-    (
-        Journey(N_("My number"), (_AMOUNT_FIELD,), _own_airtime),
-        Journey(N_("Other number"), (_NUMBER, _AMOUNT_FIELD), _payee_and_amount(Kind.BUY_AIRTIME)),
-    ),
-)
-_ACCOUNT = Menu(
-    N_("My account"),
-    N_("My account"),
-    (
-        Journey(N_("Last payments"), (), recent=STATEMENT_LINES),
-        RETURN_A_PAYMENT,
-        PAY_A_REQUEST,
-        Journey(
-            N_("Refuse a request"),
-            (REQUEST,),
-            act=_refusal,
-            last=YES,
-            confirm=N_("Refuse request {given[0]}?"),
-            done=N_("The request is refused. Nothing was paid."),
-        ),
-        Journey(N_("Change PIN"), (), act=_new_pin, last=NEW_PIN, done=N_("Your PIN is changed.")),
-        Journey(
-            N_("Block an account"),
-            (_NUMBER,),
-            act=_block,
-            done=N_("The account is blocked. Nothing can be paid from it."),
-        ),
-        Journey(N_("Stop a payment"), (), act=_stop, last=STOP),
-    ),
-)
-_AGENT = Menu(
-    N_("Agent"),
-    N_("Agent services"),
-    (
-        Journey(N_("Deposit cash"), (_NUMBER, _AMOUNT_FIELD), _payee_and_amount(Kind.CASH_IN)),
-        Journey(N_("Float to agent"), (_AGENT_NUMBER, _AMOUNT_FIELD), _payee_and_amount(Kind.AGENT_FLOAT)),
-        Journey(N_("Pay out a voucher"), (_RECEIPT, _SECRET), _redemption),
-    ),
-)
-_BUSINESS = Menu(
-    N_("Business"),
-    N_("Business services"),
-    (
-        Journey(N_("Pay a customer"), (_NUMBER, _AMOUNT_FIELD), _payee_and_amount(Kind.MERCHANT_PAYOUT)),
-        Journey(N_("Refund a payment"), (_RECEIPT, _AMOUNT_FIELD), _refund),
-        Journey(
-            N_("Ask for payment"),
-            (_NUMBER, _AMOUNT_FIELD),
-            act=_payment_request,
-            confirm=N_("Ask {given[0]} for {currency} {given[1]}?"),
-            done=N_("The customer was asked to pay."),
-        ),
-    ),
-)
-HOME = Menu(
-    "",
-    "Kibubu",
-    (
-        Journey(N_("Send money"), (_NUMBER, _AMOUNT_FIELD), _payee_and_amount(Kind.SEND_MONEY)),
-        Journey(N_("Pay till"), (_TILL, _AMOUNT_FIELD), _payee_and_amount(Kind.PAY_TILL)),
-        Journey(N_("Pay bill"), (_PAYBILL, _REFERENCE, _AMOUNT_FIELD), _bill),
-        _AIRTIME,
-        Journey(N_("Check balance"), ()),
-        LanguageChoice(N_("Language")),
-        Journey(N_("Withdraw cash"), (_AGENT_NUMBER, _AMOUNT_FIELD), _payee_and_amount(Kind.CASH_OUT)),
-        Journey(N_("Send a voucher"), (_NUMBER, _AMOUNT_FIELD), _payee_and_amount(Kind.SEND_TO_UNREGISTERED)),
-        _ACCOUNT,
-        _AGENT,
-        _BUSINESS,
-        Journey(N_("Send abroad"), (_NUMBER_ABROAD, _AMOUNT_FIELD), _abroad),
-    ),
-)
+_IDENTITY = (fields.NAMES, fields.ID_KIND, fields.ID_NUMBER, fields.BIRTH_DATE)
+
+SEND = Journey(N_("Send money"), (fields.PAYEE, AMOUNT), _payee_and_amount(Kind.SEND_MONEY))
+PAY_TILL = Journey(N_("Pay till"), (fields.TILL, AMOUNT), _payee_and_amount(Kind.PAY_TILL))
+PAY_BILL = Journey(N_("Pay bill"), (fields.PAYBILL, fields.REFERENCE, AMOUNT), _bill)
+OTHER_AIRTIME = Journey(N_("Other number"), (NUMBER, AMOUNT), _payee_and_amount(Kind.BUY_AIRTIME))
+BALANCE = Journey(N_("Check balance"))
+LANGUAGE = Journey(N_("Language"), last=fields.LANGUAGE, needs_account=False)
+WITHDRAW = Journey(N_("Withdraw cash"), (fields.AGENT, AMOUNT), _payee_and_amount(Kind.CASH_OUT))
+SEND_VOUCHER = Journey(N_("Send a voucher"), (NUMBER, AMOUNT), _voucher)
+SEND_ABROAD = Journey(N_("Send abroad"), (fields.NUMBER_ABROAD, AMOUNT), _abroad)
+PAY_AGAIN = Journey(N_("Pay again"), (fields.LAST_PAYMENT,))
+HELP = Journey(N_("Help"), last=fields.CHOICE, needs_account=False)
+OPEN_ACCOUNT = Journey(N_("Open an account"), _IDENTITY, last=fields.YES, needs_account=False)
+NOT_ME = Journey(N_("Not me: cancel"), last=fields.YES, needs_account=False)
+
+STATEMENT = Journey(N_("Last payments"))
+RETURN_A_PAYMENT = Journey(N_("Sent by mistake?"), (fields.RETURN,), _reversal)
+PAY_A_REQUEST = Journey(N_("Pay a request"), (fields.REQUEST,), _request)
+REFUSE_A_REQUEST = Journey(N_("Refuse a request"), (fields.REQUEST,), last=fields.YES)
+CHANGE_PIN = Journey(N_("Change PIN"), last=fields.OLD_PIN)
+LOCK = Journey(N_("Phone stolen? Lock"), (fields.LOST_NUMBER,), last=fields.LOST_PIN, needs_account=False)
+STOP_A_PAYMENT = Journey(N_("Stop a payment"), last=fields.STOP)
+PIN_FORGOTTEN = Journey(N_("PIN forgotten"), last=fields.OWN_ID_NUMBER)
+VOUCHER_SECRET = Journey(N_("Voucher secret"))
+FORGET_BILLER = Journey(N_("Remove a saved bill"), (fields.SAVED_BILLER,), last=fields.YES)
+
+DEPOSIT = Journey(N_("Deposit cash"), (NUMBER, AMOUNT), _payee_and_amount(Kind.CASH_IN))
+SEND_FLOAT = Journey(N_("Float to agent"), (fields.AGENT, AMOUNT), _payee_and_amount(Kind.AGENT_FLOAT))
+PAY_OUT_VOUCHER = Journey(N_("Pay out a voucher"), (fields.RECEIPT, fields.SECRET), _redemption)
+REGISTER = Journey(N_("Register a customer"), (NUMBER, *_IDENTITY))
+
+PAY_A_CUSTOMER = Journey(N_("Pay a customer"), (NUMBER, AMOUNT), _payee_and_amount(Kind.MERCHANT_PAYOUT))
+REFUND = Journey(N_("Refund a payment"), (fields.RECEIPT, AMOUNT), _refund)
+ASK_FOR_PAYMENT = Journey(N_("Ask for payment"), (NUMBER, AMOUNT))
+
+AIRTIME = Menu(N_("Buy airtime"), N_("Airtime for"), (Journey(N_("My number"), (AMOUNT,), _own_airtime), OTHER_AIRTIME))
+ACCOUNT = Menu(N_("My account"), N_("My account"), (
+    STATEMENT, RETURN_A_PAYMENT, PAY_A_REQUEST, REFUSE_A_REQUEST, CHANGE_PIN, LOCK, STOP_A_PAYMENT, PIN_FORGOTTEN,
+    VOUCHER_SECRET, FORGET_BILLER,
+))  # fmt: skip
+AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER))
+BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT))
+HOME = Menu("", texts.BRAND, (
+    SEND, PAY_TILL, PAY_BILL, AIRTIME, BALANCE, LANGUAGE, WITHDRAW, SEND_VOUCHER, ACCOUNT, AGENT, BUSINESS, SEND_ABROAD,
+    PAY_AGAIN, LOCK, HELP, OPEN_ACCOUNT, NOT_ME,
+))  # fmt: skip
+OF_KIND = {
+    Kind.SEND_MONEY: SEND, Kind.PAY_TILL: PAY_TILL, Kind.PAY_BILL: PAY_BILL, Kind.BUY_AIRTIME: OTHER_AIRTIME,
+    Kind.CASH_OUT: WITHDRAW,
+}  # fmt: skip
+
+# The main menu's keys that an operator's numbering moves: what is typed -> the place in the tree. 9 stays "My account"
+# in each, because SMS name codes that begin with it.
+NUMBERINGS: Mapping[str, Mapping[str, str]] = {
+    "classic": {},
+    "withdraw_second": {"2": "7", "3": "4", "4": "2", "5": "3", "6": "5", "7": "9", "8": "6", "18": "8"},
+}
+_KEYS = tuple(str(number) for number in range(1, 21))  # no digit of another script, no zero in front
 
 
 def path_to(journey: Journey, menu: Menu = HOME) -> tuple[str, ...]:
-    """What to type from the main menu on."""
+    """Its place in the tree."""
     for number, item in enumerate(menu.items, 1):
         below = path_to(journey, item) if isinstance(item, Menu) else ()
         if item is journey or below:
@@ -272,42 +160,37 @@ def path_to(journey: Journey, menu: Menu = HOME) -> tuple[str, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where accepted inputs lead: what is asked next and, once only the PIN is missing, what it is for."""
+    """Where accepted inputs lead: a menu or a journey, that journey's fields so far, and what is asked next."""
 
-    field: Field
-    journey: Journey | None = None
-    given: tuple[str, ...] = ()  # the journey's fields
+    node: Menu | Journey
+    field: Field = fields.CHOICE
+    given: tuple[str, ...] = ()
+    is_last: bool = False  # the next input does what the journey is for
+
+    def read(self, text: str, currency: Currency, numbering: str) -> str | None:
+        """The input as it is accepted here; None = it is not."""
+        if isinstance(self.node, Journey):
+            return text if self.field.accepts(text, currency) else None
+        key = NUMBERINGS[numbering].get(text, text) if self.node is HOME else text
+        return key if key in _KEYS[: len(self.node.items)] else None
 
     @property
-    def recent(self) -> int:
-        return self.journey.recent if self.journey is not None else 0
-
-    def ask(self, who: Caller, typed: str, step: int) -> Ask:
-        """What the last input asks for."""
-        if self.journey is None:
-            raise RuntimeError("no journey was chosen yet")
-        if self.journey.act is not None:
-            return self.journey.act(self.given, typed, step, who)
-        order = self.order(who)
-        return AskBalance(typed, step, self.recent) if order is None else AskPay(order, typed, step)
+    def asked(self) -> tuple[Field, ...]:
+        return self.node.fields if isinstance(self.node, Journey) else ()
 
     def order(self, who: Caller) -> Order | None:
         """None = nothing to pay, or not all of it is known yet."""
-        if not self.field.is_secret or self.journey is None or self.journey.order is None:
-            return None
-        return self.journey.order(self.given, who)
+        make = self.node.order if self.is_last and isinstance(self.node, Journey) else None
+        return make(self.given, who) if make else None
 
 
 def place_of(accepted: Sequence[str]) -> Place:
-    node: Menu | Journey | LanguageChoice = HOME
-    for at, text in enumerate(accepted):
-        if not isinstance(node, Menu):
-            break
-        node = node.chosen(text)
-        depth = at + 1
-    if isinstance(node, Menu):
-        return Place(node.field())
-    if isinstance(node, LanguageChoice):
-        return Place(LANGUAGE)
+    node: Menu | Journey = HOME
+    depth = 0
+    while isinstance(node, Menu):
+        if depth == len(accepted):
+            return Place(node)
+        node, depth = node.items[int(accepted[depth]) - 1], depth + 1
     given = tuple(accepted[depth:])
-    return Place(node.fields[len(given)] if len(given) < len(node.fields) else node.last or PIN, node, given)
+    is_last = len(given) >= len(node.fields)
+    return Place(node, node.last if is_last else node.fields[len(given)], given, is_last)

@@ -1,41 +1,144 @@
-"""Screens that list what this phone can choose from, and ask for a number of the list."""
+"""Screens that list what this phone can choose from.
+
+Requests and stoppable payments carry numbers of the ledger's. All other lists count from 1, so what their keys stand
+for is kept before they are shown.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Generator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from ussd_edge.menu import texts
-from ussd_edge.menu.asks import Answer, Ask, AskReturnable, AskStoppable, AskWaiting, Screen
-from ussd_edge.menu.journeys import REQUEST, RETURN, STOP, Field
-from ussd_edge.menu.texts import Words
+from ussd_edge.menu import fields, journeys, menus, texts
+from ussd_edge.menu.answers import NOT_APPLIED, Answer, Offer
+from ussd_edge.menu.asks import Ask, AskHabits, Asking, AskOffer, AskProfile, AskReturnable, AskStoppable, AskWaiting
+from ussd_edge.menu.fields import Field
+from ussd_edge.menu.orders import Kind
+from ussd_edge.menu.paging import View
+from ussd_edge.menu.registering import id_kind_name
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.walk import Walk, last_view
+from ussd_edge.septets import to_gsm
+
+LISTED_NAME_SEPTETS_MAX = 14
+_KEYS = tuple(str(number) for number in range(1, 11))
+Choices = Iterator[tuple[str, tuple[str, ...]]]  # each line, and the accepted inputs that it stands for
 
 
 @dataclass(frozen=True, slots=True)
-class Listing:
+class _Listing:
     ask: Ask
-    title: str
-    question: str
-    none: str  # said where there is nothing to choose from; "" = then something else can be typed
+    choices: Callable[[Walk, Answer], Choices] | None  # None = by the ledger's numbers
+    title: str = ""  # without one the list is only a short cut, and the field does without it
+    prompt: str = ""  # instead of the field's
+    none: str = ""  # said where there is nothing to choose from; "" = then something else can be typed
 
 
-LISTINGS: Mapping[Field, Listing] = {
-    REQUEST: Listing(AskWaiting(), texts.REQUESTS, texts.REQUEST, texts.NO_REQUESTS),
-    STOP: Listing(AskStoppable(), texts.STOPPABLES, texts.STOP_NUMBER, texts.NOTHING_TO_STOP),
-    RETURN: Listing(AskReturnable(), texts.RETURNABLES, texts.RETURN_NUMBER, ""),
+def _payees(at: Walk, answer: Answer) -> Choices:
+    for one in answer.habits.tills if at.place.field is fields.TILL else answer.habits.payees:
+        payee = one.order.payee
+        yield at.words.name_and_number(one.name, payee, LISTED_NAME_SEPTETS_MAX), (*at.accepted, payee)
+
+
+def _billers(at: Walk, answer: Answer) -> Choices:
+    for one in answer.habits.billers:
+        paybill, reference = one.order.payee, one.order.reference
+        given = (paybill, reference) if at.place.field is fields.PAYBILL else (f"{paybill} {reference}",)
+        yield f"{_name(at, one.name, paybill)} {to_gsm(reference)}", (*at.accepted, *given)
+
+
+def _last_payment(at: Walk, answer: Answer) -> Choices:
+    if (last := answer.habits.last) is not None:
+        order, amount = last.order, at.words.currency.plain(last.order.amount_minor)
+        journey = journeys.OF_KIND[order.kind]
+        given = (order.payee, order.reference, amount) if order.kind is Kind.PAY_BILL else (order.payee, amount)
+        what = at.words((journeys.AIRTIME if order.kind is Kind.BUY_AIRTIME else journey).item)
+        yield f"{what}: {amount} {_name(at, last.name, order.payee)}", (*journeys.path_to(journey), *given)
+
+
+def _returnable(at: Walk, answer: Answer) -> Choices:
+    for one in answer.waiting:
+        amount, name = at.words.currency.plain(one.amount_minor), _name(at, one.name, one.other_number)
+        line = f"{amount} {name} {at.words.day(one.time_ns)}"
+        if one.is_requested:
+            line = at.words.say(N_("{name} asks {amount} back"), name=name, amount=amount)
+        yield line, (*at.accepted, one.receipt or str(one.number))
+
+
+def _id_kinds(at: Walk, answer: Answer) -> Choices:
+    for kind in answer.profile.id_kinds:
+        yield id_kind_name(at.words, kind), (*at.accepted, kind)
+
+
+LISTED: Mapping[Field, _Listing] = {
+    fields.PAYEE: _Listing(AskHabits(), _payees),
+    fields.TILL: _Listing(AskHabits(), _payees),
+    fields.PAYBILL: _Listing(AskHabits(), _billers),
+    fields.SAVED_BILLER: _Listing(AskHabits(), _billers, journeys.FORGET_BILLER.item, none=N_("No bill is saved.")),
+    fields.LAST_PAYMENT: _Listing(
+        AskHabits(), _last_payment, journeys.PAY_AGAIN.item, none=N_("There is no payment to repeat.")
+    ),
+    fields.ID_KIND: _Listing(AskProfile(), _id_kinds, N_("Which ID?"), none=texts.BUSY_READING),
+    fields.RETURN: _Listing(AskReturnable(), _returnable, N_("Which payment?"), N_("Enter its number, or a receipt")),
+    fields.REQUEST: _Listing(AskWaiting(), None, N_("You are asked to pay"), none=N_("Nobody has asked you to pay.")),
+    fields.STOP: _Listing(
+        AskStoppable(), None, N_("You can still stop"), none=N_("There is no payment that can still be stopped.")
+    ),
 }
 
 
-def listed(field: Field, page: int, complaint: str, words: Words) -> Generator[Ask, Answer, Screen]:
-    listing = LISTINGS[field]
+def is_key(field: Field, text: str) -> bool:
+    return text in _KEYS and field in LISTED and LISTED[field].choices is not None
+
+
+def choose(at: Walk, key: str) -> Asking[None]:
+    offer = yield from at.recall(_about(at))
+    if offer is None:
+        at.follow(at.lost())
+    elif key in offer.choices:
+        at.has_turned = True
+        at.go(offer.choices[key])
+    else:
+        at.reject(at.place.field.complaint)
+
+
+def view(at: Walk) -> Asking[View]:
+    words, field = at.words, at.place.field
+    listing = LISTED[field]
     answer = yield listing.ask
-    if answer.status != "ok":  # no answer must not look like an empty list
-        return Screen(words(texts.BUSY_READING), ends=True, outcome=answer.status)
-    if not answer.waiting and listing.none:
-        return Screen(words(listing.none), ends=True, outcome="ok")
-    shown = words.requests(answer.waiting, listing.title, listing.question, field.complaint)
-    if not answer.waiting:
-        shown = field.shown(words)
-    if page >= len(shown):
-        complaint = words.complaint(field.complaint)
-    return Screen(complaint + shown[min(page, len(shown) - 1)], ends=False, outcome="continue")
+    if listing.title and answer.status != "ok":  # no answer must not look like an empty list
+        return last_view(words(texts.BUSY_READING), answer.status)
+    text = (yield from _kept(at, listing.choices(at, answer))) if listing.choices else _numbered(at, answer)
+    if text:
+        return at.view(words.say(listing.title), text, prompt=words.say(listing.prompt or field.prompt))
+    if answer.status == "ok" and (barred := (yield from menus.barred(at))) is not None:
+        return barred
+    if text is None and field is fields.RETURN and answer.waiting:  # the ledger's own numbers need no store
+        return at.view(words(listing.title), _numbered(at, answer), prompt=words(listing.prompt))
+    if not listing.none:
+        return at.asking(field, at.notice)
+    return last_view(words(texts.BUSY_READING), NOT_APPLIED) if text is None else last_view(words(listing.none), "ok")
+
+
+def _kept(at: Walk, choices: Choices) -> Asking[str | None]:
+    """The lines that this screen showed first. None = the store is down, and no key may be offered."""
+    keyed = dict(zip(_KEYS, choices, strict=False))
+    text = "\n".join(f"{key} {line}" for key, (line, _) in keyed.items())
+    offer = Offer(text, {key: accepted for key, (_, accepted) in keyed.items()})
+    kept = (yield AskOffer(at.screen, _about(at), offer)).offer
+    return None if kept is None else kept.text
+
+
+def _numbered(at: Walk, answer: Answer) -> str:
+    return "\n".join(
+        f"{one.number}: {at.words.currency.plain(one.amount_minor)} {_name(at, one.name, one.other_number)}".rstrip()
+        for one in answer.waiting
+    )
+
+
+def _name(at: Walk, name: str, number: str) -> str:
+    return at.words.name(name, number, LISTED_NAME_SEPTETS_MAX)
+
+
+def _about(at: Walk) -> str:
+    return " ".join(("list", *at.accepted))

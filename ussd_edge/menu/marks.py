@@ -33,7 +33,20 @@ class Stoppable:
     stop_s: int
 
 
-Mark = WrongPin | StaleQuote | Challenged | Stoppable
+@dataclass(frozen=True, slots=True)
+class Turn:
+    """The ledger's answer to an input moved the session to `accepted`, with `text` above the next screen; or, with an
+    `outcome`, ended it with that text."""
+
+    text: str = ""
+    accepted: tuple[str, ...] = ()
+    permit: str = ""  # a new PIN is chosen first; the ledger takes it with this
+    digest: str = ""  # a keyed hash of the PIN just typed, by which it is known when it is typed again
+    outcome: str = ""
+    told: str = ""  # whether money moved, for the next dial: the last screen may never arrive
+
+
+Mark = WrongPin | StaleQuote | Challenged | Stoppable | Turn
 Input = str | Mark
 
 

@@ -1,33 +1,90 @@
-"""Lists that are longer than a screen: as many lines as fit, then `98` for more. The numbers of the choices go on from
-page to page, so a choice is the same on each."""
+"""Fits what is to be said to a gateway's screens: as much as there is room for, then `98` for more. Nothing is cut, and
+a key means the same on every page."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
 
+from ussd_edge.menu.marks import Input
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length, shortened
 
 NEXT = "98"
-LINE_SEPTETS_MAX = 40
+_UNBROKEN_SEPTETS_MAX = 60  # the lines of a list are shorter, and stay whole
+# Where a longer line may break, best first: behind a sentence, then between words.
+_BREAKS = (re.compile(r"(?<=[.?:]) "), re.compile(r"(?<![A-Z]{3}) "), re.compile(" "))
 
 
-def pages(title: str, lines: Sequence[str], more: str, footer: str, *, reserve: int = 0) -> list[str]:
-    """GSM texts of at most one screen, less `reserve` septets for a complaint above; always at least one. The title and
-    the footer stand on each; too long a line is cut."""
-    cut = [shortened(line, LINE_SEPTETS_MAX) for line in lines]
-    room = SCREEN_SEPTETS_MAX - reserve - length(title + footer)
-    more_line = f"\n{NEXT} {more}"
-    found: list[str] = []
-    taken = 0
-    while not found or taken < len(cut):
-        body = "".join(f"\n{line}" for line in cut[taken:])
-        if length(body) <= room:
-            return [*found, f"{title}{body}{footer}"]
-        body = ""
-        while length(f"{body}\n{cut[taken]}{more_line}") <= room:
-            body += f"\n{cut[taken]}"
-            taken += 1
-        if not body:
-            raise ValueError("title and footer leave no room for a line")
-        found.append(f"{title}{body}{more_line}{footer}")
-    return found
+@dataclass(frozen=True, slots=True)
+class View:
+    """All that a step has to say, in GSM text. `prompt` and `keys` stand on each page."""
+
+    lines: tuple[str, ...]
+    keys: tuple[str, ...] = ()
+    prompt: str = ""
+    outcome: str = "continue"
+    ends: bool = False
+    takes_next: bool = False  # 98 is an answer here, an amount for one, so it cannot turn a page
+
+
+@dataclass(frozen=True, slots=True)
+class Screen:
+    text: str
+    ends: bool
+    outcome: str  # for the metrics: continue, or how it ended
+    path: tuple[Input, ...] = field(default=(), compare=False)  # the inputs that led here, without PINs
+    language: str = ""
+    depth: int = 0  # how many of them would be lost if the session dropped
+    told: str = ""  # whether money moved, for the next dial
+
+    @property
+    def fitted(self) -> str:
+        """The text as every phone can show it, within one screen."""
+        return shortened(self.text, SCREEN_SEPTETS_MAX)
+
+
+def pages(view: View, more: str, septets_max: int) -> list[str]:
+    """At least one. The way home goes unsaid where that spares a page."""
+    lines = [line for text in view.lines for line in text.split("\n") if line]
+    prompt = [view.prompt] if view.prompt else []
+    for keys in (view.keys, view.keys[:1]):
+        whole = "\n".join([*lines, *prompt, *keys])
+        if length(whole) <= septets_max:
+            return [whole]
+    if view.takes_next:
+        return [_last_sentences("\n".join([*lines, *prompt]), septets_max)]
+    footer, more_line = "".join(f"\n{line}" for line in (*prompt, *view.keys)), f"\n{NEXT} {more}"
+    *first, last = _filled(lines, septets_max - length(footer), length(more_line))
+    return [*(body + more_line + footer for body in first), last + footer]
+
+
+def _filled(lines: list[str], room: int, more_septets: int) -> Iterator[str]:
+    """The pages' bodies; all but the last leave `more_septets` free."""
+    pieces = [piece for line in lines for piece in _pieces("\n", line, room - more_septets)]
+    sizes = [length(piece) for piece in pieces]
+    start, used, left = 0, -1, sum(sizes)  # a page's first separator is not shown
+    for at, size in enumerate(sizes):
+        if used + left > room and used + size > room - more_septets:
+            yield "".join(pieces[start:at])[1:]
+            start, used = at, -1
+        used, left = used + size, left - size
+    yield "".join(pieces[start:])[1:]
+
+
+def _pieces(separator: str, text: str, room: int, level: int = 0) -> Iterator[str]:
+    """Parts that each fit a page, with the separator that stands before them."""
+    if length(text) <= (room if level else min(room, _UNBROKEN_SEPTETS_MAX)):
+        yield separator + text
+    elif level == len(_BREAKS):
+        raise ValueError("prompt and keys leave no room for a word")
+    else:
+        for at, part in enumerate(_BREAKS[level].split(text)):
+            yield from _pieces(" " if at else separator, part, room, level + 1)
+
+
+def _last_sentences(text: str, septets_max: int) -> str:
+    """A refusal gives its reason first, then what is possible, then the prompt: the reason can be spared best."""
+    while length(text) > septets_max and (found := re.search(r"[.?][ \n]", text)):
+        text = text[found.end() :]
+    return shortened(text, septets_max)

@@ -6,7 +6,8 @@ from __future__ import annotations
 import re
 
 from ussd_edge.menu import texts
-from ussd_edge.menu.texts import N_, Words
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.words import Words
 
 CHECK_IT = "9"
 _STRANGER = N_('Did a stranger, or somebody from "customer care", tell you to pay this?')
@@ -26,7 +27,7 @@ def accepts(question: int, text: str) -> bool:
 
 
 def complaint(question: int) -> str:
-    return texts.NOT_A_CHOICE if _is_yes_or_no(question) else texts.NOT_THREE_DIGITS
+    return texts.NOT_A_CHOICE if _is_yes_or_no(question) else N_("Type 3 digits.")
 
 
 def shown(question: int, words: Words) -> str:

@@ -1,120 +1,111 @@
-"""The first screen after a dropped session. If it dropped at a PIN, that payment is looked up in the ledger, so that
-nobody pays a second time unawares."""
+"""The first screen after a dropped session: the main menu with its usual keys, and above it whether money moved. Going
+on, looking again or stopping is one line more."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import takewhile
 
-from ussd_edge.limits import RESUME_S_MAX, UNSURE_S_MAX
-from ussd_edge.menu import texts
-from ussd_edge.menu.asks import (
-    CHALLENGED,
-    NOT_APPLIED,
-    NOT_MADE,
-    STOPPABLE,
-    UNKNOWN,
-    Answer,
-    Ask,
-    AskLeft,
-    AskQuote,
-    AskReturnable,
-    Kind,
-    Order,
-    Screen,
-)
-from ussd_edge.menu.marks import Challenged, Input, Mark, Stoppable, WrongPin
-from ussd_edge.menu.session import HOME, left_order
-from ussd_edge.menu.texts import Words
-from ussd_edge.septets import SCREEN_SEPTETS_MAX, length, shortened
+from ussd_edge.limits import INPUTS_MAX, RESUME_S_MAX, UNSURE_S_MAX
+from ussd_edge.menu import journeys, menus, paying, payment_texts, quoting, texts
+from ussd_edge.menu.answers import CHALLENGED, NOT_APPLIED, NOT_MADE, STOPPABLE, UNKNOWN, Answer
+from ussd_edge.menu.asks import Asking, AskLeft, AskQuote, AskReturnable
+from ussd_edge.menu.marks import Challenged, Input, Mark, Stoppable, WrongPin, text_of
+from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.paging import NEXT, Screen
+from ussd_edge.menu.session import converse, fold, screen_of
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.walk import GO_ON, Phone, Walk
+from ussd_edge.menu.words import Words
 
-GO_ON, START_AGAIN = "1", ("2", HOME)
+STILL_NOT_KNOWN = N_("We still do not know if {amount} for {name} was paid. Do NOT pay it again.")
+_GO_ON, _LOOK_AGAIN = N_("Go on"), N_("Look again")
 _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the next input goes on behind one
     "pin_wrong": lambda answer: WrongPin(min(answer.tries_left, 9)),
     CHALLENGED: lambda answer: Challenged(min(answer.question, 9)),
-    STOPPABLE: lambda answer: Stoppable(answer.left_s),
+    STOPPABLE: lambda answer: Stoppable(max(answer.left_s, 1)),
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """A dropped session. `tried_s`: seconds since a PIN whose outcome stayed unknown, None = there was none. `looks`:
-    GO_ON looks the payment up again instead of resuming."""
+    """A dropped session as the ledger knows it. `told` stands above the menu; `looks`: GO_ON looks the payment up again
+    instead of going on behind `inputs`."""
 
     inputs: tuple[Input, ...]
-    tried_s: float | None = None
+    told: str
     looks: bool = False
 
 
-Found = tuple[Order, Answer] | None
-
-
-def left(session: Left, own_number: str, words_of: Mapping[str, Words], language: str) -> Generator[Ask, Answer, Left]:
-    """The session, updated with what the ledger knows of its last step."""
-    found = yield from _found(session, own_number, words_of, language)
-    if found is None:
-        return session
-    order, answer = found
+def look_up(
+    inputs: tuple[Input, ...], tried_s: float | None, phone: Phone, *, only_looks: bool = False
+) -> Asking[Left]:
+    """`tried_s`: seconds since a last input whose outcome stayed unknown, None = there was none. `only_looks`: GO_ON
+    has been offered for looking again, and keeps that meaning."""
+    at, words = (yield from fold(inputs, phone)), phone.words_of[phone.language]
+    if at.ending is not None:
+        return Left(inputs, at.ending.told or words(texts.LOST), looks=True)
+    order = yield from quoting.shown_order(at)
+    if order is None or at.permit:
+        return Left(inputs, _with_key(words, _unfinished(at, words, was_tried=tried_s is not None), _GO_ON))
+    answer = yield AskLeft(order, at.paid_step if at.is_stoppable or at.question is not None else len(inputs))
+    may_still_come = answer.status in (NOT_MADE, CHALLENGED) and tried_s is not None and tried_s < UNSURE_S_MAX
+    if answer.status in (UNKNOWN, NOT_APPLIED) or (may_still_come and (answer.status == NOT_MADE or at.question)):
+        told = yield from _about(words, STILL_NOT_KNOWN, texts.NOT_KNOWN, order)
+        return Left(inputs, _with_key(words, told, _LOOK_AGAIN), looks=True)
     if answer.status in _MARKS:
-        mark = _MARKS[answer.status](answer)
-        is_marked = session.inputs[-1:] == (mark,)
-        return Left(session.inputs if is_marked else (*session.inputs, mark))
-    has_outcome = not _is_unmade(answer) and order.kind is not Kind.SEND_TO_UNREGISTERED
-    return replace(session, looks=has_outcome or _is_unsure(session, answer))
+        inputs = (*inputs, _MARKS[answer.status](answer))
+    elif answer.status != NOT_MADE:
+        return Left(inputs, payment_texts.told_later(words, order, answer), looks=True)
+    if answer.status == STOPPABLE:
+        told, key = payment_texts.waits(words, order, answer), paying.STOP
+    else:
+        sentence = payment_texts.NOT_PAID_TO if only_looks else payment_texts.NOT_PAID_YET
+        told, key = (yield from _about(words, sentence, texts.NOT_PAID, order)), _GO_ON
+    return Left(inputs, told if only_looks else _with_key(words, told, key), only_looks)
 
 
-def offer(
-    session: Left, complaint: str, own_number: str, words_of: Mapping[str, Words], language: str
-) -> Generator[Ask, Answer, Screen]:
-    words = words_of[language]
-    found = yield from _found(session, own_number, words_of, language)
-    title, is_unsure = words(texts.RESUME), False
-    if found is not None:
-        order, answer = found
-        is_unsure = _is_unsure(session, answer)
-        if is_unsure or (session.tried_s is not None and _is_unmade(answer)):
-            title = yield from _unmade(order, words, is_unsure=is_unsure)
-        elif not _is_unmade(answer) and answer.status not in _MARKS:
-            title = words.made_before(order, answer)
-    keys = words.look_again(is_unsure=is_unsure) if session.looks else words.resume_keys
-    return Screen(words.complaint(complaint) + title + keys, ends=False, outcome="resume_offered")
+def first_screen(told: str, inputs: Sequence[Input], phone: Phone) -> Asking[Screen]:
+    """`inputs` have only turned its pages or looked again."""
+    if len(inputs) > INPUTS_MAX:
+        return (yield from converse(inputs, phone))
+    page = len(list(takewhile(lambda one: text_of(one) == NEXT, reversed(inputs))))
+    at = Walk(phone, phone.language, path=list(inputs), page=page, notice=told)
+    outcome = "resume_offered" if offers_key(told) else "continue"
+    return screen_of(at, replace((yield from menus.home(at)), outcome=outcome))
 
 
-def _unmade(order: Order, words: Words, *, is_unsure: bool) -> Generator[Ask, Answer, str]:
-    """Describes a payment that was not made, or may not be. Name and amount come from a quote, since the order for a
-    request or a return has neither."""
-    quote = Answer(NOT_APPLIED) if order.to_currency else (yield AskQuote(order))
-    if not order.amount_minor and not quote.amount_minor:
-        return words(texts.NOT_KNOWN if is_unsure else texts.NOT_PAID)
-    return words.about(texts.STILL_NOT_KNOWN if is_unsure else texts.NOT_PAID_TO, order, quote)
-
-
-def lately(shown: Screen, lost_ms: int, words: Words) -> Generator[Ask, Answer, Screen]:
-    """The menu with the last thing above it that this phone sent in the minutes before the store lost its memory."""
-    answer = yield AskReturnable()
+def lately(lost_ms: int, words: Words) -> Asking[str]:
+    """The last thing that this phone sent in the minutes before the store lost its memory; "" = nothing."""
     from_ns, until_ns = (lost_ms - RESUME_S_MAX * 1_000) * 1_000_000, lost_ms * 1_000_000
-    sent = [one for one in answer.waiting if from_ns < one.time_ns < until_ns and not one.is_requested]
-    if not sent:
-        return shown
-    line = shortened(words.sent_at(sent[0]), SCREEN_SEPTETS_MAX - length(shown.text) - 1)
-    return replace(shown, text=f"{line}\n{shown.text}")
+    for one in (yield AskReturnable()).waiting:
+        if from_ns < one.time_ns < until_ns and not one.is_requested:
+            order = Order(Kind.SEND_MONEY, one.other_number, one.amount_minor)
+            return payment_texts.told_later(words, order, Answer("ok", one.name, time_ns=one.time_ns))
+    return ""
 
 
-def _found(
-    session: Left, own_number: str, words_of: Mapping[str, Words], language: str
-) -> Generator[Ask, Answer, Found]:
-    at_pin = yield from left_order(session.inputs, own_number, words_of, language)
-    if at_pin is None:
-        return None
-    return at_pin[0], (yield AskLeft(*at_pin))
+def offers_key(told: str) -> bool:
+    """Without one, what is told is final."""
+    return f"\n{GO_ON} " in told
 
 
-def _is_unmade(answer: Answer) -> bool:
-    return answer.status in (NOT_MADE, NOT_APPLIED, UNKNOWN)
+def _with_key(words: Words, told: str, key: str) -> str:
+    return f"{told}\n{GO_ON} {words(key)}"
 
 
-def _is_unsure(session: Left, answer: Answer) -> bool:
-    """Whether the payment may have been made after all: it could still be under way, or the ledger did not answer."""
-    if session.tried_s is None or not _is_unmade(answer):
-        return False
-    return answer.status != NOT_MADE or session.tried_s < UNSURE_S_MAX
+def _unfinished(at: Walk, words: Words, *, was_tried: bool) -> str:
+    node = at.place.node
+    item = (journeys.AIRTIME if node in journeys.AIRTIME.items else node).item or journeys.OPEN_ACCOUNT.item
+    sentence = N_("Not sure yet: {what}.") if was_tried else N_("Not finished: {what}.")
+    told = words.say(sentence, what=words(item).rstrip("?"))
+    return f"{told} {words(texts.NOT_PAID)}" if isinstance(node, journeys.Journey) and node.order else told
+
+
+def _about(words: Words, sentence: str, in_general: str, order: Order) -> Asking[str]:
+    """Name and amount come from a quote, since the order for a request or a return has neither."""
+    quote = Answer(NOT_APPLIED) if order.to_currency else (yield AskQuote(order))
+    if quote.asked_name or not (order.payee or (quote.amount_minor and quote.payee_name)):
+        return words(in_general)
+    return payment_texts.about(words, sentence, order, quote)

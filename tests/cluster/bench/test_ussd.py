@@ -16,7 +16,7 @@ SCREENS = {
     0: "CON Kibubu\n1",
     1: "CON Enter phone number",
     2: "CON Enter amount in KES",
-    3: "CON Send KES 150.00 to X?",
+    3: "CON Send KES 150.00 to X?\nEnter PIN",
 }
 Answer = Callable[[str], bytes]
 
@@ -110,9 +110,9 @@ async def test_a_held_payment_is_done_and_told() -> None:
 async def test_a_journey_that_was_cut_short_before_is_started_again() -> None:
     def answer(text: str) -> bytes:
         if not text:
-            return http("CON You stopped before the end.\n1 Go on\n2 Start again")
-        assert text.startswith("2")
-        return good(text[2:])
+            return http("CON Not paid yet: KES 150.00 to X.\n99 Go on\nKibubu\n1 Send money")
+        assert text.startswith("1")
+        return good(text)
 
     tally, _ = await load_of(answer)
     assert tally.done

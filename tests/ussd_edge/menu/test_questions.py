@@ -9,9 +9,11 @@ from hypothesis import strategies as st
 from tests.ussd_edge.phone import ASKED_ABOUT, KES, PIN, SmallLedger, screen
 from ussd_edge import septets
 from ussd_edge.catalogues import load_words
-from ussd_edge.menu import questions, texts
-from ussd_edge.menu.asks import Answer, Ask, AskAnswer, AskPay
+from ussd_edge.menu import questions
+from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.asks import Ask, AskAnswer, AskPay
 from ussd_edge.menu.marks import Challenged, Input, Mark
+from ussd_edge.menu.refusals import REFUSED, refused
 
 TO_PIN = ["1", ASKED_ABOUT, "500", PIN]
 WORDS = load_words(KES)
@@ -27,7 +29,7 @@ def asked(question: int) -> SmallLedger:
 @pytest.mark.parametrize("question", [1, 2, 3, 4])
 def test_every_question_fits_a_screen_with_its_complaint(question: int, language: str) -> None:
     words = WORDS[language]
-    text = words.complaint(questions.complaint(question)) + questions.shown(question, words)
+    text = words.complaint(questions.complaint(question)) + "\n" + questions.shown(question, words)
     assert septets.length(text) <= septets.SCREEN_SEPTETS_MAX
     assert all(f"\n{key} " in text for key in ("9", "0"))
 
@@ -103,4 +105,4 @@ def test_the_answer_goes_with_the_place_of_the_pin() -> None:
 
 def test_too_late_is_said() -> None:
     words = WORDS["en"]
-    assert words.refused(Answer("question_has_expired"), None) == texts.REFUSED["question_has_expired"]
+    assert refused(words, Answer("question_has_expired")) == REFUSED["question_has_expired"]

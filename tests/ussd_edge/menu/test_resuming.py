@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import pytest
 
-from tests.ussd_edge.phone import ENGLISH, OWN_NUMBER
+from tests.ussd_edge.phone import ENGLISH, OWN_NUMBER, answered
 from ussd_edge.limits import UNSURE_S_MAX
-from ussd_edge.menu.asks import NOT_MADE, Answer, AskLeft
-from ussd_edge.menu.resuming import Left, left
+from ussd_edge.menu.answers import NOT_MADE, Answer
+from ussd_edge.menu.resuming import look_up
+from ussd_edge.menu.walk import Phone
 
 
 @pytest.mark.parametrize(("tried_s", "looks"), [(UNSURE_S_MAX - 0.001, True), (UNSURE_S_MAX, False)])
 def test_it_can_be_resumed_only_when_it_surely_was_not_made(tried_s: float, looks: bool) -> None:
-    conversation = left(Left(("1", "0712000002", "500"), tried_s), OWN_NUMBER, {"en": ENGLISH}, "en")
-    assert isinstance(next(conversation), AskLeft)
-    with pytest.raises(StopIteration) as stop:
-        conversation.send(Answer(NOT_MADE))
-    assert stop.value.value.looks is looks
+    asking = look_up(("1", "0712000002", "500"), tried_s, Phone(OWN_NUMBER, {"en": ENGLISH}))
+    assert answered(asking, lambda _: Answer(NOT_MADE)).looks is looks
+
+
+def test_a_silent_ledger_has_not_said_that_nothing_was_paid() -> None:
+    """An edge that died between PIN and answer has left no note of the try."""
+    asking = look_up(("1", "0712000002", "500"), None, Phone(OWN_NUMBER, {"en": ENGLISH}))
+    assert answered(asking, lambda _: Answer("unknown")).told.startswith("We still do not know")

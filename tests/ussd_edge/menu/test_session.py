@@ -7,16 +7,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.ledger.statuses import PaymentStatus
-from tests.ussd_edge.phone import KES, OWN_NUMBER, PIN, RECEIPT, SmallLedger, screen
+from tests.ussd_edge.phone import KES, OWN_NUMBER, PIN, RECEIPT, Memory, SmallLedger, screen
 from ussd_edge import septets
 from ussd_edge.catalogues import load_words
 from ussd_edge.limits import INPUT_CHARACTERS_MAX, INPUTS_MAX
-from ussd_edge.menu import texts
+from ussd_edge.menu import fields, texts
+from ussd_edge.menu.answers import NEW_QUOTE, NOT_APPLIED, UNKNOWN, Answer, Recent, Waiting
 from ussd_edge.menu.asks import (
-    NEW_QUOTE,
-    NOT_APPLIED,
-    UNKNOWN,
-    Answer,
     Ask,
     AskBalance,
     AskBlock,
@@ -26,13 +23,12 @@ from ussd_edge.menu.asks import (
     AskQuote,
     AskRefuse,
     AskWaiting,
-    Kind,
-    Order,
-    Recent,
-    Waiting,
 )
-from ussd_edge.menu.journeys import HOME
 from ussd_edge.menu.marks import Input, WrongPin
+from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.pins import MUST_CHANGE
+from ussd_edge.menu.quoting import OF_AMOUNT
+from ussd_edge.menu.refusals import refused as refusal
 from ussd_edge.menu.session import dialled_inputs
 
 JOURNEYS = {
@@ -135,7 +131,7 @@ def test_what_waits_is_listed_and_refused_without_a_pin() -> None:
     assert (done.text, done.ends) == ("The request is refused. Nothing was paid.", True)
     assert [ask for ask in recorder.asks if isinstance(ask, AskRefuse)] == [AskRefuse(7)]
     assert screen(["9", "4", "8", "1"], recorder).text == "There is no such request."
-    assert screen(["9", "4", "98"], recorder).text == f"{texts.NOT_A_REQUEST}\n{listed.text}"
+    assert screen(["9", "4", "98"], recorder).text == f"{fields.REQUEST.complaint}\n{listed.text}"
     nothing = screen(["9", "3"], lambda _: Answer("ok"))
     assert (nothing.text, nothing.ends) == ("Nobody has asked you to pay.", True)
 
@@ -155,7 +151,7 @@ def test_many_that_wait_are_paged_and_each_can_be_chosen(newest: int) -> None:
     while True:
         shown = screen(inputs, answers)
         assert septets.length(shown.text) <= septets.SCREEN_SEPTETS_MAX
-        seen += [int(line.partition(":")[0]) for line in shown.text.split("\n")[1:] if ":" in line]
+        seen += [int(line.partition(":")[0]) for line in shown.text.split("\n") if ":" in line]
         if "98 More" not in shown.text or any(one.number == 98 for one in waiting):
             break
         inputs.append("98")
@@ -170,14 +166,14 @@ def test_many_that_wait_are_paged_and_each_can_be_chosen(newest: int) -> None:
 def test_a_pin_is_changed_in_one_input_that_is_not_kept() -> None:
     recorder = Recorder()
     asked = screen(["9", "5"], recorder)
-    assert asked.text.startswith(texts.NEW_PIN)
-    for malformed in (PIN, "24681357", "246813571358", "2468135713570", "24681357135a"):
+    assert asked.text.startswith("Enter old PIN")
+    for malformed in ("246", "24681357", "246813571358", "2468135713570", "24681357135a"):
         shown = screen(["9", "5", malformed], recorder)
-        assert shown.text.startswith(texts.NOT_A_NEW_PIN)
+        assert shown.text.startswith(texts.NOT_A_PIN)
         assert shown.path[-1] == ""
     assert recorder.asks == []
     wrong = screen(["9", "5", "111113571357"], recorder)
-    assert wrong.text.startswith("Wrong PIN. 2 tries left.\n" + texts.NEW_PIN)
+    assert wrong.text.startswith("Wrong PIN. 2 tries left.\n" + "Enter old PIN")
     assert wrong.path == ("9", "5", WrongPin(2))
     done = screen([*wrong.path, "246813571357"], recorder)
     assert (done.text, done.ends, done.path[-1]) == ("Your PIN is changed.", True, "")
@@ -187,15 +183,17 @@ def test_a_pin_is_changed_in_one_input_that_is_not_kept() -> None:
 
 def test_an_account_is_blocked_from_any_phone() -> None:
     recorder = Recorder()
-    assert screen(["9", "6", "0712000009"], recorder).text.startswith(texts.PIN)
+    assert screen(["9", "6", "0712000009"], recorder).text.startswith("Lock 0712000009?")
     done = screen(["9", "6", "0712000009", PIN], recorder, own_number="254712000002")
-    assert (done.text, done.ends) == ("The account is blocked. Nothing can be paid from it.", True)
+    assert (done.text, done.ends) == ("The account is locked. Nothing can be paid from it. Ask a Kibubu agent.", True)
     assert recorder.asks == [AskBlock("0712000009", PIN, 3)]
 
 
 def test_a_business_asks_for_a_payment() -> None:
     recorder = Recorder()
-    assert screen(["11", "3", "0712000002", "400"], recorder).text.startswith("Ask 0712000002 for KES 400?\nEnter PIN")
+    assert screen(["11", "3", "0712000002", "400"], recorder).text.startswith(
+        "Ask 0712000002 for KES 400.00?\nEnter PIN"
+    )
     assert recorder.asks == []
     done = screen(["11", "3", "0712000002", "400", PIN], recorder)
     assert (done.text, done.ends) == ("The customer was asked to pay.", True)
@@ -212,12 +210,12 @@ def test_a_payment_is_returned_by_its_receipt() -> None:
     assert done.text.startswith("The money is reserved.")
     assert [ask.order for ask in recorder.payments] == [Order(Kind.REVERSAL, "", 0, original=RECEIPT)]
     assert screen(["9", "2", "UK55F7AQHZ"], recorder).outcome == "original_not_found"
-    assert screen(["9", "2", "UK55F7AQH"], recorder).text.startswith(texts.NOT_A_RETURN)
+    assert screen(["9", "2", "UK55F7AQH"], recorder).text.startswith(fields.RETURN.complaint)
 
 
 def test_a_payment_is_returned_by_its_number_in_the_list() -> None:
     shown = screen(["9", "2"], Recorder())
-    assert shown.text.startswith("Which payment?\n417: 500.00 JANE W.\n532: 300.00 Otieno?\n")  # who wants it back
+    assert shown.text.startswith("Which payment?\n1 500.00 JANE W. 25/11\n2 Otieno asks 300.00 back\n")
     asked = screen(["9", "2", "417"], lambda _: Answer("ok", "Wanjiku", amount_minor=50_000, asked_name="JANE W."))
     assert asked.text.startswith("Ask JANE W. to give back KES 500.00?\nEnter PIN")
     plain = screen(["9", "2"], lambda _: Answer("ok"))
@@ -232,7 +230,7 @@ def test_a_ledger_that_did_not_answer_has_not_said_that_there_is_nothing(inputs:
 def test_a_refusal_before_the_pin_leaves_a_way_back() -> None:
     recorder = Recorder()
     refused = screen(["1", "0799999999", "500"], recorder)
-    assert (refused.ends, refused.outcome, refused.depth) == (False, "payee_not_found", 0)
+    assert (refused.ends, refused.outcome, refused.depth) == (False, "payee_not_found", 3)
     assert refused.text.endswith("\n0 Back\n00 Home")
     again = ["1", "0799999999", "500", "0", "0", "0712000002", "500", PIN]
     assert screen(again, recorder).outcome == "ok"
@@ -263,7 +261,7 @@ def test_digits_of_other_scripts_are_no_digits(digits: str) -> None:
     recorder = Recorder()
     assert screen([digits[0]], recorder).text.startswith(texts.NOT_A_CHOICE)
     assert screen(["1", digits * 3], recorder).text.startswith(texts.NOT_A_NUMBER)
-    assert screen(["2", digits + digits[:2]], recorder).text.startswith(texts.NOT_A_TILL)
+    assert screen(["2", digits + digits[:2]], recorder).text.startswith(fields.TILL.complaint)
     assert screen(["2", "123456", digits], recorder).text.startswith(texts.NOT_AN_AMOUNT)
     assert screen(["5", digits], recorder).text.startswith(texts.NOT_A_PIN)
     assert recorder.asks == []
@@ -300,7 +298,8 @@ def test_a_path_that_is_kept_holds_no_pin_and_leads_to_the_same_screens(name: st
         (["5", PIN], None),
         (["4", "1", "50", PIN], None),
         (["1", "0712000002", "x", PIN, "2468"], ("1", "0712000002", "x")),  # what follows a mistake is not used
-        (["13", "5", PIN], ("13",)),
+        (["19", "5", PIN], ("19",)),
+        (["1", "1", "500", PIN], ("1",)),  # the key of a list that nobody has seen
         (["10", "1", "0712000002", "700", PIN], None),
         (["9", "1", PIN], None),
         (["1", "0", "5", PIN], ("1", "0")),
@@ -349,8 +348,9 @@ def test_every_refusal_of_the_ledger_ends_with_a_sentence_that_says_no_success(s
         return Answer(status, tries_left=1) if isinstance(ask, AskPay) else SmallLedger()(ask)
 
     shown = screen(JOURNEYS["bill"], answers)
-    assert shown.ends == (status not in {"pin_wrong", *NEW_QUOTE})
-    assert shown.outcome == ("continue" if status in NEW_QUOTE else status)
+    goes_on = {*NEW_QUOTE, *OF_AMOUNT, *MUST_CHANGE, "voucher_secret_wrong", "same_payment_was_just_made"}
+    assert shown.ends == (status not in {"pin_wrong", *goes_on})
+    assert shown.outcome == ("continue" if status in goes_on else status)
     assert shown.text.startswith(texts.PRICE_CHANGED) == (status in NEW_QUOTE)
     assert "Paid" not in shown.text
     assert shown.text == shown.fitted
@@ -364,9 +364,9 @@ def test_a_refusal_says_what_to_do_or_whose_fault_it_is_not() -> None:
     }
     order = Order(Kind.SEND_MONEY, "0712000002", 50_000)
     for status, sentence in said.items():
-        assert load_words(KES)["en"].refused(Answer(status), order) == sentence
+        assert refusal(load_words(KES)["en"], Answer(status), order) == sentence
         for words in load_words(KES).values():
-            assert words.refused(Answer(status), order) != words.refused(Answer("no such status"), order)
+            assert refusal(words, Answer(status), order) != refusal(words, Answer("no such status"), order)
 
 
 def test_a_number_of_a_business_is_refused_before_the_pin() -> None:
@@ -489,22 +489,22 @@ def test_every_screen_of_every_journey_fits_a_phone(inputs: list[str], answers: 
 
 AMOUNTS = st.one_of(st.just("999999999.99"), st.integers(1, 10**9 - 1).map(str))
 COMPLETE = st.one_of(
-    st.tuples(st.just("1"), st.from_regex(r"[0-9]{9,15}", fullmatch=True).filter(str.isascii), AMOUNTS),
+    st.tuples(st.just("1"), st.from_regex(r"071[0-9]{7}", fullmatch=True).filter(str.isascii), AMOUNTS),
     st.tuples(st.just("2"), st.just("1234567"), AMOUNTS),
     st.tuples(st.just("3"), st.just("8888888"), st.sampled_from(["#" * 20, "ACC9"]), AMOUNTS),
-    st.tuples(st.just("4"), st.just("2"), st.just("123456789012345"), AMOUNTS),
+    st.tuples(st.just("4"), st.just("2"), st.just("+2348031234567"), AMOUNTS),
     st.tuples(st.just("7"), st.just("2000001"), AMOUNTS),
     st.tuples(st.just("9"), st.just("1")),
     st.tuples(st.just("9"), st.just("2"), st.just(RECEIPT)),
     st.tuples(st.just("9"), st.just("3"), st.just("99999")),
     st.tuples(st.just("9"), st.just("4"), st.just("99999")),
     st.tuples(st.just("9"), st.just("5")),
-    st.tuples(st.just("9"), st.just("6"), st.just("123456789012345")),
-    st.tuples(st.just("11"), st.just("3"), st.just("123456789012345"), AMOUNTS),
+    st.tuples(st.just("9"), st.just("6"), st.just("+2348031234567")),
+    st.tuples(st.just("11"), st.just("3"), st.just("+2348031234567"), AMOUNTS),
     st.tuples(st.just("11"), st.just("2"), st.just(RECEIPT), AMOUNTS),
-    st.tuples(st.just("10"), st.just("1"), st.just("123456789012345"), AMOUNTS),
+    st.tuples(st.just("10"), st.just("1"), st.just("+2348031234567"), AMOUNTS),
     st.tuples(st.just("10"), st.just("2"), st.just("2000001"), AMOUNTS),
-    st.tuples(st.just("11"), st.just("1"), st.just("123456789012345"), AMOUNTS),
+    st.tuples(st.just("11"), st.just("1"), st.just("+2348031234567"), AMOUNTS),
     st.tuples(st.just("12"), st.sampled_from(["+256772000001", "00255754000001", "+12025550123"]), AMOUNTS),
 )
 
@@ -530,8 +530,8 @@ def assert_fits(inputs: list[str], answers: list[Answer], language: str = "en") 
     assert septets.length(shown.fitted) <= septets.SCREEN_SEPTETS_MAX
     assert shown.fitted == shown.text
     is_question = shown.outcome == "question"  # see test_questions.py
-    if not shown.ends and not is_question and not any(shown.text.endswith(page) for page in HOME.pages(words)):
-        assert shown.text.endswith(words.back)
+    if not shown.ends and not is_question:
+        assert shown.text.endswith((*words.back, f"0 {words(texts.EXIT)}", f"98 {words(texts.MORE)}"))
     assert len(asks) <= len(inputs) + 1
     for ask in asks:
         if isinstance(ask, AskPay):
@@ -550,10 +550,13 @@ def test_one_input_at_a_time_is_the_same_session_as_all_of_them(inputs: list[str
     """From the path that was kept, without its PINs, every screen and every question about money are the same."""
     whole, bit_by_bit = SmallLedger(), Recorder()
     path: tuple[Input, ...] = ()
+    memories = Memory(), Memory()
     for at in range(len(inputs) + 1):
-        expected = screen(inputs[:at], whole, words_of=WORDS_OF, language=language)
+        expected = screen(inputs[:at], whole, words_of=WORDS_OF, language=language, memory=memories[0])
         bit_by_bit.asks.clear()
-        shown = screen([*path, *inputs[max(at - 1, 0) : at]], bit_by_bit, words_of=WORDS_OF, language=language)
+        shown = screen(
+            [*path, *inputs[max(at - 1, 0) : at]], bit_by_bit, words_of=WORDS_OF, language=language, memory=memories[1]
+        )
         assert shown == expected
         tries = [ask for ask in bit_by_bit.asks if isinstance(ask, AskPay | AskBalance | AskChangePin | AskBlock)]
         assert [ask.step for ask in tries] in ([], [at - 1])  # a PIN is asked about once, where it was typed

@@ -6,10 +6,15 @@ import pytest
 
 from tests.ussd_edge.phone import KES, PIN, STOPPABLE_ONE, SmallLedger, screen
 from ussd_edge.catalogues import load_words
-from ussd_edge.menu.asks import Answer, Ask, AskMade, AskPay, AskStop, Kind, Order
+from ussd_edge.menu import paying
+from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.asks import Ask, AskMade, AskPay, AskStop
 from ussd_edge.menu.marks import Stoppable, stoppable_s
+from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.payment_texts import waits
 from ussd_edge.menu.session import dialled_inputs
 from ussd_edge.menu.texts import LANGUAGES
+from ussd_edge.menu.walk import Phone, Walk
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length
 
 SENT = ("1", STOPPABLE_ONE, "500", PIN)
@@ -55,9 +60,9 @@ def test_it_is_shown_again_with_the_time_that_is_left_and_then_as_sent() -> None
     ledger = Noting()
     path = screen(SENT, ledger).path
     ledger.left_s = 9
-    assert screen(path, ledger).text.startswith("KES 500.00 to JANE W. in 9 s. Fee 7.00.")
+    assert screen(path, ledger).text.startswith("KES 500.00 goes to JANE W. in 9 s. Fee 7.00.")
     assert isinstance(ledger.asked[-1], AskMade)
-    assert screen(SENT, ledger).text.startswith("KES 500.00 to JANE W. in 9 s.")  # the last step sent again
+    assert screen(SENT, ledger).text.startswith("KES 500.00 goes to JANE W. in 9 s.")  # the last step sent again
     ledger.left_s = 0
     for inputs in (path, SENT):
         sent = screen(inputs, ledger)
@@ -92,7 +97,7 @@ def test_anything_else_is_no_stop_and_is_not_kept() -> None:
     path = screen(SENT, ledger).path
     for typed in ("2", PIN, "11", ""):
         shown = screen((*path, typed), ledger)
-        assert shown.text.startswith("Choose a number from the list.\nKES 500.00 to JANE W. in 15 s.")
+        assert shown.text.startswith("Choose a number from the list.\nKES 500.00 goes to JANE W. in 15 s.")
         assert (shown.ends, shown.path[-1]) == (False, "")
     assert screen((*path, "9", "1"), ledger).outcome == "stopped"
     assert screen((*screen(SENT, SmallLedger()).path, "0"), ledger).outcome == "exit"
@@ -117,11 +122,11 @@ def test_a_number_that_is_dialled_stops_nothing_by_itself() -> None:
 
 @pytest.mark.parametrize("language", list(LANGUAGES))
 def test_it_fits_in_every_language(language: str) -> None:
-    words = WORDS_OF[language]
+    words, at = WORDS_OF[language], Walk(Phone("", WORDS_OF), language)
     long = Answer("ok", "W" * 60, 30_900, 99_999_999_99, amount_minor=24_999_999, receipt="8Q4ZK1N0WT", left_s=120)
     order = Order(Kind.SEND_MONEY, STOPPABLE_ONE, 24_999_999)
     room = SCREEN_SEPTETS_MAX - length(words.complaint("Choose a number from the list."))
-    assert length(words.waits(order, long)) <= room
-    assert length(words.stopped(long)) <= SCREEN_SEPTETS_MAX
+    assert length(f"\n{waits(words, order, long)}\n99 {words(paying.STOP)}\n{words.back[1]}") <= room
+    assert length(paying.stopped(at, long).text) <= SCREEN_SEPTETS_MAX
     for status in ("unknown", "too_late_to_stop", "cannot_be_stopped", "original_not_found"):
-        assert length(words.not_stopped(status)) <= SCREEN_SEPTETS_MAX
+        assert length(paying.stopped(at, Answer(status)).text) <= SCREEN_SEPTETS_MAX

@@ -1,43 +1,26 @@
-"""Sends the menu's requests to the ledger, under ids that are the same when a gateway retries."""
+"""Quotes, payments and stops, as the menu asks for them."""
 
 from __future__ import annotations
 
-import asyncio
 import base64
 from dataclasses import replace
 
 from kibubu.payments.v1 import payments_pb2
 
-from kibubu_client import Client, InvalidRequestError, NotAppliedError, UnknownOutcomeError
+from ussd_edge.ledger.holder import Holder
+from ussd_edge.menu.answers import NOT_MADE, SESSION_LOST, STOPPABLE, UNKNOWN, WAS_STOPPED, Answer, Waiting
 from ussd_edge.menu.asks import (
-    NOT_APPLIED,
-    NOT_MADE,
-    SESSION_LOST,
-    STOPPABLE,
-    UNKNOWN,
-    WAS_STOPPED,
-    Answer,
-    Ask,
     AskAnswer,
-    AskBalance,
-    AskBlock,
-    AskChangePin,
     AskLeft,
     AskMade,
-    AskOfList,
-    AskOfRequest,
+    AskOfPayment,
     AskOfStop,
     AskPay,
     AskQuote,
-    AskRefuse,
-    AskReturnable,
     AskStop,
     AskStoppable,
-    AskWaiting,
-    Order,
-    Recent,
-    Waiting,
 )
+from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.promises import Promise, Promises
 from ussd_edge.step_ids import StepIds, what_of
 
@@ -71,43 +54,25 @@ def _answer_of(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer
         limit_minor=outcome.payer_limit_minor,
         left_minor=outcome.payer_left_today_minor,
         time_ns=outcome.timestamp_ns,
+        until_ns=outcome.expire_time_ns,
+        has_minor=outcome.payer_has_minor if outcome.HasField("payer_has_minor") else None,
+        commission_minor=outcome.commission_minor,
     )
 
 
-class LedgerAnswers:
-    """Answers for one session."""
+class PaymentAnswers:
+    def __init__(self, holder: Holder, ids: StepIds, promises: Promises) -> None:
+        self._client, self._msisdn, self._currency = holder.client, holder.msisdn, holder.currency
+        self._ids, self._promises = ids, promises
 
-    def __init__(self, client: Client, ids: StepIds, msisdn: str, currency: str, promises: Promises) -> None:
-        self._promises = promises
-        self._client = client
-        self._ids = ids
-        self._msisdn = msisdn
-        self._currency = currency
-
-    async def answer(self, ask: Ask, until_s: float) -> Answer:
-        """Gives up at `until_s`, a time of the event loop's clock."""
-        try:
-            async with asyncio.timeout_at(until_s):
-                return await self._dispatch(ask)
-        except (UnknownOutcomeError, TimeoutError):
-            return Answer(NOT_APPLIED if isinstance(ask, AskQuote | AskOfList) else UNKNOWN)
-        except (NotAppliedError, InvalidRequestError):
-            return Answer(NOT_APPLIED)
-
-    async def _dispatch(self, ask: Ask) -> Answer:
+    async def answer(self, ask: AskOfPayment) -> Answer:
         if isinstance(ask, AskQuote):
             return await self._quote(ask)
         if isinstance(ask, AskPay):
-            return await self._pay(ask.order, ask.step, ask.screen, pin=ask.pin)
+            return await self._pay(ask, pin=ask.pin)
         if isinstance(ask, AskAnswer):
-            return await self._pay(ask.order, ask.step, ask.screen, answer=ask.answer)
-        if isinstance(ask, AskBalance):
-            return await self._balance(ask)
-        if isinstance(ask, AskOfStop):
-            return await self._stop(ask)
-        if isinstance(ask, AskChangePin | AskBlock):
-            return await self._own_account(ask)
-        return await self._request(ask)
+            return await self._pay(ask, answer=ask.answer)
+        return await self._stop(ask)
 
     def _payment(self, order: Order, payment_id: bytes) -> payments_pb2.Payment:
         return payments_pb2.Payment(
@@ -135,22 +100,27 @@ class LedgerAnswers:
                 what, base64.b64encode(quote.quote).decode(), quote.payee_name, quote.fee_minor,
                 quote.payee_amount_minor, quote.payee_currency, quote.rate, quote.expire_time_ns,
             )  # fmt: skip
-            return _promised(await self._promises.keep(ask.screen, promise))
-        if quote.status_name == "ok":
-            await self._promises.keep_fee(ask.screen, what, quote.fee_minor)
+            return replace(
+                _promised(await self._promises.keep(ask.screen, promise)), earlier_ns=quote.earlier.pay_time_ns
+            )
         return Answer(
             quote.status_name, quote.payee_name, fee_minor=quote.fee_minor, amount_minor=quote.amount_minor,
             limit_minor=quote.payer_limit_minor, left_minor=quote.payer_left_today_minor, asked_name=quote.asked_name,
+            payee_number=quote.asked_number if quote.asked_name else quote.payee_number,
+            earlier_ns=quote.earlier.pay_time_ns,
         )  # fmt: skip
 
-    async def _pay(self, order: Order, step: int, screen: int, *, pin: str = "", answer: str = "") -> Answer:
-        payment, what = self._payment(order, self._ids.of_payment(order, step)), what_of(order)
-        promise = await self._promises.shown(screen, what) if order.to_currency else None
-        shown_fee_minor = None if order.to_currency else await self._promises.fee_shown(screen, what)
+    async def _pay(self, ask: AskPay | AskAnswer, *, pin: str = "", answer: str = "") -> Answer:
+        order, step, offer = ask.order, ask.step, ask.offer
+        payment = self._payment(order, self._ids.of_payment(order, step))
+        payment.save_biller = order.kind is Kind.PAY_BILL
+        promise = await self._promises.shown(ask.screen, what_of(order)) if order.to_currency else None
         if promise is not None:
             payment.quote = promise.sealed_quote
-        if shown_fee_minor is not None:
-            payment.quoted_fee_minor = shown_fee_minor
+        if offer is not None:  # without it the question cannot be asked, for its answer would be forgotten too
+            payment.refuse_repeat, payment.again = True, offer.is_repeat
+            if offer.fee_minor is not None and not order.to_currency:
+                payment.quoted_fee_minor = offer.fee_minor
         request = payments_pb2.MakePaymentRequest(payment=payment, pin=pin, secret=order.secret, answer=answer)
         outcome = await self._outcome(request)
         if outcome.duplicate and self._ids.is_of_another_session(outcome):
@@ -212,74 +182,6 @@ class LedgerAnswers:
             receipt=payment.receipt,
             amount_minor=payment.amount_minor,
         )
-
-    async def _balance(self, ask: AskBalance) -> Answer:
-        request = payments_pb2.CheckBalanceRequest(
-            request_id=self._ids.of(ask.step, "balance"),
-            msisdn=self._msisdn,
-            currency=self._currency,
-            pin=ask.pin,
-            recent_max=ask.recent,
-        )
-        found = await self._client.check_balance(request)
-        return Answer(
-            found.status_name,
-            balance_minor=found.balance_minor,
-            available_minor=found.available_minor,
-            tries_left=found.pin_tries_left,
-            recent=tuple(Recent(one.timestamp_ns, one.amount_minor, one.other_name) for one in found.recent),
-        )
-
-    async def _own_account(self, ask: AskChangePin | AskBlock) -> Answer:
-        number = self._msisdn if isinstance(ask, AskChangePin) else ask.number
-        what = "change PIN" if isinstance(ask, AskChangePin) else f"block {number}"
-        request_id = self._ids.of(ask.step, what)
-        if isinstance(ask, AskChangePin):
-            response = await self._client.change_pin(
-                payments_pb2.ChangePinRequest(
-                    request_id=request_id, msisdn=number, currency=self._currency, pin=ask.pin, new_pin=ask.new_pin
-                )
-            )
-        else:
-            response = await self._client.block_account(
-                payments_pb2.BlockAccountRequest(
-                    request_id=request_id, msisdn=number, currency=self._currency, pin=ask.pin,
-                    from_msisdn=self._msisdn,
-                )
-            )  # fmt: skip
-        is_own = isinstance(ask, AskChangePin)
-        status = response.status_name if is_own or response.status_name != "pin_locked" else "cannot_be_blocked_here"
-        return Answer(status, tries_left=response.pin_tries_left)
-
-    async def _request(self, ask: AskOfRequest) -> Answer:
-        if isinstance(ask, AskReturnable):
-            listed = await self._client.returnable(self._msisdn, self._currency)
-            returnable = (
-                Waiting(one.number, one.other_name, one.amount_minor, one.is_asked, one.pay_time_ns) for one in listed
-            )
-            return Answer("ok", waiting=tuple(returnable))
-        if isinstance(ask, AskWaiting):
-            found = await self._client.waiting(self._msisdn, self._currency)
-            newest_first = reversed(found.requests)
-            waiting = tuple(Waiting(one.number, one.merchant_name, one.amount_minor) for one in newest_first)
-            return Answer("ok", waiting=waiting)
-        if isinstance(ask, AskRefuse):
-            refused = await self._client.decline_pay_request(
-                b"", self._msisdn, number=ask.request, currency=self._currency
-            )
-            return Answer(refused.status_name)
-        what = f"ask {ask.payer} {ask.amount_minor}"
-        request = payments_pb2.RequestPaymentRequest(
-            pay_request_id=self._ids.of(ask.step, what),
-            merchant_msisdn=self._msisdn,
-            payer_msisdn=ask.payer,
-            amount_minor=ask.amount_minor,
-            currency=self._currency,
-            pin=ask.pin,
-        )
-        response = await self._client.request_payment(request)
-        status = "payer_is_no_merchant" if response.status_name == "payee_not_found" else response.status_name
-        return Answer(status, tries_left=response.pin_tries_left)
 
 
 def _stop_s(outcome: payments_pb2.Outcome) -> int:

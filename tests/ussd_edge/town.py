@@ -1,0 +1,133 @@
+"""People, agents and shops on the real ledger in this process, and the client with which an edge reaches it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any, NoReturn
+
+from kibubu.payments.v1 import payments_pb2 as p
+from kibubu.raft.v1 import raft_pb2
+
+from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
+from node.payments.pin import verifier
+from node.service.calls.guard import Guard
+from node.service.calls.reads import ReadBarrier
+from node.service.customers.servicer import CustomersServicer
+from node.service.payments.requests_servicer import PayRequestsServicer
+from node.service.payments.servicer import PaymentsServicer
+from tests.service.leader import Leader
+from tests.service.one_node import PIN, PIN_KEY, OneNode
+
+# The client's methods that hand a request on as it is.
+_AS_THEY_ARE = {
+    "check_balance": "CheckBalance", "change_pin": "ChangePin", "block_account": "BlockAccount",
+    "set_language": "SetLanguage", "stop_payment": "StopPayment", "forget_biller": "ForgetBiller",
+    "dispute_reversal": "DisputeReversal", "request_payment": "RequestPayment", "register": "Register",
+    "check_pin": "CheckPin", "check_id_number": "CheckIdNumber", "set_pin": "SetPin",
+    "cancel_registration_or_reset": "Cancel",
+}  # fmt: skip
+
+
+class _Context:
+    """What a servicer needs of gRPC, where everything is answered."""
+
+    def set_trailing_metadata(self, _: object) -> None: ...
+
+    def auth_context(self) -> dict[str, list[bytes]]:
+        return {"peer_uri": [b"spiffe://kibubu/edge/edge"]}
+
+    async def abort(self, code: object, reason: str) -> NoReturn:
+        raise AssertionError(f"{code}: {reason}")
+
+
+class DirectClient:
+    """The calls of kibubu_client that the edge makes, to a leader in this process. `calls` names those made."""
+
+    def __init__(self, node: OneNode, leader: Leader) -> None:
+        guard, barrier = Guard(node, leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
+        self._servicers = (
+            PaymentsServicer(leader.view, leader.pipeline, barrier, guard, leader.admission, PIN_KEY),
+            PayRequestsServicer(node.store, leader.view, leader.pipeline, leader.admission, barrier, guard),
+            CustomersServicer(leader.view, leader.pipeline, barrier, guard, leader.admission),
+        )
+        self.calls: list[str] = []
+
+    async def _call(self, method: str, request: Any) -> Any:
+        self.calls.append(method)
+        servicer = next(one for one in self._servicers if hasattr(one, method))
+        return await getattr(servicer, method)(request, _Context())
+
+    def __getattr__(self, name: str) -> Callable[[Any], Awaitable[Any]]:
+        if name not in _AS_THEY_ARE:
+            raise AttributeError(name)
+        return lambda request: self._call(_AS_THEY_ARE[name], request)
+
+    async def close(self) -> None: ...
+
+    async def language(self, msisdn: str, currency: str, *, deadline_s: float) -> Any:
+        return (await self._call("GetLanguage", p.GetLanguageRequest(msisdn=msisdn, currency=currency))).language
+
+    async def profile(self, msisdn: str, currency: str, *, deadline_s: float) -> Any:
+        request = p.GetProfilesRequest(phones=[p.Phone(msisdn=msisdn, currency=currency)])
+        return (await self._call("GetProfiles", request)).profiles[0]
+
+    async def habits(self, msisdn: str, currency: str) -> Any:
+        request = p.GetHabitsRequest(queries=[p.HabitsQuery(msisdn=msisdn, currency=currency)])
+        return (await self._call("GetHabits", request)).habits[0]
+
+    async def identify(self, number: str, currency: str) -> Any:
+        request = p.IdentifyNumbersRequest(numbers=[p.TypedNumber(number=number, currency=currency)])
+        return (await self._call("IdentifyNumbers", request)).identities[0]
+
+    async def quote(self, payment: p.Payment) -> Any:
+        return await self._call("QuotePayment", p.QuotePaymentRequest(payment=payment))
+
+    async def pay(self, request: p.MakePaymentRequest) -> Any:
+        return (await self._call("MakePayment", request)).outcome
+
+    async def lookup_payment(self, payment_id: bytes, msisdn: str = "") -> Any:
+        return await self._call("LookupPayment", p.LookupPaymentRequest(payment_id=payment_id, msisdn=msisdn))
+
+    async def returnable(self, msisdn: str, currency: str) -> Any:
+        return (await self._call("ListReturnable", p.ListReturnableRequest(msisdn=msisdn, currency=currency))).payments
+
+    async def stoppable(self, msisdn: str, currency: str) -> Any:
+        return (await self._call("ListStoppable", p.ListStoppableRequest(msisdn=msisdn, currency=currency))).payments
+
+    async def waiting(self, msisdn: str, currency: str) -> Any:
+        return await self._call("ListWaiting", p.ListWaitingRequest(msisdn=msisdn, currency=currency))
+
+    async def decline_pay_request(self, _: bytes, msisdn: str, *, number: int, currency: str) -> Any:
+        request = p.DeclinePayRequestRequest(payer_msisdn=msisdn, number=number, currency=currency)
+        return await self._call("DeclinePayRequest", request)
+
+
+class Town:
+    def __init__(self, folder: Path) -> None:
+        self.node = OneNode(folder)
+        self.people = self.node.people() | self.node.agents() | self.node.abroad()
+        self.node.set_pin(self.people["till"], PIN)
+        self.lead(Leader(self.node))
+
+    def lead(self, leader: Leader) -> None:
+        self.leader = leader
+        self.client: Any = DirectClient(self.node, leader)
+
+    def offer_registration(self) -> None:
+        """With the newest rules and the sample's tiers, kinds of ID and wait for a forgotten PIN."""
+        self.node.put_rules()
+        for kind, key, file in (("tiers", "tiers", TIERS_FILE), ("customers", "KES", CUSTOMERS_FILE)):
+            self.node.command(
+                put_document=raft_pb2.PutDocument(kind=kind, key=key, body=file.read_bytes(), author="amina")
+            )
+
+    def give_temporary_pin(self, who: str) -> None:
+        account = self.people[who]
+        pin = raft_pb2.SetPinVerifier(
+            account_number=account, pin_verifier=verifier(PIN_KEY, account, PIN), temporary=True
+        )
+        self.node.command(set_pin_verifier=pin)
+
+    def check(self) -> None:
+        self.node.assert_balanced()

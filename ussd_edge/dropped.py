@@ -1,0 +1,50 @@
+"""Each phone's last session, for its next dial. No edge knows whether a screen arrived, so every session counts as
+dropped: one under way is kept to go on with, one that ended with a payment to say so once more."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+
+from ussd_edge.limits import RESUME_S_MAX
+from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN
+from ussd_edge.menu.marks import stoppable_s
+from ussd_edge.menu.paging import Screen
+from ussd_edge.sessions import Dropped, Kept, Origin, Sealer, store_key
+from ussd_edge.store import SessionStore, StoreDownError
+
+_OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST})  # what was kept stays, to learn the real outcome
+
+
+class DroppedSessions:
+    """Without the store a phone starts afresh."""
+
+    def __init__(self, store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> None:
+        self._store, self._sealer, self._clock_ms = store, sealer, clock_ms
+
+    async def remember(self, msisdn: str, origin: Origin, screen: Screen) -> None:
+        context, kept = ("dropped", msisdn), self._kept(origin, screen)
+        with contextlib.suppress(StoreDownError):
+            if kept is not None:
+                await self._store.put(store_key(*context), self._sealer.seal(kept, *context), RESUME_S_MAX)
+            elif screen.outcome not in _OPEN_ENDS:
+                await self._store.drop(store_key(*context))
+
+    async def before(self, msisdn: str, origin: Origin) -> Dropped | None:
+        """The phone's session before the one of this origin."""
+        context, kept = ("dropped", msisdn), None
+        with contextlib.suppress(StoreDownError):
+            if sealed := await self._store.get(store_key(*context)):
+                kept = self._sealer.open(sealed, *context, now_ms=self._clock_ms(), age_ms_max=RESUME_S_MAX * 1_000)
+        if kept is None or kept.origin == origin:
+            return None
+        return Dropped(kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.told), kept.told)
+
+    def _kept(self, origin: Origin, screen: Screen) -> Kept | None:
+        if screen.told:  # an edge of an earlier release knows no `told`, and goes by the path
+            return Kept(origin, screen.path[:-1] if screen.ends else (), self._clock_ms(), told=screen.told)
+        if screen.depth:
+            return Kept(origin, screen.path, self._clock_ms())
+        if screen.outcome == UNKNOWN and not stoppable_s(screen.path[:-1]):
+            return Kept(origin, screen.path[:-1], self._clock_ms(), tried=True)
+        return None

@@ -1,0 +1,126 @@
+"""What the menu asks around payments: the balance, lists to choose from, requests to pay, disputes."""
+
+from __future__ import annotations
+
+from kibubu.payments.v1 import payments_pb2
+
+from ussd_edge.ledger.holder import Holder
+from ussd_edge.menu.answers import Answer, Habit, Habits, Recent, Voucher, Waiting
+from ussd_edge.menu.asks import (
+    AskBalance,
+    AskDispute,
+    AskForgetBiller,
+    AskForPayment,
+    AskHabits,
+    AskIdentity,
+    AskOfAccount,
+    AskRefuse,
+    AskReturnable,
+    AskWaiting,
+)
+from ussd_edge.menu.journeys import OF_KIND
+from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.step_ids import StepIds
+
+
+async def answer(holder: Holder, ids: StepIds, ask: AskOfAccount) -> Answer:
+    client, msisdn, currency = holder.client, holder.msisdn, holder.currency
+    match ask:
+        case AskHabits():
+            return Answer("ok", habits=_habits(await client.habits(msisdn, currency)))
+        case AskBalance():
+            return await _balance(holder, ids, ask)
+        case AskIdentity(number):
+            return Answer("ok", payable_as=_payable_as(await client.identify(number, currency)))
+        case AskReturnable():
+            return Answer("ok", waiting=tuple(map(_returnable, await client.returnable(msisdn, currency))))
+        case AskDispute(receipt):
+            dispute = payments_pb2.DisputeReversalRequest(msisdn=msisdn, currency=currency, receipt=receipt)
+            disputed = await client.dispute_reversal(dispute)
+            return Answer(disputed.status_name, until_ns=disputed.reversal.expire_time_ns)
+        case AskForgetBiller(paybill, reference):
+            biller = payments_pb2.ForgetBillerRequest(
+                msisdn=msisdn, currency=currency, paybill=paybill, reference=reference
+            )
+            return Answer((await client.forget_biller(biller)).status_name)
+        case AskWaiting():
+            newest_first = reversed((await client.waiting(msisdn, currency)).requests)
+            waiting = (
+                Waiting(one.number, one.merchant_name, one.amount_minor, other_number=one.merchant)
+                for one in newest_first
+            )
+            return Answer("ok", waiting=tuple(waiting))
+        case AskRefuse(request):
+            return Answer(
+                (await client.decline_pay_request(b"", msisdn, number=request, currency=currency)).status_name
+            )
+        case AskForPayment():
+            return await _request_payment(holder, ids, ask)
+
+
+async def _balance(holder: Holder, ids: StepIds, ask: AskBalance) -> Answer:
+    request = payments_pb2.CheckBalanceRequest(
+        request_id=ids.of(ask.step, "balance"),
+        msisdn=holder.msisdn,
+        currency=holder.currency,
+        pin=ask.pin,
+        recent_max=ask.recent,
+        with_reserved=True,
+        with_vouchers=ask.with_vouchers,
+    )
+    found = await holder.client.check_balance(request)
+    return Answer(
+        found.status_name,
+        balance_minor=found.balance_minor,
+        available_minor=found.available_minor,
+        tries_left=found.pin_tries_left,
+        recent=tuple(map(_recent, found.recent)),
+        vouchers=tuple(Voucher(one.payee_msisdn, one.amount_minor, one.secret) for one in found.vouchers),
+    )
+
+
+async def _request_payment(holder: Holder, ids: StepIds, ask: AskForPayment) -> Answer:
+    request = payments_pb2.RequestPaymentRequest(
+        pay_request_id=ids.of(ask.step, f"ask {ask.payer} {ask.amount_minor}"),
+        merchant_msisdn=holder.msisdn,
+        payer_msisdn=ask.payer,
+        amount_minor=ask.amount_minor,
+        currency=holder.currency,
+        pin=ask.pin,
+    )
+    response = await holder.client.request_payment(request)
+    status = "payer_is_no_merchant" if response.status_name == "payee_not_found" else response.status_name
+    return Answer(status, tries_left=response.pin_tries_left)
+
+
+def _recent(one: payments_pb2.RecentPayment) -> Recent:
+    return Recent(
+        one.timestamp_ns, one.amount_minor, one.other_name, one.other_number, one.kind, one.waits, one.commission_minor
+    )
+
+
+def _returnable(one: payments_pb2.Returnable) -> Waiting:
+    return Waiting(
+        one.number, one.other_name, one.amount_minor, one.is_asked, one.pay_time_ns, one.other_number, one.receipt,
+        one.expire_time_ns,
+    )  # fmt: skip
+
+
+def _habits(found: payments_pb2.Habits) -> Habits:
+    return Habits(
+        payees=tuple(map(_habit, found.payees)),
+        tills=tuple(map(_habit, found.tills)),
+        billers=tuple(map(_habit, found.billers)),
+        last=_habit(found.last) if int(found.last.kind) in OF_KIND else None,
+    )
+
+
+def _habit(past: payments_pb2.PastPayment) -> Habit:
+    return Habit(Order(Kind(past.kind), past.payee, past.amount_minor, past.reference), past.payee_name)
+
+
+def _payable_as(found: payments_pb2.NumberIdentity) -> tuple[tuple[Kind, str], ...]:
+    numbers = {Kind.PAY_TILL: found.till, Kind.PAY_BILL: found.paybill, Kind.CASH_OUT: found.agent}
+    if found.has_account and not any(numbers.values()):
+        numbers[Kind.SEND_MONEY] = found.msisdn
+    return tuple((kind, number) for kind, number in numbers.items() if number)

@@ -1,0 +1,91 @@
+"""What the menu asks about the person: registration, PINs, and locking an account."""
+
+from __future__ import annotations
+
+from kibubu.customers.v1 import customers_pb2
+from kibubu.payments.v1 import payments_pb2
+
+from ussd_edge.ledger.holder import Holder
+from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.asks import (
+    AskBlock,
+    AskCancel,
+    AskChangePin,
+    AskCheckId,
+    AskCheckPin,
+    AskOfCustomer,
+    AskRegister,
+    AskSetPin,
+)
+from ussd_edge.step_ids import StepIds
+
+
+async def answer(holder: Holder, ids: StepIds, ask: AskOfCustomer) -> Answer:
+    client, msisdn, currency = holder.client, holder.msisdn, holder.currency
+    match ask:
+        case AskChangePin():
+            return await _change_pin(holder, ids, ask)
+        case AskBlock():
+            return await _block(holder, ids, ask)
+        case AskRegister():
+            response = await client.register(_registration(holder, ids, ask))
+        case AskCheckPin(pin, step):
+            by_pin = customers_pb2.CheckPinRequest(
+                request_id=ids.of(step, "check PIN"), msisdn=msisdn, currency=currency, pin=pin
+            )
+            response = await client.check_pin(by_pin)
+        case AskCheckId(id_number, step):
+            by_id = customers_pb2.CheckIdNumberRequest(
+                request_id=ids.of(step, "check ID"), msisdn=msisdn, currency=currency, id_number=id_number
+            )
+            response = await client.check_id_number(by_id)
+        case AskSetPin(permit, new_pin, step, validate_only):
+            new = customers_pb2.SetPinRequest(
+                request_id=ids.of(step, "set PIN"), msisdn=msisdn, currency=currency, permit=permit, new_pin=new_pin,
+                validate_only=validate_only,
+            )  # fmt: skip
+            response = await client.set_pin(new)
+        case AskCancel(step):
+            cancel = customers_pb2.CancelRequest(request_id=ids.of(step, "cancel"), msisdn=msisdn, currency=currency)
+            response = await client.cancel_registration_or_reset(cancel)
+    return Answer(
+        response.status_name,
+        tries_left=response.tries_left,
+        permit=response.permit,
+        until_ns=response.reset_ready_time_ns,
+        age_years_min=response.age_years_min,
+    )
+
+
+def _registration(holder: Holder, ids: StepIds, ask: AskRegister) -> customers_pb2.RegisterRequest:
+    number, name, id_kind, id_number, birth_date = (*ask.given, "", "", "", "")[:5]
+    return customers_pb2.RegisterRequest(
+        request_id=ids.of(ask.step, f"register {number}"),
+        msisdn=number,
+        currency=holder.currency,
+        name=name,
+        identity=customers_pb2.Identity(id_kind=id_kind, id_number=id_number, birth_date=birth_date),
+        agent_msisdn=holder.msisdn if ask.by_agent else "",
+        agent_pin=ask.pin,
+        language=ask.language,
+        validate_only=ask.validate_only,
+    )
+
+
+async def _change_pin(holder: Holder, ids: StepIds, ask: AskChangePin) -> Answer:
+    request = payments_pb2.ChangePinRequest(
+        request_id=ids.of(ask.step, "change PIN"), msisdn=holder.msisdn, currency=holder.currency, pin=ask.pin,
+        new_pin=ask.new_pin,
+    )  # fmt: skip
+    response = await holder.client.change_pin(request)
+    return Answer(response.status_name, tries_left=response.pin_tries_left)
+
+
+async def _block(holder: Holder, ids: StepIds, ask: AskBlock) -> Answer:
+    request = payments_pb2.BlockAccountRequest(
+        request_id=ids.of(ask.step, f"block {ask.number}"), msisdn=ask.number, currency=holder.currency, pin=ask.pin,
+        from_msisdn=holder.msisdn,
+    )  # fmt: skip
+    response = await holder.client.block_account(request)
+    status = "cannot_be_blocked_here" if response.status_name == "pin_locked" else response.status_name
+    return Answer(status, tries_left=response.pin_tries_left)

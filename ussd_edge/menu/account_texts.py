@@ -1,0 +1,46 @@
+"""What an account's holder reads behind the PIN. A balance is always what can be spent."""
+
+from __future__ import annotations
+
+from ussd_edge.menu import texts
+from ussd_edge.menu.answers import Answer, Recent
+from ussd_edge.menu.orders import Kind
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.words import Words
+
+RECENT_NAME_SEPTETS_MAX = 10
+
+
+def balance(words: Words, answer: Answer) -> str:
+    text = words.say(N_("Your balance is {balance}."), balance=words.currency.text(answer.available_minor))
+    reserved_minor = answer.balance_minor - answer.available_minor
+    if not reserved_minor:
+        return text
+    return " ".join((text, words.say(N_("Another {amount} is reserved."), amount=words.currency.text(reserved_minor))))
+
+
+def statement(words: Words, answer: Answer) -> str:
+    lines = [_line(words, one) for one in answer.recent] or [words(N_("There were no payments yet."))]
+    if earned_minor := sum(one.commission_minor for one in answer.recent):
+        lines.append(words.say(N_("You earned {amount}."), amount=words.currency.plain(earned_minor)))
+    return "\n".join([words.say(texts.BALANCE_AFTER, balance=words.currency.plain(answer.available_minor)), *lines])
+
+
+def vouchers(words: Words, answer: Answer) -> str:
+    if not answer.vouchers:
+        return words(N_("No voucher of yours is waiting."))
+    line = N_("{amount} for {name}: secret {secret}")
+    lines = (
+        words.say(line, amount=words.currency.plain(one.amount_minor), name=words.number(one.number), secret=one.secret)
+        for one in answer.vouchers
+    )
+    return "\n".join([words(N_("Tell only the receiver.")), *lines])
+
+
+def _line(words: Words, recent: Recent) -> str:
+    name = words.name(recent.name, recent.number, RECENT_NAME_SEPTETS_MAX) or texts.BRAND
+    if recent.kind == Kind.BUY_AIRTIME:
+        name = words(N_("Airtime"))
+    amount = ("+" if recent.amount_minor > 0 else "") + words.currency.plain(recent.amount_minor)
+    waits = (words(N_("waits")),) if recent.waits else ()
+    return " ".join((words.day(recent.timestamp_ns), *waits, amount, name))

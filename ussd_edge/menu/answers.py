@@ -1,0 +1,146 @@
+"""What the menu hears back from the ledger and from the edge's memory."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from ussd_edge.menu.marks import Turn
+from ussd_edge.menu.orders import Kind, Order
+
+
+@dataclass(frozen=True, slots=True)
+class Recent:
+    """A past payment; a negative amount went out."""
+
+    timestamp_ns: int
+    amount_minor: int
+    name: str
+    number: str = ""
+    kind: int = 0
+    waits: bool = False
+    commission_minor: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """An item of a list that this phone can choose from: a request to pay, or a payment that can be stopped or
+    returned. `is_requested`: the other party has asked for that."""
+
+    number: int
+    name: str
+    amount_minor: int
+    is_requested: bool = False
+    time_ns: int = 0  # when it was paid
+    other_number: str = ""
+    receipt: str = ""
+    until_ns: int = 0  # when the operator decides about it
+
+
+@dataclass(frozen=True, slots=True)
+class Voucher:
+    number: str
+    amount_minor: int
+    secret: str
+
+
+@dataclass(frozen=True, slots=True)
+class Habit:
+    """An earlier payment that may be made again."""
+
+    order: Order
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class Habits:
+    payees: tuple[Habit, ...] = ()
+    tills: tuple[Habit, ...] = ()
+    billers: tuple[Habit, ...] = ()
+    last: Habit | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Profile:
+    """Whose phone it is. The defaults give the plain menu, for a ledger that does not say."""
+
+    is_known: bool = False
+    has_account: bool = True
+    is_agent: bool = True
+    is_business: bool = True
+    has_paid: bool = False
+    is_first_pin_due: bool = False
+    is_pin_locked: bool = False
+    may_register: bool = False
+    id_kinds: tuple[str, ...] = ()
+    resets_by_id: bool = False
+    reset_ready_ns: int = 0  # when a forgotten PIN can be replaced; 0 = nobody has asked for that
+    is_reset_ready: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Offer:
+    """What a screen said and what its keys stand for. The next input is read by this, not by the ledger."""
+
+    text: str = ""
+    choices: dict[str, tuple[str, ...]] = field(default_factory=dict)  # by key, the accepted inputs that it leads to
+    fee_minor: int | None = None  # a PIN pays, at this fee; None = no PIN was asked for
+    is_repeat: bool = False  # it said that the same was paid a moment ago
+    pin_page: int = 0  # which of its pages asks for the PIN
+    refusal: str = ""
+    field_index: int = 0  # with a refusal: which of the journey's fields is asked again
+    goes_on: tuple[str, ...] = ()  # it showed the quote of these accepted inputs instead
+    disputable: str = ""  # the receipt of a payment that is asked back
+    asked_name: str = ""  # who is asked to give money back
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """`status` is a PaymentStatus name, or UNKNOWN or NOT_APPLIED where there was no answer."""
+
+    status: str
+    payee_name: str = ""
+    fee_minor: int = 0
+    balance_minor: int = 0
+    available_minor: int = 0
+    tries_left: int = 0
+    receipt: str = ""
+    recent: tuple[Recent, ...] = ()
+    amount_minor: int = 0  # where the order names none: what a reversal is of
+    secret: str = ""  # of a voucher
+    waiting: tuple[Waiting, ...] = ()
+    question: int = 0  # with CHALLENGED: what the payer must answer first, a number of kibubu.payments.v1.Question
+    gets_minor: int = 0  # what the receiver abroad gets, in `currency`
+    currency: str = ""
+    rate: str = ""
+    until_ns: int = 0  # when the quote expires, a reversal is decided, or the wait for a new PIN is over
+    time_ns: int = 0  # when it was decided
+    stop_s: int = 0  # of a payment that could be stopped when it was made: how long
+    left_s: int = 0  # ... and how much of that is left
+    limit_minor: int = 0  # refused by a limit of the payer's: which number, 0 = this is not known
+    left_minor: int = 0  # ... and what can still be paid today
+    asked_name: str = ""  # who has the money that is to go back, and is asked first
+    payee_number: str = ""  # beside `asked_name` if there is one, else beside `payee_name`
+    earlier_ns: int = 0  # when the same was paid, in the last minutes
+    has_minor: int | None = None  # what there is, where it is too little
+    commission_minor: int = 0
+    vouchers: tuple[Voucher, ...] = ()
+    payable_as: tuple[tuple[Kind, str], ...] = ()  # how a number's owner is paid, and under which number
+    profile: Profile = Profile()
+    habits: Habits = Habits()
+    permit: str = ""
+    age_years_min: int = 0
+    offer: Offer | None = None
+    turn: Turn | None = None
+    digest: str = ""
+
+
+NEW_QUOTE = frozenset(
+    {"quote_has_expired", "quote_malformed", "price_has_changed"}
+)  # nothing was paid: another is shown
+UNKNOWN, NOT_APPLIED = "unknown", "not_applied"
+NOT_MADE = "not_made"
+STOPPABLE = "may_still_be_stopped"  # the money is reserved, and nobody else has it yet
+WAS_STOPPED = "was_stopped"
+MAY_BE_STOPPED = "may_be_stopped"  # the outcome of a screen behind such a payment
+SESSION_LOST = "session_lost"  # this step pays nothing, because it might be a retry
+CHALLENGED = "payment_challenged"  # nothing was paid yet

@@ -1,0 +1,88 @@
+"""The things that a person is asked to type, and what passes for each."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+
+from kibubu_client import phones
+from kibubu_client.amounts import typed_minor
+from kibubu_client.currencies import Currency
+from ussd_edge.menu import abroad, texts
+from ussd_edge.menu.texts import LANGUAGES, N_
+
+Accepts = Callable[[str, Currency], bool]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Field:
+    prompt: str
+    accepts: Accepts
+    complaint: str
+    is_secret: bool = False  # what was typed is never kept
+
+
+def payee_of(text: str, currency: Currency) -> str:
+    """The digits as they were typed wherever they name the same phone, because payment ids follow from them."""
+    digits, msisdn = re.sub(r"[^0-9]", "", text), phones.normalised(text, currency.letters)
+    return digits if digits == text or phones.normalised(digits, currency.letters) == msisdn else msisdn
+
+
+def _matches(pattern: str) -> Accepts:
+    compiled = re.compile(pattern, re.ASCII)
+    return lambda text, _: compiled.fullmatch(text) is not None
+
+
+def _is_phone(text: str, currency: Currency) -> bool:
+    return bool(phones.normalised(text, currency.letters))
+
+
+def _or_phone(pattern: str) -> Accepts:
+    """People give a shop's or an agent's phone number for its own; the ledger then says which one they mean."""
+    matches = _matches(pattern)
+    return lambda text, currency: matches(text.replace(" ", ""), currency) or _is_phone(text, currency)
+
+
+CHOICE = Field("", lambda *_: False, texts.NOT_A_CHOICE)  # nothing but a key of the screen's list
+LAST_PAYMENT, SAVED_BILLER, ID_KIND = replace(CHOICE), replace(CHOICE), replace(CHOICE)
+LANGUAGE = Field("", _matches(rf"[1-{len(LANGUAGES)}]"), texts.NOT_A_CHOICE)
+YES = Field(N_("1 Yes"), _matches("1"), texts.NOT_A_CHOICE)
+
+NUMBER = Field(texts.NUMBER, _is_phone, texts.NOT_A_NUMBER)
+PAYEE = replace(NUMBER)  # with the last ones above it
+LOST_NUMBER = replace(NUMBER, prompt=N_("Enter YOUR lost number, to lock its account"))
+NUMBER_ABROAD = Field(
+    N_("Enter number abroad with its country code: +256, +255, +234, +27, +263 or +1"),
+    lambda text, home: bool(abroad.read_number(text, home.letters)[0]),
+    N_("That is no mobile number of a country that we send to."),
+)
+TILL = Field(N_("Enter till number"), _or_phone("[0-9]{5,7}"), N_("A till has 5 to 7 digits."))
+PAYBILL = Field(N_("Enter business number"), _or_phone("[0-9]{5,7}"), N_("A business number has 5 to 7 digits."))
+AGENT = Field(N_("Enter agent number"), _or_phone("[0-9]{4,7}"), N_("An agent number has 4 to 7 digits."))
+REFERENCE = Field(
+    N_("Enter account number"),
+    _matches("[0-9A-Za-z #/._-]{1,20}"),
+    N_("An account number has 1 to 20 letters or digits."),
+)
+AMOUNT = Field(N_("Enter amount in {currency}"), lambda text, money: typed_minor(text, money) > 0, texts.NOT_AN_AMOUNT)
+RECEIPT = Field(N_("Enter receipt number"), _matches("[0-9A-Za-z]{10}"), N_("A receipt has 10 letters and digits."))
+SECRET = Field(N_("Enter the voucher's secret"), _matches("[0-9]{6}"), N_("A secret has 6 digits."))
+REQUEST = Field(N_("Enter its number"), _matches("[1-9][0-9]{0,4}"), N_("That is not the number of a request."))
+RETURN = Field(
+    RECEIPT.prompt, _matches("[1-9][0-9]{2}|[0-9A-Za-z]{10}"), N_("That is neither its number nor a receipt.")
+)
+STOP = Field(N_("Enter its number"), _matches("[1-9][0-9]{2}"), N_("That is not its number."))
+
+PIN = Field(texts.PIN, _matches("[0-9]{4}"), texts.NOT_A_PIN, is_secret=True)
+LOST_PIN = replace(PIN, prompt=N_("Enter the PIN of {number}"))
+# Old, new and new again may also come as one row of twelve digits.
+OLD_PIN = replace(PIN, prompt=N_("Enter old PIN"), accepts=_matches(r"[0-9]{4}(?:([0-9]{4})\1)?"))
+
+# The ledger judges these more closely.
+NAMES = Field(N_("Enter names as on the ID"), _matches("[^0-9?]{3,}"), N_("Two names or more, in letters."))
+ID_NUMBER = Field(N_("Enter ID number"), _matches("[0-9A-Za-z /-]{4,30}"), N_("That is not an ID number."))
+OWN_ID_NUMBER = replace(ID_NUMBER, prompt=N_("Enter your ID number"), is_secret=True)
+BIRTH_DATE = Field(
+    N_("Enter date of birth, like 31121990"), _matches("[0-9 ./-]{6,10}"), N_("That is not a date of birth.")
+)

@@ -1,0 +1,94 @@
+"""Which items a phone is shown, and in which order. That never changes what a key means."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from ussd_edge.menu import fields, texts
+from ussd_edge.menu import journeys as j
+from ussd_edge.menu.answers import Answer, Profile
+from ussd_edge.menu.asks import Asking, AskProfile
+from ussd_edge.menu.journeys import Journey, Menu
+from ussd_edge.menu.paging import View
+from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.walk import BACK, Walk, last_view
+from ussd_edge.menu.words import Words
+
+Items = tuple[Menu | Journey, ...]
+_EVERYDAY: dict[str, Items] = {
+    "classic": (j.SEND, j.PAY_TILL, j.PAY_BILL, j.AIRTIME, j.BALANCE, j.WITHDRAW, j.ACCOUNT, j.LANGUAGE),
+    "withdraw_second": (j.SEND, j.WITHDRAW, j.AIRTIME, j.PAY_TILL, j.PAY_BILL, j.BALANCE, j.ACCOUNT, j.LANGUAGE),
+}
+
+
+def view(at: Walk, menu: Menu) -> Asking[View]:
+    if menu is j.HOME:
+        return (yield from home(at))
+    lines = (f"{key} {at.words(one.item)}" for key, one in enumerate(menu.items, 1))
+    barring = (yield from barred(at)) if menu in (j.AGENT, j.BUSINESS) else None
+    return barring or at.view(at.words(menu.title), *lines)
+
+
+def home(at: Walk) -> Asking[View]:
+    words, profile = at.words, (yield AskProfile()).profile
+    if profile.is_first_pin_due:
+        welcome = words(N_("Welcome to Kibubu. To choose your PIN:"))
+        lines = (welcome, words(fields.OWN_ID_NUMBER.prompt), *_lines(words, (j.LANGUAGE, j.NOT_ME)))
+    elif not profile.has_account:
+        own = _lines(words, (j.OPEN_ACCOUNT,) * profile.may_register)
+        agent = " ".join((*j.path_to(j.HELP), words(N_("Find an agent"))))
+        lines = (words(texts.NO_ACCOUNT), *own, agent, *_lines(words, (j.LANGUAGE, j.LOCK)))
+    else:
+        lines = (*_of_pin(words, profile), texts.BRAND, *_lines(words, _items(profile, words.numbering)))
+    return View((at.notice, *lines), (f"{BACK} {words(texts.EXIT)}",))
+
+
+def barred(at: Walk) -> Asking[View | None]:
+    """Says at the first screen that something is not for this phone, before anything is typed in vain."""
+    node = at.place.node
+    is_for_anybody = isinstance(node, Journey) and not node.needs_account and node is not j.OPEN_ACCOUNT
+    if at.place.given or is_for_anybody:
+        return None
+    profile = (yield AskProfile()).profile
+    if not profile.has_account and not (node is j.OPEN_ACCOUNT and profile.may_register):
+        text = N_("Dial again and enter your ID number first.") if profile.is_first_pin_due else texts.NO_ACCOUNT
+        return last_view(at.words(text), "payer_not_found")
+    status = _refusal(node, profile)
+    if not status:
+        return None
+    text = refused(at.words, Answer(status))
+    return at.view(text, outcome=status) if isinstance(node, Menu) else last_view(text, status)
+
+
+def _refusal(node: Menu | Journey, profile: Profile) -> str:
+    if node in (j.AGENT, *j.AGENT.items) and not profile.is_agent:
+        return "payer_is_no_agent"
+    if node in (j.BUSINESS, *j.BUSINESS.items) and not profile.is_business:
+        return "payer_is_no_merchant"
+    if node in (j.REGISTER, j.OPEN_ACCOUNT) and profile.is_known and not profile.may_register:
+        return "registration_not_offered"
+    return ""
+
+
+def _items(profile: Profile, numbering: str) -> Items:
+    work = (j.AGENT,) * profile.is_agent + (j.BUSINESS,) * profile.is_business
+    own = (*_EVERYDAY[numbering], *(j.PAY_AGAIN,) * profile.has_paid, j.SEND_VOUCHER, j.SEND_ABROAD, j.LOCK, j.HELP)
+    return work + own if profile.is_known else own + work
+
+
+def _of_pin(words: Words, profile: Profile) -> tuple[str, ...]:
+    if profile.reset_ready_ns:
+        ready = words(N_("Choose it now: My account, PIN forgotten.")) if profile.is_reset_ready else ""
+        return words(N_("A new PIN was asked for.")), ready, *_lines(words, (j.NOT_ME,))
+    if not profile.is_pin_locked:
+        return ()
+    by_id = words(N_("Or: My account, PIN forgotten.")) if profile.resets_by_id else ""
+    return refused(words, Answer("pin_locked")), by_id
+
+
+@lru_cache(maxsize=256)  # languages times kinds of phones
+def _lines(words: Words, items: Items) -> tuple[str, ...]:
+    moved = {place: key for key, place in j.NUMBERINGS[words.numbering].items()}
+    places = (str(j.HOME.items.index(one) + 1) for one in items)
+    return tuple(f"{moved.get(place, place)} {words(one.item)}" for place, one in zip(places, items, strict=True))

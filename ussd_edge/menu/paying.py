@@ -1,0 +1,182 @@
+"""A payment from its PIN on: wrong tries, the fraud check's question, the time to stop it, and how it ends."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ussd_edge.menu import fields, payment_texts, pins, questions, quoting, texts
+from ussd_edge.menu.answers import (
+    CHALLENGED,
+    MAY_BE_STOPPED,
+    NEW_QUOTE,
+    NOT_APPLIED,
+    NOT_MADE,
+    SESSION_LOST,
+    STOPPABLE,
+    UNKNOWN,
+    Answer,
+    Offer,
+)
+from ussd_edge.menu.asks import AskAnswer, AskDigest, AskDispute, Asking, AskLeft, AskMade, AskPay, AskStop
+from ussd_edge.menu.marks import Challenged, Mark, StaleQuote, Stoppable, Turn
+from ussd_edge.menu.orders import Order
+from ussd_edge.menu.paging import View
+from ussd_edge.menu.refusals import not_paid, refused
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.walk import GO_ON, Walk, last_view
+
+STOP = N_("Stop this payment")
+_STOP_KEYS = (GO_ON, "1")  # right behind the PIN, 1 has always meant it
+_DISPUTED = N_("You said it is yours. It stays reserved. We decide by {day}, by SMS.")
+
+
+def is_unreadable(at: Walk, text: str) -> bool:
+    """Whether an input cannot be read because its screen is forgotten: that may have asked for another number or amount
+    instead of the PIN. A payment that was typed straight through needs no memory."""
+    if at.offer is not None or not text or at.is_stoppable or at.question is not None:
+        return False
+    return at.has_turned or not (at.is_newest or fields.PIN.accepts(text, at.words.currency))
+
+
+def is_too_early(at: Walk, text: str, page: int) -> bool:
+    """A PIN pays only once all pages were shown: the fee may stand on the last."""
+    is_first_try = at.tries_left is None and at.question is None and not at.is_stoppable
+    has_more = at.offer is not None and page < at.offer.pin_page
+    return is_first_try and has_more and fields.PIN.accepts(text, at.words.currency)
+
+
+def take(at: Walk, order: Order, text: str) -> Asking[None]:
+    offer = at.offer or Offer()
+    if at.is_stoppable or at.question is not None:
+        yield from _take_after_pin(at, order, text)
+    elif text in offer.choices:
+        at.has_turned = True
+        at.go(offer.choices[text])
+    elif offer.refusal:
+        _correct(at, offer.field_index, text)
+    elif offer.disputable and text == quoting.DISPUTE:
+        yield from at.settle(text, _dispute(at, offer.disputable))
+    elif fields.PIN.accepts(text, at.words.currency):
+        yield from at.settle(text, _pay(at, order, text))
+    else:
+        if at.tries_left is None:
+            at.go(at.accepted)  # it is quoted anew
+        at.reject(texts.NOT_A_CHOICE if offer.disputable else texts.NOT_A_PIN)
+
+
+def view(at: Walk, order: Order) -> Asking[View]:
+    words = at.words
+    if at.is_stoppable:
+        answer = at.paid or (yield AskMade(order, at.paid_step))
+        if answer.status != STOPPABLE:
+            at.ending = _ending(at, order, answer)
+            return last_view(at.ending.text, at.ending.outcome)
+        lines = (at.notice, payment_texts.waits(words, order, answer))
+        return View(lines, words.back[1:], f"{GO_ON} {words(STOP)}", MAY_BE_STOPPED)
+    if at.question is not None:
+        return View((at.notice, questions.shown(at.question, words)), outcome="question")
+    if at.tries_left is None:
+        return (yield from quoting.view(at, order))
+    # If the screen is forgotten, those digits may have been a corrected amount: so it says what the next PIN pays.
+    what = (
+        "" if at.offer or not order.payee else payment_texts.about(words, payment_texts.NOT_PAID_YET, order, Answer(""))
+    )
+    return at.view(words.wrong_pin(at.tries_left), what, words(texts.PIN), outcome="pin_wrong")
+
+
+def stopped(at: Walk, answer: Answer) -> Turn:
+    words = at.words
+    if answer.status in (UNKNOWN, NOT_APPLIED):
+        return at.end(texts.STOP_UNKNOWN, answer.status)
+    if answer.status != "ok":
+        text = refused(words, answer)
+        return Turn(text, outcome=answer.status, told=text if answer.status == "too_late_to_stop" else "")
+    told = payment_texts.stopped(words, answer)
+    balance = words.say(texts.BALANCE_AFTER, balance=words.currency.plain(answer.balance_minor))
+    return Turn(f"{told} {balance} {answer.receipt}", outcome="stopped", told=told)
+
+
+def _correct(at: Walk, index: int, text: str) -> None:
+    """The other fields stay as they were typed."""
+    asked, place = at.place.asked[index], len(at.accepted) - len(at.place.given) + index
+    if asked.accepts(text, at.words.currency):
+        at.has_turned = True
+        at.go((*at.accepted[:place], text, *at.accepted[place + 1 :]))
+    else:
+        at.reject(asked.complaint)
+
+
+def _take_after_pin(at: Walk, order: Order, text: str) -> Asking[None]:
+    if at.question is None and text in _STOP_KEYS:
+        yield from at.settle(text, _stop(at, order))
+    elif at.question is None:
+        at.reject(texts.NOT_A_CHOICE)
+    elif questions.accepts(at.question, text):
+        yield from at.settle(text, _answer(at, order, text))
+    else:
+        at.reject(questions.complaint(at.question))
+
+
+def _pay(at: Walk, order: Order, pin: str) -> Asking[Mark]:
+    if at.offer is None and not at.is_newest:
+        # The ledger has every PIN's try. Four digits that it has not were a corrected amount.
+        found = yield AskLeft(order, at.step)
+        if found.status in (NOT_MADE, NOT_APPLIED, UNKNOWN):
+            return at.lost()
+    answer = yield AskPay(order, pin, at.step, at.screen, at.offer)
+    if answer.status == CHALLENGED:
+        return Challenged(min(answer.question, 9))
+    if answer.status in NEW_QUOTE:
+        return StaleQuote()
+    if answer.status == "pin_wrong":
+        return at.failed(answer)
+    if answer.status in pins.MUST_CHANGE:
+        return (yield from pins.change_here(at, pin)) or _ending(at, order, answer)
+    if at.offer is None and quoting.may_go_abroad(at, answer.status):
+        return at.lost()  # this PIN may have sent it abroad before
+    if answer.status == "same_payment_was_just_made":
+        return Turn(refused(at.words, answer), at.accepted)
+    if _is_of_last_field(at, answer.status) and (at.offer is not None or not at.is_newest):
+        text = f"{at.words(texts.NOT_PAID)} {refused(at.words, answer, order)}"
+        return Turn(text, at.accepted[:-1], digest=(yield AskDigest(pin)).digest)
+    return _made(at, order, answer)
+
+
+def _is_of_last_field(at: Walk, status: str) -> bool:
+    return status == "voucher_secret_wrong" or (status in quoting.OF_AMOUNT and at.place.asked[-1] is fields.AMOUNT)
+
+
+def _answer(at: Walk, order: Order, text: str) -> Asking[Mark]:
+    return _made(at, order, (yield AskAnswer(order, text, at.paid_step, at.screen, at.offer)))
+
+
+def _made(at: Walk, order: Order, answer: Answer) -> Mark:
+    if answer.stop_s and (answer.status == STOPPABLE or not at.is_newest):
+        at.paid = answer
+        return Stoppable(answer.stop_s)
+    return _ending(at, order, answer)
+
+
+def _stop(at: Walk, order: Order) -> Asking[Mark]:
+    return stopped(at, replace((yield AskStop(order, at.paid_step)), payee_number=order.payee))
+
+
+def _dispute(at: Walk, receipt: str) -> Asking[Mark]:
+    answer = yield AskDispute(receipt)
+    return at.end(_DISPUTED, day=at.words.day(answer.until_ns)) if answer.status == "ok" else at.failed(answer)
+
+
+def _ending(at: Walk, order: Order, answer: Answer) -> Turn:
+    words, status = at.words, answer.status
+    if status == SESSION_LOST:
+        return at.lost()
+    if status in (UNKNOWN, NOT_APPLIED):  # only this try is spoken of: an earlier one with its id may have paid
+        return at.end(texts.NOT_KNOWN if status == UNKNOWN else texts.NOT_TAKEN, status)
+    if payment_texts.is_done(order, answer):
+        text, status = payment_texts.done(words, order, answer), "ok"
+    elif status == "reversal_is_reserved":
+        answer = replace(answer, asked_name=at.offer.asked_name if at.offer else "")
+        text = payment_texts.asked_back(words, order, answer)
+    else:
+        text = not_paid(words, answer, order)
+    return Turn(text, outcome=status, told=payment_texts.told_later(words, order, answer))

@@ -1,0 +1,142 @@
+"""How a payment is told: before its PIN, after it, and at the next dial."""
+
+from __future__ import annotations
+
+from kibubu_client.currencies import currency_of
+from ussd_edge.menu import texts
+from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.refusals import not_paid, refused
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.words import NAME_SEPTETS_MAX, Words
+from ussd_edge.septets import shortened, to_gsm
+
+NAME_ABROAD_SEPTETS_MAX, RATE_SEPTETS_MAX = 14, 8
+NOT_PAID_TO = N_("{amount} for {name} was not paid.")
+NOT_PAID_YET = N_("Not paid yet: {amount} to {name}.")
+_FEE, _NO_FEE = N_("Fee {fee}."), N_("No fee.")
+_DONE = {
+    Kind.SEND_MONEY: N_("Sent {amount} to {name}."),
+    Kind.PAY_TILL: N_("Paid {amount} to {name}."),
+    Kind.PAY_BILL: N_("Paid {amount} to {name} for {reference}."),
+    Kind.BUY_AIRTIME: N_("Airtime {amount} for {name}."),
+    Kind.CASH_OUT: N_("Take {amount} in cash from {name}."),
+    Kind.CASH_IN: N_("Deposited {amount} for {name}."),
+    Kind.AGENT_FLOAT: N_("Float {amount} sent to {name}."),
+    Kind.MERCHANT_PAYOUT: N_("Paid {amount} to {name}."),
+    Kind.SEND_TO_UNREGISTERED: N_("Voucher {amount} for {name}. Secret {secret}: tell only the receiver."),
+    Kind.REDEEM_VOUCHER: N_("Hand out {amount} in cash."),
+    Kind.PAY_REQUEST: N_("Paid {amount} to {name}."),
+    Kind.REVERSAL: N_("{amount} went back to {name}."),
+    Kind.REFUND: N_("{amount} went back to {name}."),
+    Kind.REMITTANCE: N_("Sent {amount} to {name}, who gets {gets}."),
+}
+_CONFIRM = {
+    Kind.SEND_MONEY: N_("Send {amount} to {name}?"),
+    Kind.PAY_TILL: N_("Pay {amount} to {name}?"),
+    Kind.PAY_BILL: N_("Pay {amount} to {name} for {reference}?"),
+    Kind.BUY_AIRTIME: N_("Buy airtime of {amount} for {name}?"),
+    Kind.CASH_OUT: N_("Withdraw {amount} from {name}?"),
+    Kind.CASH_IN: N_("Did you get {amount} in cash from {name}?"),
+    Kind.AGENT_FLOAT: N_("Send float of {amount} to {name}?"),
+    Kind.MERCHANT_PAYOUT: N_("Pay {amount} to {name}?"),
+    Kind.SEND_TO_UNREGISTERED: N_("Send a voucher of {amount} to {name}?"),
+    Kind.REDEEM_VOUCHER: N_("Pay out voucher {original} of {amount}?"),
+    Kind.PAY_REQUEST: N_("Pay {amount} to {name}?"),
+    Kind.REVERSAL: N_("Give {amount} back to {name}?"),
+    Kind.REFUND: N_("Give {amount} of {original} back to {name}?"),
+    Kind.REMITTANCE: N_("Send {amount} to {name}? Gets {gets}, rate {rate}, until {until}."),
+}
+_ASK_BACK = N_("Ask {name} to give back {amount}?")
+_ASKED_BACK = N_("{name} must agree to give {amount} back, and cannot spend it now. We decide by {day}, by SMS.")
+_SEND_AGAIN = N_("You sent {amount} to {name} at {time}. Send again?")
+_SAME_AGAIN = N_("You did the same at {time}. Again?")
+_VOUCHER_MADE = N_("The voucher of {amount} for {name} is made. Its secret is under My account.")
+_SPEAK_FOR_THEMSELVES = (
+    "held_for_review",
+    "request_already_paid",
+    "voucher_already_redeemed",
+    "was_stopped",
+    "refused_by_fraud_check",
+    "same_payment_was_just_made",
+)
+
+
+def confirm(words: Words, order: Order, quote: Answer) -> str:
+    """The number stands beside the name: this is the only guard against a wrong one."""
+    name = quote.asked_name or quote.payee_name
+    name = words.name_and_number(name, quote.payee_number or order.payee, _name_septets_max(order))
+    if quote.asked_name:
+        return about(words, _ASK_BACK, order, quote, name=name)
+    fee = words.say(_FEE, fee=words.currency.text(quote.fee_minor)) if quote.fee_minor else words(_NO_FEE)
+    if quote.earlier_ns and order.kind is Kind.SEND_MONEY:
+        return f"{about(words, _SEND_AGAIN, order, quote, name=name, time=words.time(quote.earlier_ns))} {fee}"
+    question = f"{about(words, _CONFIRM[order.kind], order, quote, name=name)} {fee}"
+    return f"{words.say(_SAME_AGAIN, time=words.time(quote.earlier_ns))}\n{question}" if quote.earlier_ns else question
+
+
+def is_done(order: Order, answer: Answer) -> bool:
+    return answer.status == "ok" or (answer.status == "voucher_waits" and order.kind is Kind.SEND_TO_UNREGISTERED)
+
+
+def done(words: Words, order: Order, answer: Answer) -> str:
+    plain, parts = words.currency.plain, [about(words, _DONE[order.kind], order, answer)]
+    if answer.fee_minor:
+        parts.append(words.say(_FEE, fee=plain(answer.fee_minor)))
+    if answer.commission_minor and order.kind in (Kind.CASH_IN, Kind.REDEEM_VOUCHER):  # the phone is the agent's
+        parts.append(words.say(N_("You earned {amount}."), amount=plain(answer.commission_minor)))
+    parts.append(words.say(texts.BALANCE_AFTER, balance=plain(answer.balance_minor)))
+    return " ".join([*parts, answer.receipt]).rstrip()
+
+
+def asked_back(words: Words, order: Order, answer: Answer) -> str:
+    if not (answer.asked_name and answer.until_ns):
+        return refused(words, answer, order)
+    return about(words, _ASKED_BACK, order, answer, name=answer.asked_name, day=words.day(answer.until_ns))
+
+
+def told_later(words: Words, order: Order, answer: Answer) -> str:
+    """An outcome that the phone may have missed. Whoever dials next has typed no PIN: no balance, no secret."""
+    if answer.status == "voucher_waits":
+        return about(words, _VOUCHER_MADE, order, answer)
+    if answer.status == "reversal_is_reserved":
+        return asked_back(words, order, answer)
+    if answer.status in _SPEAK_FOR_THEMSELVES:
+        return refused(words, answer, order)
+    if answer.status != "ok":
+        reason = not_paid(words, Answer(answer.status), order)
+        if not order.payee:
+            return reason
+        return f"{about(words, NOT_PAID_TO, order, answer)} {reason}".replace(f" {words(texts.NOT_PAID)}", "")
+    when = words.say(N_("It was at {time}."), time=words.time(answer.time_ns))
+    return f"{about(words, _DONE[order.kind], order, answer)} {when} {answer.receipt}".rstrip()
+
+
+def waits(words: Words, order: Order, answer: Answer) -> str:
+    """A payment that its payer may still stop."""
+    fee = words.say(_FEE, fee=words.currency.plain(answer.fee_minor)) if answer.fee_minor else words(_NO_FEE)
+    text = about(words, N_("{amount} goes to {name} in {seconds} s."), order, answer, seconds=max(answer.left_s, 1))
+    return f"{text} {fee}"
+
+
+def stopped(words: Words, answer: Answer) -> str:
+    amount, name = words.currency.text(answer.amount_minor), words.name(answer.payee_name, answer.payee_number)
+    return words.say(N_("Stopped. {amount} for {name} is yours again."), amount=amount, name=name)
+
+
+def about(words: Words, template: str, order: Order, answer: Answer, **more: object) -> str:
+    values: dict[str, object] = {
+        "amount": words.currency.text(order.amount_minor or answer.amount_minor),
+        "name": words.name(answer.payee_name, order.payee or answer.payee_number, _name_septets_max(order)),
+        "reference": to_gsm(order.reference),
+        "original": order.original,
+        "secret": answer.secret,
+    }
+    if order.to_currency:
+        values["gets"] = currency_of(order.to_currency).text(answer.gets_minor)
+        values["rate"], values["until"] = shortened(answer.rate, RATE_SEPTETS_MAX), words.time(answer.until_ns)
+    return words.say(template, **(values | more))
+
+
+def _name_septets_max(order: Order) -> int:
+    return NAME_ABROAD_SEPTETS_MAX if order.to_currency else NAME_SEPTETS_MAX

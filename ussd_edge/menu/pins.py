@@ -1,0 +1,113 @@
+"""Coming by a new PIN: a proof (the old PIN or the ID number) gets a permit from the ledger, then the new PIN is asked
+for twice. Between the two only a keyed hash of it is kept."""
+
+from __future__ import annotations
+
+from ussd_edge.menu import fields, journeys, texts
+from ussd_edge.menu.answers import NOT_APPLIED, Answer
+from ussd_edge.menu.asks import (
+    AskCancel,
+    AskChangePin,
+    AskCheckId,
+    AskCheckPin,
+    AskDigest,
+    Asking,
+    AskProfile,
+    AskSetPin,
+)
+from ussd_edge.menu.marks import Mark, Turn
+from ussd_edge.menu.paging import View
+from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.walk import Walk, last_view
+
+CANCEL = "1"
+MUST_CHANGE = ("pin_is_temporary", "payer_dormant")
+CHOOSE = N_("Choose your own PIN now.")
+_OF_NEW_PIN = ("new_pin_too_easy", "new_pin_is_the_old_one")
+_OPENED = N_("Your account is open. Tell nobody your PIN. Put in cash at any agent.")
+_PIN_DIGITS = 4
+
+
+def change(at: Walk, typed: str) -> Asking[Mark]:
+    old, new = typed[:_PIN_DIGITS], typed[_PIN_DIGITS : 2 * _PIN_DIGITS]
+    notice = ""
+    if new:
+        answer = yield AskChangePin(old, new, at.step)
+        if answer.status not in _OF_NEW_PIN:
+            return at.end(texts.PIN_CHANGED) if answer.status == "ok" else at.failed(answer)
+        notice = refused(at.words, answer)
+    answer = yield AskCheckPin(old, at.step)
+    if answer.status == NOT_APPLIED:  # a node of an earlier release gives no permits
+        return Turn(notice or at.words(N_("Old PIN, new PIN, new PIN again: 12 digits.")), at.accepted)
+    return Turn(notice, at.accepted, answer.permit) if answer.status == "ok" else at.failed(answer, changes=False)
+
+
+def change_here(at: Walk, pin: str) -> Asking[Turn | None]:
+    """For a right PIN that must be replaced first; afterwards the journey goes on. None = there is no permit."""
+    answer = yield AskCheckPin(pin, at.step)
+    if answer.status != "ok":
+        return None
+    unpaid = at.words(texts.NOT_PAID) if at.order() else ""
+    return Turn(f"{unpaid} {at.words(CHOOSE)}".strip(), at.accepted, answer.permit)
+
+
+def by_id(at: Walk, id_number: str) -> Asking[Mark]:
+    answer = yield AskCheckId(id_number, at.step)
+    if answer.status in ("id_number_malformed", "id_number_wrong"):
+        return Turn(refused(at.words, answer), at.accepted)
+    return Turn(at.words(CHOOSE), at.accepted, answer.permit) if answer.status == "ok" else at.failed(answer)
+
+
+def first_by_id(at: Walk, text: str) -> Asking[Mark]:
+    """The first screen asks for the ID number only of somebody whom an agent has registered."""
+    if (yield AskProfile()).profile.is_first_pin_due:
+        return (yield from by_id(at, text))
+    return Turn(at.words(texts.NOT_A_CHOICE))
+
+
+def cancel(at: Walk, _: str) -> Asking[Mark]:
+    answer = yield AskCancel(at.step)
+    return at.end(N_("It is cancelled. Questions? {care}")) if answer.status == "ok" else at.failed(answer)
+
+
+def view_forgotten(at: Walk) -> Asking[View]:
+    words, profile = at.words, (yield AskProfile()).profile
+    prompt, not_me = words(fields.OWN_ID_NUMBER.prompt), f"{CANCEL} {words(journeys.NOT_ME.item)}"
+    if profile.is_reset_ready:
+        return at.view(prompt, not_me)
+    if profile.reset_ready_ns:
+        return at.view(refused(words, Answer("reset_waits", until_ns=profile.reset_ready_ns)), not_me)
+    if profile.resets_by_id:
+        return at.view(prompt)
+    return last_view(refused(words, Answer("reset_needs_customer_care")), "reset_needs_customer_care")
+
+
+def view_new(at: Walk) -> View:
+    return at.view(at.words(N_("Enter new PIN again") if at.digest else N_("Enter new PIN (4 digits)")))
+
+
+def take_new(at: Walk, text: str) -> Asking[None]:
+    if fields.PIN.accepts(text, at.words.currency):
+        yield from at.settle(text, _set(at, text))
+    else:
+        at.reject(texts.NOT_A_PIN)
+
+
+def _set(at: Walk, pin: str) -> Asking[Mark]:
+    digest, is_first_entry = (yield AskDigest(pin)).digest, not at.digest
+    if not is_first_entry and digest != at.digest:
+        return Turn(at.words(N_("The two PINs were not the same.")), at.accepted, at.permit)
+    answer = yield AskSetPin(at.permit, pin, at.step, validate_only=is_first_entry)
+    if answer.status in _OF_NEW_PIN:
+        return Turn(refused(at.words, answer), at.accepted, at.permit)
+    if answer.status != "ok":
+        return at.failed(answer, changes=not is_first_entry)
+    if is_first_entry:
+        return Turn("", at.accepted, at.permit, digest)
+    if at.place.node in (journeys.HOME, journeys.OPEN_ACCOUNT):
+        return at.end(_OPENED)
+    changed = at.words(texts.PIN_CHANGED)
+    if at.place.node in (journeys.CHANGE_PIN, journeys.PIN_FORGOTTEN):
+        return Turn(changed, outcome="ok", told=changed)
+    return Turn(changed, at.accepted)

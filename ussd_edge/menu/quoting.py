@@ -1,0 +1,150 @@
+"""The screen behind a payment's last field: the question before the PIN, or the field that was wrong once more, with
+what is possible instead. What it offers is kept before it is shown, and the first offer stands."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ussd_edge.menu import fields, journeys, payment_texts, texts
+from ussd_edge.menu.answers import Answer, Offer
+from ussd_edge.menu.asks import AskIdentity, Asking, AskOffer, AskQuote, AskReturnable
+from ussd_edge.menu.journeys import Journey, path_to, place_of
+from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.paging import View
+from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.walk import Walk, last_view
+
+INSTEAD, DISPUTE = "1", "2"
+OF_AMOUNT = frozenset({
+    "amount_outside_tariff", "amount_under_tier_minimum", "amount_over_tier_maximum", "amount_too_small_to_convert",
+    "day_limit_exceeded", "week_limit_exceeded", "month_limit_exceeded", "payee_balance_limit_exceeded",
+    "agent_has_not_enough_float", "reversals_exceed_original", "insufficient_funds",
+})  # fmt: skip
+_OF_FIRST_FIELD = frozenset({
+    "payee_not_found", "payee_is_no_customer", "payer_is_payee", "payee_closed", "payee_frozen", "payee_is_registered",
+    "payee_is_abroad", "original_not_found", "original_is_not_reversible", "reversal_window_is_over",
+    "payer_is_no_party_of_the_original", "voucher_not_found", "request_not_found", "reversals_exceed_original",
+})  # fmt: skip
+_IS_OF_KIND = {
+    Kind.SEND_MONEY: N_("{number} is a customer's number."),
+    Kind.PAY_TILL: N_("{number} is a shop's number."),
+    Kind.PAY_BILL: N_("{number} is a bill number."),
+    Kind.CASH_OUT: N_("{number} is an agent's number."),
+}
+_ASKED_BACK = N_("{name} says {amount} was sent by mistake. We decide by {day}.")
+
+
+def shown_order(at: Walk) -> Asking[Order | None]:
+    """The payment that the last screen was about, with its offer recalled."""
+    order = at.order()
+    offer = None if order is None else (yield from at.recall(order))
+    if offer is None or not offer.goes_on:
+        return order
+    _go_on(at, offer)
+    return (yield from shown_order(at))
+
+
+def may_go_abroad(at: Walk, status: str) -> bool:
+    """A number of another country may have an account at home, so only the ledger's refusal sends money abroad."""
+    is_unknown = at.place.node is journeys.SEND and status in ("payee_not_found", "payee_is_abroad")
+    return is_unknown and fields.NUMBER_ABROAD.accepts(at.place.given[0], at.words.currency)
+
+
+def view(at: Walk, order: Order) -> Asking[View]:
+    if at.offer is not None and at.offer.refusal:
+        return _correcting(at, at.offer)
+    quote = yield AskQuote(order, at.screen)
+    # A dormant account is woken by a new PIN, which is asked for behind the old one.
+    is_payable = quote.status == "ok" or (quote.status == "payer_dormant" and not order.to_currency)
+    question = at.view(payment_texts.confirm(at.words, order, quote), at.words(texts.PIN))
+    offer = yield from (_to_pay(at, order, quote, question) if is_payable else _to_correct(at, order, quote))
+    kept = None if offer is None else (yield AskOffer(at.screen, order, offer)).offer
+    if kept is not None and kept.goes_on:
+        _go_on(at, kept)
+        return (yield from view(at, at.order() or order))
+    if kept is not None and kept.refusal:
+        return _correcting(at, kept)
+    if not is_payable:
+        return last_view(refused(at.words, quote, order), quote.status)
+    return at.view(kept.text) if kept is not None and kept.disputable else question
+
+
+def _go_on(at: Walk, offer: Offer) -> None:
+    at.accepted, at.place, at.offer = offer.goes_on, place_of(offer.goes_on), None
+
+
+def _correcting(at: Walk, offer: Offer) -> View:
+    if offer.choices:
+        return at.view(offer.text, at.words(N_("Or enter another number")), outcome=offer.refusal)
+    is_rejected = at.screen < len(at.path) and at.notice
+    return at.asking(at.place.asked[offer.field_index], at.notice if is_rejected else offer.text, offer.refusal)
+
+
+def _to_pay(at: Walk, order: Order, quote: Answer, question: View) -> Asking[Offer | None]:
+    words, pin_page = at.words, len(at.pages(question)) - 1
+    offer = Offer(fee_minor=quote.fee_minor, is_repeat=bool(quote.earlier_ns), pin_page=pin_page)
+    if quote.asked_name:  # the outcome does not name who was asked
+        return replace(offer, asked_name=words.name(quote.asked_name, quote.payee_number))
+    if order.kind is not Kind.REVERSAL or len(at.place.given) > 1:
+        return offer
+    for one in (yield AskReturnable()).waiting:
+        if one.is_requested and one.until_ns and order.original in (one.receipt, str(one.number)):
+            said = payment_texts.about(words, _ASKED_BACK, order, quote, day=words.day(one.until_ns))
+            give, keep = words(N_("Give it back")), words(N_("No, it is mine"))
+            text = f"{said}\n{INSTEAD} {give}\n{DISPUTE} {keep}"
+            return replace(offer, text=text, choices={INSTEAD: (*at.accepted, INSTEAD)}, disputable=one.receipt)
+    return offer
+
+
+def _to_correct(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
+    """None = nothing that can be typed would help."""
+    status, asked = quote.status, at.place.asked
+    offer = Offer(refused(at.words, quote, order), refusal=status)
+    if status in OF_AMOUNT and fields.AMOUNT in asked:
+        return replace(offer, field_index=asked.index(fields.AMOUNT))
+    if status not in _OF_FIRST_FIELD or asked[0] is fields.AMOUNT:
+        return None
+    if may_go_abroad(at, status):
+        return Offer(goes_on=(*path_to(journeys.SEND_ABROAD), *at.place.given))
+    if status == "payee_is_registered":
+        return _or_instead(at, offer, journeys.SEND, order.payee)
+    if status == "payee_not_found" and order.kind is Kind.SEND_MONEY:
+        return (yield from _or_voucher(at, offer, order))
+    if status in ("payee_not_found", "payee_is_no_customer"):
+        return (yield from _or_other_kind(at, offer, order))
+    return offer
+
+
+def _or_voucher(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
+    quote = yield AskQuote(replace(order, kind=Kind.SEND_TO_UNREGISTERED), at.screen)
+    if quote.status != "ok":
+        return offer
+    line = at.words.say(N_("Send as voucher, fee {fee}"), fee=at.words.currency.plain(quote.fee_minor))
+    return _or_instead(at, offer, journeys.SEND_VOUCHER, order.payee, line)
+
+
+def _or_other_kind(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
+    """Till, bill, agent and phone numbers are mixed up every day."""
+    if order.kind is Kind.AGENT_FLOAT:
+        journey_of = {Kind.CASH_OUT: journeys.SEND_FLOAT}
+    elif order.kind in _IS_OF_KIND:
+        journey_of = journeys.OF_KIND
+    else:
+        return offer
+    for kind, number in (yield AskIdentity(order.payee)).payable_as:
+        # Who stands at a counter for cash is not led to send money to a private phone.
+        if kind in journey_of and (order.kind, kind) != (Kind.CASH_OUT, Kind.SEND_MONEY):
+            text = at.words.say(_IS_OF_KIND[kind], number=at.words.number(order.payee))
+            return _or_instead(at, replace(offer, text=text), journey_of[kind], number)
+    return offer
+
+
+def _or_instead(at: Walk, offer: Offer, journey: Journey, payee: str, line: str = "") -> Offer:
+    """The offer with a key into another journey, which takes along what was typed as far as it fits."""
+    if journey is at.place.node:
+        rest = at.place.given[1:]
+    else:
+        rest = () if journey is journeys.PAY_BILL else at.place.given[-1:]
+    text = f"{offer.text}\n{INSTEAD} {line or at.words(journey.item)}"
+    return replace(offer, text=text, choices={INSTEAD: (*path_to(journey), payee, *rest)})

@@ -1,0 +1,164 @@
+"""A sentence for each status with which the ledger says no."""
+
+from __future__ import annotations
+
+from ussd_edge.menu import texts
+from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, Answer
+from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.words import Words
+
+_NOBODY = {
+    Kind.SEND_MONEY: N_("No customer has {number}."),
+    Kind.PAY_TILL: N_("No business has this till."),
+    Kind.PAY_BILL: N_("No business has this number."),
+    Kind.BUY_AIRTIME: N_("Airtime cannot be bought for this number."),
+    Kind.CASH_OUT: N_("No agent has this number."),
+    Kind.CASH_IN: N_("No customer has {number}."),
+    Kind.AGENT_FLOAT: N_("No agent has this number."),
+    Kind.MERCHANT_PAYOUT: N_("No customer has {number}."),
+    Kind.SEND_TO_UNREGISTERED: N_("A voucher cannot be sent to this number."),
+    Kind.REDEEM_VOUCHER: N_("There is no such voucher."),
+    Kind.PAY_REQUEST: N_("This request cannot be paid."),
+    Kind.REVERSAL: N_("No payment has this receipt."),
+    Kind.REFUND: N_("No payment has this receipt."),
+    Kind.REMITTANCE: N_("No customer abroad has this number."),
+}
+REFUSED = {
+    NOT_APPLIED: texts.BUSY,
+    SESSION_LOST: texts.LOST,
+    "payer_not_found": N_("This number has no Kibubu account."),
+    "payer_is_payee": N_("You cannot pay yourself."),
+    "payer_closed": N_("Your account is closed."),
+    "payer_frozen": N_("Your account is blocked. {care}"),
+    "payee_is_no_customer": N_("This number belongs to an agent or a business: pay it as one."),
+    "operator_has_not_the_money": N_("It could not be done now. Nothing was paid. Your balance is not the reason."),
+    "price_has_changed": N_("The price has changed. Nothing was paid."),
+    "payee_closed": N_("This account cannot receive money."),
+    "payee_frozen": N_("This account cannot receive money now."),
+    "amount_outside_tariff": N_("This amount is below or above what can be paid."),
+    "amount_under_tier_minimum": N_("This amount is too small."),
+    "amount_over_tier_maximum": N_("This amount is too large for one payment."),
+    "day_limit_exceeded": N_("This is more than you can still pay today."),
+    "week_limit_exceeded": N_("This is more than you can still pay this week."),
+    "month_limit_exceeded": N_("This is more than you can still pay this month."),
+    "payee_balance_limit_exceeded": N_("The receiver's account cannot hold so much money."),
+    "payer_dormant": N_("Your account has not been used for long. Change your PIN to use it again."),
+    "pin_is_temporary": N_("Your PIN is temporary. Change it first."),
+    "new_pin_too_easy": N_("Too easy. Not 1234, 0000 or a year of birth."),
+    "new_pin_is_the_old_one": N_("The new PIN must differ from the old one."),
+    "tariff_missing": N_("This service is not available today."),
+    "pin_not_set": N_("You have no PIN yet. {care}"),
+    "pin_locked": N_("Your PIN is locked. {care}"),
+    "cannot_be_blocked_here": N_("It cannot be locked from this phone any more. {care}"),
+    "pin_wrong_and_now_locked": N_("Wrong PIN. Your PIN is now locked. {care}"),
+    "insufficient_funds": N_("You do not have enough money for this and its fee."),
+    "payer_is_no_agent": N_("Only agents can do this."),
+    "payer_is_no_merchant": N_("Only businesses can do this."),
+    "agent_has_not_enough_float": N_("There is not enough float for this."),
+    "original_not_found": N_("No payment has this receipt."),
+    "original_is_not_reversible": N_("This payment cannot be returned. {care}"),
+    "payer_is_no_party_of_the_original": N_("This payment is not yours."),
+    "reversal_window_is_over": N_("It is too late to return this payment. {care}"),
+    "reversals_exceed_original": N_("This is more than what is left of the payment."),
+    "receiver_has_not_the_money": N_("The receiver has not got the money any more. {care}"),
+    "reversal_is_reserved": N_("The money is reserved. It comes back when the receiver agrees or we decide."),
+    "another_reversal_came_between": texts.BUSY,
+    "payee_is_registered": N_("This number has an account. Send money to it."),
+    "voucher_not_found": N_("There is no such voucher."),
+    "voucher_secret_wrong": N_("The secret is wrong. Do not pay it out."),
+    "voucher_locked": N_("Too many wrong secrets. This voucher is locked. {care}"),
+    "voucher_already_redeemed": N_("This voucher was paid out before."),
+    "voucher_expired": N_("This voucher has ended. Its money went back to the sender."),
+    "request_not_found": N_("There is no such request."),
+    "request_expired": N_("The request has ended. Nothing was paid."),
+    "request_was_declined": N_("You have refused this request. Nothing was paid."),
+    "request_already_paid": N_("This request was paid before."),
+    "rate_missing": N_("Money cannot be sent to this country now."),
+    "amount_too_small_to_convert": N_("This amount is too small."),
+    "refused_by_fraud_check": N_("Not paid, your money is safe. If somebody told you to pay, hang up. {only_care}"),
+    "question_has_expired": N_("The answer came too late. Nothing was paid. Please dial again."),
+    "too_late_to_stop": N_("It is too late: the money was sent. Ask it back under My account. {care}"),
+    "cannot_be_stopped": N_("This payment cannot be stopped. {care}"),
+    "original_may_still_be_stopped": N_("This payment is not made yet. It can still be stopped."),
+    "was_stopped": N_("You stopped this payment. Nothing was paid."),
+    "held_for_review": N_("Your payment is being checked; the money is reserved. We will tell you."),
+    "same_payment_was_just_made": N_("You have just paid the same. It was not paid again."),
+    "payee_is_abroad": N_("Money cannot be sent to this country now."),
+    "voucher_cannot_be_paid_out": N_("This payment was stopped. Hand out no cash. {care}"),
+    "registration_not_offered": N_("An account cannot be opened from this phone. {care}"),
+    "number_malformed": N_("That is no mobile number of this country."),
+    "number_has_account": N_("This number has an account. Is the line new? {care}"),
+    "number_had_another_holder": N_("Somebody else had this number before. We must free it first. {care}"),
+    "name_malformed": N_("Two names or more, in letters."),
+    "id_kind_not_taken": N_("We do not take this kind of ID."),
+    "id_number_malformed": N_("That is not an ID number."),
+    "birth_date_malformed": N_("That is not a date of birth."),
+    "too_young": N_("A customer must be {years} or older."),
+    "id_used_before": N_("This ID has an account already. {care}"),
+    "too_many_registrations": N_("No more accounts can be opened today. Try tomorrow."),
+    "id_number_wrong": N_("Wrong ID number. Tries left: {tries}."),
+    "id_tries_used_up": N_("Too many wrong ID numbers. {care}"),
+    "permit_not_valid": N_("That took too long. No PIN was set. Please dial again."),
+    "reset_waits": N_("For your safety, wait until {until}. Then choose PIN forgotten again."),
+    "reset_needs_customer_care": N_("Only we can give you a new PIN. {care}"),
+    "nothing_to_cancel": N_("There is nothing to cancel."),
+}
+# Where the phone is the payee's, "your account" is the payee's too, and the payer's state is not disclosed.
+_WHEN_REDEEMING = {"payee_frozen": "payer_frozen", "payer_frozen": "voucher_cannot_be_paid_out"}
+_WHEN_ASKING_BACK = {
+    "payee_frozen": "payer_frozen",
+    "payer_frozen": "original_is_not_reversible",
+    "payer_closed": "original_is_not_reversible",
+}
+LIMITS = {  # where the ledger says which number it is
+    "agent_has_not_enough_float": N_("Your float is {limit}: too little for this."),
+    "amount_under_tier_minimum": N_("The least that you can pay is {limit}."),
+    "amount_over_tier_maximum": N_("The most that you can pay at once is {limit}."),
+    "day_limit_exceeded": N_("Your limit is {limit} a day. Today you can still pay {left}."),
+    "week_limit_exceeded": N_("Your limit is {limit} a week. Today you can still pay {left}."),
+    "month_limit_exceeded": N_("Your limit is {limit} a month. Today you can still pay {left}."),
+}
+_REFUSED_OTHERWISE = N_("It could not be done. Nothing was paid.")
+_TOO_LITTLE = N_("You have {has}. This costs {cost} with its fee.")
+_TELL_OF_THE_MONEY = frozenset({
+    SESSION_LOST, "held_for_review", "reversal_is_reserved", "refused_by_fraud_check", "request_already_paid",
+    "voucher_already_redeemed", "same_payment_was_just_made",
+})  # fmt: skip
+
+
+def refused(words: Words, answer: Answer, order: Order | None = None) -> str:
+    currency = words.currency
+    if order is not None and answer.status == "insufficient_funds" and answer.has_minor is not None:
+        cost_minor = (order.amount_minor or answer.amount_minor) + answer.fee_minor
+        return words.say(_TOO_LITTLE, has=currency.plain(answer.has_minor), cost=currency.plain(cost_minor))
+    return words.say(
+        _sentence(answer, order), limit=currency.text(answer.limit_minor), left=currency.text(answer.left_minor),
+        number=words.number(order.payee) if order else "", years=answer.age_years_min, tries=answer.tries_left,
+        until=words.end_of_wait(answer.until_ns),
+    )  # fmt: skip
+
+
+def not_paid(words: Words, answer: Answer, order: Order) -> str:
+    """The refusal of a payment after its PIN, which always says where the money is."""
+    says_so = answer.status in _TELL_OF_THE_MONEY or texts.NOT_PAID in _sentence(answer, order)
+    return refused(words, answer, order) + ("" if says_so else f" {words(texts.NOT_PAID)}")
+
+
+def _sentence(answer: Answer, order: Order | None) -> str:
+    status = answer.status
+    if answer.asked_name and status in _WHEN_ASKING_BACK:
+        return REFUSED[_WHEN_ASKING_BACK[status]]
+    if order is not None:
+        if status == "payee_not_found":
+            return _NOBODY[order.kind]
+        if status == "payer_not_found":
+            return texts.NO_ACCOUNT
+        if order.kind is Kind.REDEEM_VOUCHER and status in _WHEN_REDEEMING:
+            return REFUSED[_WHEN_REDEEMING[status]]
+        if status == "amount_outside_tariff":
+            is_too_little = order.amount_minor < answer.limit_minor
+            status = "amount_under_tier_minimum" if is_too_little else "amount_over_tier_maximum"
+    if answer.limit_minor and status in LIMITS:
+        return LIMITS[status]
+    return REFUSED.get(answer.status, _REFUSED_OTHERWISE)

@@ -1,0 +1,128 @@
+"""The journeys that pay nothing: the question before their last input, and what that input does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from kibubu_client.amounts import typed_minor
+from ussd_edge.menu import account_texts, paying, pins, registering
+from ussd_edge.menu import journeys as j
+from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.asks import (
+    Ask,
+    AskBalance,
+    AskBlock,
+    AskForgetBiller,
+    AskForPayment,
+    Asking,
+    AskProfile,
+    AskRefuse,
+    AskStopNumbered,
+)
+from ussd_edge.menu.fields import payee_of
+from ussd_edge.menu.marks import Mark, Turn
+from ussd_edge.menu.paging import View
+from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.texts import LANGUAGES, N_
+from ussd_edge.menu.walk import Walk
+from ussd_edge.menu.words import Words
+from ussd_edge.septets import to_gsm
+
+STATEMENT_LINES = 5
+Service = Callable[[Walk, str], Asking[Mark]]
+_QUESTIONS: Mapping[j.Journey | j.Menu, str] = {
+    j.REFUSE_A_REQUEST: N_("Refuse request {number}?"),
+    j.LOCK: N_("Lock {number}? Only we can open it again."),
+    j.ASK_FOR_PAYMENT: N_("Ask {number} for {amount}?"),
+    j.FORGET_BILLER: N_("Remove {bill}?"),
+    j.NOT_ME: N_("Cancel the new PIN that was asked for?"),
+}
+_HELP = N_("Wrong number or PIN forgotten: see My account. We never ask for your PIN in a call. {only_care}")
+_HELP_TO_JOIN = N_("Look for a shop with the Kibubu sign, and take your ID.")
+
+
+def view(at: Walk) -> Asking[View]:
+    words, place = at.words, at.place
+    if place.node is j.LANGUAGE:
+        names = (f"{key} {to_gsm(name)}" for key, name in enumerate(LANGUAGES.values(), 1))
+        return at.view(words(N_("Choose a language")), *names)
+    if place.node is j.HELP:
+        if (yield AskProfile()).profile.has_account:
+            return at.view(words.say(_HELP))
+        return at.view(words(_HELP_TO_JOIN), words.say("{care}") if words.customer_care else "")
+    if place.node is j.PIN_FORGOTTEN:
+        return (yield from pins.view_forgotten(at))
+    if place.node is j.NOT_ME and (yield AskProfile()).profile.is_first_pin_due:
+        return at.view(words(N_("Cancel the registration of this number?")), words(place.field.prompt))
+    first, *_ = given = place.given or ("",)
+    prompt = words.say(place.field.prompt, number=words.number(first))
+    if at.tries_left is not None:
+        return at.view(words.wrong_pin(at.tries_left), prompt, outcome="pin_wrong")
+    if place.node in registering.JOURNEYS:
+        return at.view(registering.question(at), prompt)
+    amount = words.currency.text(typed_minor(given[-1], words.currency))
+    question = words.say(_QUESTIONS.get(place.node, ""), number=words.number(first), amount=amount, bill=to_gsm(first))
+    return at.view(question, prompt)
+
+
+def do(at: Walk, typed: str) -> Asking[Mark]:
+    mark = yield from _SERVICES[at.place.node](at, typed)
+    if isinstance(mark, Turn) and mark.outcome in pins.MUST_CHANGE and at.place.node is not j.LOCK:
+        return (yield from pins.change_here(at, typed)) or mark
+    return mark
+
+
+def _reading(tell: Callable[[Words, Answer], str], recent: int = 0, *, with_vouchers: bool = False) -> Service:
+    def read(at: Walk, pin: str) -> Asking[Mark]:
+        answer = yield AskBalance(pin, at.step, recent, with_vouchers)
+        return Turn(tell(at.words, answer), outcome="ok") if answer.status == "ok" else at.failed(answer, changes=False)
+
+    return read
+
+
+def _done(at: Walk, ask: Ask, sentence: str) -> Asking[Mark]:
+    answer = yield ask
+    if answer.status == "payer_not_found" and isinstance(ask, AskBlock | AskForPayment):  # the number that was typed
+        return Turn(refused(at.words, answer), at.accepted[: -len(at.place.given)])
+    return at.end(sentence) if answer.status == "ok" else at.failed(answer)
+
+
+def _refuse(at: Walk, _: str) -> Asking[Mark]:
+    return _done(at, AskRefuse(int(at.place.given[0])), N_("The request is refused. Nothing was paid."))
+
+
+def _lock(at: Walk, pin: str) -> Asking[Mark]:
+    ask = AskBlock(payee_of(at.place.given[0], at.words.currency), pin, at.step)
+    return _done(at, ask, N_("The account is locked. Nothing can be paid from it. {care}"))
+
+
+def _ask_for_payment(at: Walk, pin: str) -> Asking[Mark]:
+    (number, amount), currency = at.place.given, at.words.currency
+    ask = AskForPayment(pin, payee_of(number, currency), typed_minor(amount, currency), at.step)
+    return _done(at, ask, N_("The customer was asked to pay."))
+
+
+def _forget_biller(at: Walk, _: str) -> Asking[Mark]:
+    paybill, _, reference = at.place.given[0].partition(" ")
+    return _done(at, AskForgetBiller(paybill, reference), N_("It is removed."))
+
+
+def _stop(at: Walk, number: str) -> Asking[Mark]:
+    return paying.stopped(at, (yield AskStopNumbered(int(number))))
+
+
+_SERVICES: Mapping[j.Journey | j.Menu, Service] = {
+    j.BALANCE: _reading(account_texts.balance),
+    j.STATEMENT: _reading(account_texts.statement, STATEMENT_LINES),
+    j.VOUCHER_SECRET: _reading(account_texts.vouchers, with_vouchers=True),
+    j.REFUSE_A_REQUEST: _refuse,
+    j.ASK_FOR_PAYMENT: _ask_for_payment,
+    j.STOP_A_PAYMENT: _stop,
+    j.FORGET_BILLER: _forget_biller,
+    j.LOCK: _lock,
+    j.CHANGE_PIN: pins.change,
+    j.PIN_FORGOTTEN: pins.by_id,
+    j.NOT_ME: pins.cancel,
+    j.REGISTER: registering.register,
+    j.OPEN_ACCOUNT: registering.register,
+}

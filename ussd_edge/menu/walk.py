@@ -1,0 +1,157 @@
+"""Where the inputs read so far have led."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from ussd_edge.menu import texts
+from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, Offer
+from ussd_edge.menu.asks import Asking, AskOffer, AskTurn
+from ussd_edge.menu.fields import Field
+from ussd_edge.menu.journeys import Caller, Place, place_of
+from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable, Turn, WrongPin
+from ussd_edge.menu.orders import Order
+from ussd_edge.menu.paging import NEXT, View, pages
+from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.words import Words
+from ussd_edge.septets import SCREEN_SEPTETS_MAX
+
+BACK, HOME = "0", "00"
+GO_ON = "99"  # goes on with a payment or stops it; no thumb presses it by habit
+_REJECTED = "?"  # in a path, in place of what was typed: it may have been a PIN
+_START = place_of(())
+
+
+@dataclass(frozen=True, slots=True)
+class Phone:
+    """`number` is without +; `words_of` holds the languages that there are, `language` is the one to begin in."""
+
+    number: str
+    words_of: Mapping[str, Words]
+    language: str = "en"
+    septets_max: int = SCREEN_SEPTETS_MAX
+
+
+@dataclass(slots=True)
+class Walk:
+    phone: Phone
+    language: str
+    inputs_count: int = 0
+    path: list[Input] = field(default_factory=list)  # up to the input that is being read
+    accepted: tuple[str, ...] = ()
+    place: Place = _START
+    screen: int = 0  # the inputs before the screen that is shown; its pages and further tries count as that screen
+    page: int = 0
+    notice: str = ""  # stands above the screen
+    offer: Offer | None = None  # of that screen, once it is recalled
+    has_turned: bool = False  # the inputs alone no longer say what is paid
+    tries_left: int | None = None  # after a wrong PIN
+    question: int | None = None  # of the fraud check; the next input answers it
+    is_stoppable: bool = False  # the next input stops the payment, or leads away from it
+    paid_step: int = 0  # with either: the place of its PIN
+    paid: Answer | None = None  # the outcome of a stoppable payment, while it is fresh
+    permit: str = ""  # as in Turn
+    digest: str = ""
+    ending: Turn | None = None
+
+    @property
+    def words(self) -> Words:
+        return self.phone.words_of[self.language]
+
+    @property
+    def step(self) -> int:
+        return len(self.path) - 1
+
+    @property
+    def is_newest(self) -> bool:
+        """Whether the input was typed just now; all earlier ones have been answered before."""
+        return len(self.path) == self.inputs_count
+
+    def order(self) -> Order | None:
+        return self.place.order(Caller(self.phone.number, self.words.currency))
+
+    # --- moving -----------------------------------------------------------------------------------------------------
+
+    def go(self, accepted: tuple[str, ...], notice: str = "") -> None:
+        """On to a new screen."""
+        self.accepted, self.place, self.screen, self.notice = accepted, place_of(accepted), len(self.path), notice
+        self.offer = self.tries_left = self.question = self.paid = None
+        self.is_stoppable, self.permit, self.digest = False, "", ""
+
+    def reject(self, complaint: str) -> None:
+        self.notice = self.words.complaint(complaint)
+        self.path[-1] = "" if self.place.field.is_secret else _REJECTED
+
+    def follow(self, mark: Mark) -> None:
+        self.path[-1], self.notice, self.tries_left = mark, "", None
+        match mark:
+            case WrongPin(tries_left):
+                self.tries_left = tries_left
+            case Challenged(question) if self.question is None:
+                self.question, self.paid_step = question, self.step
+            case Stoppable() if not self.is_stoppable:
+                self.paid_step = self.step if self.question is None else self.paid_step
+                self.question, self.is_stoppable = None, True
+            case StaleQuote():
+                is_abroad = (order := self.order()) is not None and order.to_currency
+                self.go(self.accepted, self.words(texts.RATE_CHANGED if is_abroad else texts.PRICE_CHANGED))
+            case Turn() if mark.outcome:
+                self.ending = mark
+                self.path[-1] = mark if self.goes_on_after(mark) else ""
+            case Turn():
+                self.go(mark.accepted, mark.text)
+                self.permit, self.digest = mark.permit, mark.digest
+
+    def settle(self, text: str, deciding: Asking[Mark]) -> Asking[None]:
+        """Follows the ledger's answer to an input. A gateway that sends whole paths brings the input again with each
+        step, and by then the ledger may answer otherwise: so a turn is remembered."""
+        typed = (*self.accepted, text)
+        mark: Mark | None = None if self.is_newest else (yield AskTurn(self.step, typed)).turn
+        if mark is None:
+            mark = yield from deciding
+            if isinstance(mark, Turn) and self.goes_on_after(mark):
+                yield AskTurn(self.step, typed, mark)
+        self.follow(mark)
+
+    def recall(self, about: Order | str) -> Asking[Offer | None]:
+        if self.offer is None:
+            self.offer = (yield AskOffer(self.screen, about)).offer
+        return self.offer
+
+    def goes_on_after(self, turn: Turn) -> bool:
+        return not turn.outcome or len(self.pages(View((turn.text,)))) > 1
+
+    # --- endings ----------------------------------------------------------------------------------------------------
+
+    def end(self, sentence: str, outcome: str = "ok", **values: object) -> Turn:
+        return Turn(self.words.say(sentence, **values), outcome=outcome)
+
+    def lost(self) -> Turn:
+        """For an input that answers a screen of which nothing is known any more."""
+        return self.end(texts.LOST, SESSION_LOST)
+
+    def failed(self, answer: Answer, *, changes: bool = True) -> Mark:
+        """Of what is no payment. `changes`: it matters whether it was done."""
+        if answer.status == "pin_wrong":
+            return WrongPin(min(answer.tries_left, 9))
+        if answer.status in (UNKNOWN, NOT_APPLIED):
+            is_open = changes and answer.status == UNKNOWN
+            return self.end(texts.NOT_KNOWN_YET if is_open else texts.BUSY_READING, answer.status)
+        return Turn(refused(self.words, answer), outcome=answer.status)
+
+    # --- showing ----------------------------------------------------------------------------------------------------
+
+    def view(self, *lines: str, prompt: str = "", outcome: str = "continue") -> View:
+        return View((self.notice, *lines), self.words.back, prompt, outcome)
+
+    def asking(self, asked: Field, above: str, outcome: str = "continue") -> View:
+        takes_next = asked.accepts(NEXT, self.words.currency)
+        return View((above, self.words.say(asked.prompt)), self.words.back, outcome=outcome, takes_next=takes_next)
+
+    def pages(self, view: View) -> list[str]:
+        return pages(view, self.words(texts.MORE), self.phone.septets_max)
+
+
+def last_view(text: str, outcome: str) -> View:
+    return View((text,), outcome=outcome, ends=True)

@@ -1,0 +1,74 @@
+"""How an edge writes in one language: sentences, names, numbers and times, with what its operator has set."""
+
+from __future__ import annotations
+
+from kibubu_client import phones
+from kibubu_client.currencies import Currency
+from kibubu_process.country_clock import clock_of
+from ussd_edge.menu import texts
+from ussd_edge.menu.texts import N_, Sentences
+from ussd_edge.septets import shortened, to_gsm
+
+NAME_SEPTETS_MAX = 24
+_MINUTE_NS = 60_000_000_000
+
+
+class Words(Sentences):
+    """`numbering`: of the main menu, one of journeys.NUMBERINGS."""
+
+    def __init__(
+        self, currency: Currency, sentences: Sentences, customer_care: str = "", numbering: str = "classic"
+    ) -> None:
+        super().__init__(sentences.translate, sentences.plural)
+        self.currency, self.customer_care, self.numbering = currency, customer_care, numbering
+        self.back = (f"0 {self(texts.BACK)}", f"00 {self(texts.HOME)}")
+        self._clock = clock_of(currency.letters)
+        # Who is told to call and not which number asks around, and swindlers answer.
+        no_number = N_("Ask a Kibubu agent.")
+        self._everywhere = {
+            "currency": currency.letters,
+            "care": self(N_("Call us: {number}.") if customer_care else no_number).format(number=customer_care),
+            "only_care": self(N_("Our only number is {number}.") if customer_care else no_number).format(
+                number=customer_care
+            ),
+        }
+
+    def say(self, template: str, **values: object) -> str:
+        return self(template).format(**self._everywhere, **values) if template else ""
+
+    def complaint(self, text: str) -> str:
+        has_no_cents = text == texts.NOT_AN_AMOUNT and not self.currency.exponent
+        return self(texts.NOT_A_WHOLE_AMOUNT if has_no_cents else text)
+
+    def wrong_pin(self, tries_left: int) -> str:
+        warning = self.plural("Wrong PIN. {count} try left.", "Wrong PIN. {count} tries left.", tries_left)
+        return to_gsm(warning).format(count=tries_left)
+
+    def number(self, number: str) -> str:
+        """A phone's as people here write it; that of a till or an agent as it is."""
+        msisdn = phones.normalised(number, self.currency.letters)
+        return phones.national(msisdn, self.currency.letters) if msisdn else to_gsm(number)
+
+    def name(self, name: str, number: str = "", septets_max: int = NAME_SEPTETS_MAX) -> str:
+        """On one line. The number stands in for a name that is missing or that phones cannot show."""
+        name = " ".join(name.split())
+        if number and (not name or to_gsm(name).count("?") > name.count("?")):
+            return self.number(number)
+        if name.isdecimal() and phones.normalised(name, self.currency.letters):
+            return self.number(name)
+        return shortened(name, septets_max)
+
+    def name_and_number(self, name: str, number: str, septets_max: int = NAME_SEPTETS_MAX) -> str:
+        name, number = self.name(name, number, septets_max), self.number(number)
+        return name if number in ("", name) else f"{name} {number}"
+
+    def time(self, time_ns: int) -> str:
+        """Rounded down to the minute, so that a deadline never promises too much."""
+        return f"{self._clock.local(time_ns):%H:%M}"
+
+    def end_of_wait(self, time_ns: int) -> str:
+        """Rounded up to the minute, so that nobody comes back too early."""
+        return f"{self._clock.local(time_ns + _MINUTE_NS - 1):%d/%m %H:%M}"
+
+    def day(self, time_ns: int) -> str:
+        return f"{self._clock.local(time_ns):%d/%m}"
