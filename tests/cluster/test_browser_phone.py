@@ -182,3 +182,14 @@ def test_another_code_and_letters(phone: Phone, customer: Customer) -> None:
     phone.click("#right")
     phone.click("#left")
     phone.wait(lambda: "Enter amount" in phone.text)
+
+
+def test_an_agent_a_shop_and_a_phone_without_an_account(phone: Phone, browser: Chrome) -> None:
+    for nth, first in ((3, "Kibubu\n10 Agent\n"), (4, "Kibubu\n11 Business\n"), (5, "You have no Kibubu account yet.")):
+        phone.click(f"#people li:nth-child({nth}) button")
+        assert first in phone.dial("*384*100#")
+    phone.send("6")
+    assert phone.send("2").startswith("Bado huna akaunti ya Kibubu.")
+    phone.send("16")
+    ActionChains(browser).send_keys("Zawadi Mwangi").perform()
+    assert phone.send("").startswith("Kitambulisho gani?")

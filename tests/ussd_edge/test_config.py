@@ -174,6 +174,15 @@ def test_pins_in_the_clear_are_told_and_not_refused(tmp_path: Path, caplog: pyte
         assert caplog.text.count("then say behind_tls = true") == in_clear
 
 
+def test_an_edge_without_a_number_to_call_starts_and_says_so(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    config = load_config(write(tmp_path, 'customer_care = "234"\nmenu_numbering = "withdraw_second"' + GUARDED))
+    build_app(config, CollectorRegistry())
+    assert (config.settings.customer_care, config.settings.menu_numbering) == ("234", "withdraw_second")
+    assert "customer_care" not in caplog.text
+    build_app(load_config(write(tmp_path, GUARDED)), CollectorRegistry())
+    assert "customer_care" in caplog.text
+
+
 def test_an_allow_list_that_nobody_fits_is_told(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """A proxy on this machine calls for the gateway, and is not trusted yet."""
     trusting = 'trusted_proxies = ["127.0.0.1"]' + GUARDED

@@ -129,7 +129,9 @@ async def test_a_store_that_forgot_costs_a_look_and_no_money(wire: NewWire, edge
     await edge.asked(phone)
     await edge.forget_promises()
     edge.node.rate = "29"
-    assert (await phone.type(edge.client, PIN)).text.startswith(texts.RATE_CHANGED)
+    anew = (await phone.type(edge.client, PIN)).text
+    assert anew.startswith(texts.RATE_CHANGED)
+    assert AT_NEW in ((await phone.type(edge.client, "98")).text if "\n98 More" in anew else anew)
     assert edge.paid() == []
     assert SENT_NEW in (await phone.type(edge.client, PIN)).text
     assert edge.paid() == [b"29"]

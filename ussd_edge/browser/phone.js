@@ -2,7 +2,10 @@
 import { GATEWAYS } from "/phone/gateways.js";
 
 const KEYS = [["1", ""], ["2", "ABC"], ["3", "DEF"], ["4", "GHI"], ["5", "JKL"], ["6", "MNO"], ["7", "PQRS"], ["8", "TUV"],
-  ["9", "WXYZ"], ["*", ""], ["0", "+"], ["#", "⇧"]];
+  ["9", "WXYZ"], ["*", ""], ["0", "+ "], ["#", "⇧"]];
+// The development cluster's people, and a number that none of them has.
+const PEOPLE = [["Wanjiku", "254712000001"], ["Otieno", "254712000002"], ["An agent", "254712000101"],
+  ["A shop", "254712000201"], ["No account yet", "254722999001"]];
 const TAP_MS = 900; // within it, the same key takes the next letter
 const ENTRY_MAX = 160;
 const PERIOD_S = 120, PERIOD_NGN = 6.98; // the Nigerian regulator's price for a period that has begun
@@ -29,26 +32,35 @@ for (const [digit, small] of KEYS) {
 for (const name of settings.gateways.filter((one) => one in GATEWAYS)) {
   $("gateway").append(new Option(GATEWAYS[name].label, name));
 }
-for (const tail of ["", "*1*0712000002*500", "*2*123456*300", "*5"]) {
-  const dial = document.createElement("button");
-  dial.type = "button";
-  dial.textContent = `*${code}${tail}#`;
-  dial.addEventListener("click", () => { hangUp(); entry = dial.textContent; call(); });
-  const item = document.createElement("li");
-  item.append(dial);
-  $("examples").append(item);
+for (const tail of ["", "*1*0712000002*500", "*2*123456*300", "*5", "*6"]) {
+  const dialled = `*${code}${tail}#`;
+  addButton("examples", dialled, () => { hangUp(); entry = dialled; call(); });
+}
+for (const [label, msisdn] of PEOPLE) {
+  addButton("people", label, () => { hangUp(); $("msisdn").value = msisdn; changeOwner(); });
 }
 $("left").addEventListener("click", leftKey);
 $("right").addEventListener("click", rightKey);
 $("call").addEventListener("click", () => (session && !session.ended ? send() : call()));
 $("end").addEventListener("click", hangUp);
 $("drop").addEventListener("click", hangUp);
-$("msisdn").addEventListener("input", () => { $("texts").replaceChildren(); texts(); });
+$("msisdn").addEventListener("input", changeOwner);
 document.addEventListener("keydown", typed);
 setInterval(tick, 250);
 setInterval(texts, 1500);
 texts();
 show();
+
+function addButton(list, label, act) {
+  const button = Object.assign(document.createElement("button"), { type: "button", textContent: label });
+  button.addEventListener("click", act);
+  $(list).appendChild(document.createElement("li")).append(button);
+}
+
+function changeOwner() {
+  $("texts").replaceChildren();
+  texts();
+}
 
 function inSession() { return session !== null && !session.ended; }
 
@@ -75,7 +87,11 @@ function typed(event) {
   else if (key === "Backspace") { entry = entry.slice(0, -1); show(); }
   else if (key === "Escape") hangUp();
   else if (/^[0-9*#]$/.test(key)) { flash(key); press(key); }
-  else if (key.length === 1 && inSession() && key !== " " && entry.length < ENTRY_MAX) { entry += key; show(); }
+  else if (key.length === 1 && inSession() && entry.length < ENTRY_MAX) {
+    event.preventDefault(); // a space would press the button that has the focus
+    entry += key;
+    show();
+  }
 }
 
 function flash(key) {
@@ -114,7 +130,7 @@ async function send() {
 
 async function step(label, typedText) {
   const mine = session, startedAt = performance.now();
-  const isPin = /PIN/.test(mine.text) && /^\d{4,}$/.test(typedText ?? "");
+  const isPin = /PIN|\n98 /.test(mine.text) && /^\d{4,}$/.test(typedText ?? "");
   entry = "";
   letters = false;
   mine.waiting = true;

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 
-from ussd_edge.menu.journeys import PAY_A_REQUEST, path_to
+from ussd_edge.menu.journeys import PAY_A_REQUEST, PIN_FORGOTTEN, path_to
 from ussd_edge.menu.texts import N_
 from ussd_edge.sms.writing import Writer, joined, readable
 
@@ -52,6 +52,6 @@ def changed(account: feed_pb2.AccountEvent, timestamp_ns: int, writer: Writer) -
     return writer.say(
         _CHANGES[account.change],
         help=writer.where_to_get_help(),
-        cancel=writer.dial(_TO_CANCEL, ("9", "8")),
+        cancel=writer.dial(_TO_CANCEL, path_to(PIN_FORGOTTEN)),
         **writer.moment(account.due_time_ns or timestamp_ns),
     )

@@ -8,7 +8,7 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from ussd_edge.menu.abroad import language_of
-from ussd_edge.menu.journeys import RETURN_A_PAYMENT, path_to
+from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET, path_to
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.septets import length, shortened, to_gsm
 from ussd_edge.sms import mpesa, notices, sentences
@@ -118,7 +118,7 @@ def _what_next(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> It
     if side.sentence == sentences.WANTED_BACK:
         yield writer.dial(sentences.TO_ANSWER, (*path_to(RETURN_A_PAYMENT), str(details.return_number)))
     if side.sentence == sentences.VOUCHER:  # not the secret itself: with the receipt beside it, the text would be cash
-        yield writer.dial(sentences.TO_SEE_THE_SECRET, ("9", "9"))
+        yield writer.dial(sentences.TO_SEE_THE_SECRET, path_to(VOUCHER_SECRET))
 
 
 def _ending(ending: sentences.Ending, details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> Iterator[str]:

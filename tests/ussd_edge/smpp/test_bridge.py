@@ -117,7 +117,7 @@ async def test_a_centre_that_counts_the_units_of_a_dialogue(world: World) -> Non
         for op, text, info in units:
             shown = await world.say(op, text, session=int(info, 16), tag=SESSION_INFO)
             assert (shown.op, shown.more[SESSION_INFO].hex()) == (2, info)
-        assert b"Send KES 500.00 to Otieno?" in shown.message
+        assert b"Send KES 500.00 to Otieno 0712000002?" in shown.message
         done = await world.say(INPUT, PIN, session=0x5A08, tag=SESSION_INFO)
         assert (done.op, done.message[:4], done.more[SESSION_INFO].hex()) == (17, b"Sent", "5a09")
         assert len(world.node.paid) == 1
