@@ -86,7 +86,8 @@ class Table:
         return {problem.line for problem in self.problems}
 
     def error(self) -> TableError:
-        return TableError(sorted(self.problems, key=lambda problem: problem.line))
+        in_order = sorted(self.problems, key=lambda problem: problem.line)
+        return TableError(in_order)
 
     def check(self) -> None:
         if self.problems:
@@ -130,7 +131,7 @@ def read_table(path: Path, columns: Sequence[Column], saved: Saved = AS_FOUND) -
     """Raises TableError for what is wrong with the file as a whole."""
     known = (*columns, PROBLEM)
     separator, cells = _opened(path, known, saved)
-    lines = list(_filled(cells))
+    lines = list(_cleaned(_within_limits(cells)))
     header = best_header(lines, known)
     if missing := header.missing(known):
         there = f"it has {', '.join(map(quoted, header.titles[:12]))}" if lines else "the file is empty"
@@ -155,7 +156,7 @@ def _opened(path: Path, columns: Sequence[Column], saved: Saved) -> tuple[str, I
     if len(content) > limits.FILE_BYTES_MAX:
         raise TableError(f"{path.name}: at most {limits.FILE_BYTES_MAX:,} bytes")
     if workbooks.is_workbook(content):
-        return ",", workbooks.sheet_lines(path, columns, saved.sheet)
+        return ",", workbooks.sheet_lines(path, columns, saved.sheet, limits.FILLED_LINES_MAX)
     text = text_files.decoded(content, saved.encoding).rstrip()
     if max(text.count("\n"), text.count("\r")) >= limits.LINES_MAX:
         raise TableError(f"{path.name}: at most {limits.LINES_MAX:,} lines")
@@ -163,18 +164,25 @@ def _opened(path: Path, columns: Sequence[Column], saved: Saved) -> tuple[str, I
     return separator, text_files.lines_of(text, separator)
 
 
-def _filled(lines: Iterable[Cells]) -> Iterator[Line]:
-    rows = cells_total = 0
-    for number, raw in lines:
-        cells_total += len(raw)
-        if len(raw) > limits.COLUMNS_MAX or cells_total > limits.CELLS_MAX:
+def _within_limits(lines: Iterable[Cells]) -> list[Cells]:
+    """Before any cell is looked at, so that what is too large is refused soon."""
+    filled, cells_total = [], 0
+    for number, cells in lines:
+        cells_total += len(cells)
+        if len(cells) > limits.COLUMNS_MAX or cells_total > limits.CELLS_MAX:
             raise TableError(f"line {number}: at most {limits.COLUMNS_MAX} columns and {limits.CELLS_MAX:,} cells")
+        if any(cells):
+            filled.append((number, cells))
+        if len(filled) > limits.FILLED_LINES_MAX:
+            raise TableError(f"line {number}: at most {limits.FILLED_LINES_MAX:,} lines that are not empty")
+    return filled
+
+
+def _cleaned(lines: Iterable[Cells]) -> Iterator[Line]:
+    for number, raw in lines:
         cells = [cell and values.cleaned(cell) for cell in raw]
         while cells and not cells[-1]:
             cells.pop()
-        rows += bool(cells)
-        if rows > limits.FILLED_LINES_MAX:
-            raise TableError(f"line {number}: at most {limits.FILLED_LINES_MAX:,} lines that are not empty")
         if cells:
             yield Line(number, cells)
 

@@ -19,6 +19,7 @@ from kibubu_tables.problems import TableError, quoted
 ZIP, _OLD_EXCEL = b"PK\x03\x04", b"\xd0\xcf\x11\xe0"
 # A program wrote the formula, and no spreadsheet has worked it out: openpyxl would call the cell empty.
 _NO_VALUE = re.compile(rb'<c r="(\w+)"(?: s="\d+"| t="n")*><f[^<]*</f>(?:<v ?/>|<v></v>)?</c>')
+_READ_WHOLE = ("xl/styles.xml", "xl/workbook.xml", "[Content_Types].xml")
 _SHOWN_CURRENCY = re.compile(r'\[\$([A-Z]{3})[\]-]|"([A-Z]{3}) ?"')
 
 
@@ -30,12 +31,14 @@ def is_bomb(packed_bytes: int, unpacked_bytes: int) -> bool:
     return unpacked_bytes > max(limits.PACKING_FREE_BYTES, limits.PACKING_RATIO_MAX * packed_bytes)
 
 
-def sheet_lines(path: Path, columns: Sequence[Column], sheet: str = "") -> Iterator[Cells]:
+def sheet_lines(
+    path: Path, columns: Sequence[Column], sheet: str = "", filled_max: int = limits.LINES_MAX
+) -> Iterator[Cells]:
     """Of the sheet that is named, or else of the one that has the columns. Raises TableError."""
     import openpyxl  # slow to import, and most tables are text
 
     try:
-        _check_archive(path)
+        _check_archive(path, filled_max)
         with path.open("rb") as file, warnings.catch_warnings(action="ignore"):  # of styles that it does not know
             book = openpyxl.load_workbook(file, read_only=True, data_only=True, keep_links=False)
             yield from _lines(_chosen(book.worksheets, columns, sheet))
@@ -48,7 +51,7 @@ def sheet_lines(path: Path, columns: Sequence[Column], sheet: str = "") -> Itera
         ) from error
 
 
-def _check_archive(path: Path) -> None:
+def _check_archive(path: Path, filled_max: int) -> None:
     """zipfile never unpacks more than the sizes that are checked here."""
     with zipfile.ZipFile(path) as archive:
         members = archive.infolist()
@@ -57,11 +60,22 @@ def _check_archive(path: Path) -> None:
         if unpacked_bytes > limits.UNPACKED_BYTES_MAX or is_dense or is_bomb(path.stat().st_size, unpacked_bytes):
             raise TableError(f"{path.name}: unpacks to too much, {unpacked_bytes:,} bytes: save the sheet as CSV")
         for member in members:
-            if member.filename.startswith("xl/worksheets/") and (found := _NO_VALUE.search(archive.read(member))):
-                cell = quoted(found[1].decode())
-                raise TableError(
-                    f"cell {cell}: a formula without its value: open the file in a spreadsheet and save it"
-                )
+            if member.filename.startswith("xl/worksheets/"):
+                _check_sheet(archive.read(member), filled_max)
+            elif member.filename in _READ_WHOLE and member.file_size > limits.STYLES_BYTES_MAX:
+                raise TableError(f"{path.name}: has too much formatting: save the sheet as CSV")
+
+
+def _check_sheet(xml: bytes, filled_max: int) -> None:
+    """Counting takes a hundredth of the time of parsing, and openpyxl builds a whole row before it shows it."""
+    cells = xml.count(b"<c ") + xml.count(b"<c>") + xml.count(b"<c/")
+    if xml.count(b"</c></row>") > filled_max or cells > min(limits.CELLS_MAX, limits.COLUMNS_MAX * xml.count(b"<row")):
+        raise TableError(
+            f"a sheet has at most {filled_max:,} lines, {limits.COLUMNS_MAX} columns and {limits.CELLS_MAX:,} cells"
+        )
+    if found := _NO_VALUE.search(xml):
+        cell = quoted(found[1].decode())
+        raise TableError(f"cell {cell}: a formula without its value: open the file in a spreadsheet and save it")
 
 
 def _chosen(sheets: Sequence[Any], columns: Sequence[Column], name: str) -> Any:

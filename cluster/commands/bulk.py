@@ -57,21 +57,23 @@ def submit(
     with caller_as(person, TableError) as caller:
         salaries = read_salaries(file, currency, saved, allow_duplicates=allow_duplicates)
         submission = Submission(caller, chosen, f"{key.lower()}:{number}", currency, salaries)
-        _set_errors_aside(submission, file, errors)
+        _check(submission, file, errors)
         try:
             batch = submission.submit()
             repeats = batches.repeats_of(caller, chosen)
         except CallError as error:
             raise click.ClickException(f"{error}\n  to ask again: the same command with --id {chosen}") from error
+        _print_batch(batch)
+        table = salaries.table
+        hand_back(table, errors, {CORRECTS: lambda line: table.text(line, CORRECTS) or f"{chosen}/line-{line.number}"})
     for note in salaries.notes:
         click.echo(note)
-    _print_batch(batch)
     if repeats:
         click.echo(views.repeat_lines(batch, repeats))
     click.echo(f"somebody else approves it: kibubu bulk approve {chosen} --as NAME")
 
 
-def _set_errors_aside(submission: Submission, file: Path, errors: Path | None) -> None:
+def _check(submission: Submission, file: Path, errors: Path | None) -> None:
     """Before the first page is stored, since that uses up the batch's id. Raises TableError."""
     table = submission.salaries.table
     if errors is not None or submission.has_many_pages():
@@ -79,8 +81,6 @@ def _set_errors_aside(submission: Submission, file: Path, errors: Path | None) -
     if not submission.salaries.good():
         raise table.error() if table.problems else TableError("the file has no rows")
     check_lines(table, file, errors)
-    place = f"{submission.batch_id}/line"
-    hand_back(table, errors, {CORRECTS: lambda line: table.text(line, CORRECTS) or f"{place}-{line.number}"})
 
 
 def _print_batch(batch: bulk_pb2.Batch) -> None:

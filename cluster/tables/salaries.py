@@ -31,6 +31,7 @@ REFERENCE = Column(
 CORRECTS = Column("corrects")
 _TORN_OFF = re.compile(r"[0-9]{1,3},(?:[0-9]{3}\.[0-9]{1,2}|000)")  # 2,000.50 without quotes is two cells
 _PHONE_DIGITS_MIN = 8
+_SURELY_TOTAL = ("total", "totals", "subtotal", "grand total", "total général", "total geral", "jumla", "jumla kuu")
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,8 +91,12 @@ def _row(table: Table, line: Line, amount_minor: int | None, currency: str) -> b
 
 def _is_total(table: Table, line: Line, *, fits: bool) -> bool:
     """`fits`: its amount is the sum of several lines above."""
-    if sum(map(str.isdigit, table.text(line, PHONE))) >= _PHONE_DIGITS_MIN:
-        return fits and any(map(says_total, line.cells))  # a number that was dragged one line too far
+    if sum(map(str.isdigit, table.text(line, PHONE))) >= _PHONE_DIGITS_MIN:  # it may be dragged one line too far
+        if any(cell.lower().rstrip(" :") in _SURELY_TOTAL for cell in line.cells):
+            return True
+        if fits and any(map(says_total, line.cells)):  # Sum is a family name, too
+            table.refuse(line, AMOUNT, "is the sum of the lines above: take a total's number out, or move a payment up")
+        return False
     is_bare = sum(map(bool, line.cells)) == 1
     return (is_bare and fits) or any(map(says_total, line.cells))
 

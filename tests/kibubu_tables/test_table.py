@@ -93,11 +93,14 @@ def test_each_limit_and_one_above(path: Path, monkeypatch: pytest.MonkeyPatch, n
         cells(path, content)
 
 
-@pytest.mark.parametrize("name", ["SHEETS_MAX", "LINES_MAX", "COLUMNS_MAX", "UNPACKED_BYTES_MAX"])
+@pytest.mark.parametrize(
+    "name", ["SHEETS_MAX", "LINES_MAX", "COLUMNS_MAX", "FILLED_LINES_MAX", "UNPACKED_BYTES_MAX", "STYLES_BYTES_MAX"]
+)
 def test_each_limit_of_a_workbook_and_one_above(path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     path.write_bytes(content := workbook(a=[["fee", "why"], [5]]))
     with zipfile.ZipFile(path) as archive:
-        needed = sum(one.file_size for one in archive.infolist()) if "BYTES" in name else 2
+        sizes = {one.filename: one.file_size for one in archive.infolist()}
+    needed = {"UNPACKED_BYTES_MAX": sum(sizes.values()), "STYLES_BYTES_MAX": sizes["xl/styles.xml"]}.get(name, 2)
     monkeypatch.setattr(limits, name, needed)
     assert cells(path, content) == ["5"]
     monkeypatch.setattr(limits, name, needed - 1)

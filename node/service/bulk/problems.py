@@ -20,9 +20,12 @@ TOTAL_MINOR_MAX = (1 << 63) - 1
 _CORRECTS = re.compile(rf"({ID_FORM.pattern})/(row|line)-([1-9][0-9]{{0,6}})", re.ASCII)
 
 
-def of_page(view: LedgerView, bulk: Batches, request: SubmitBatchRequest, rows_before: int) -> list[Problem]:
+def of_page(
+    view: LedgerView, bulk: Batches, request: SubmitBatchRequest, rows_before: int, *, is_stored: bool
+) -> list[Problem]:
+    """`is_stored`: the batch is there already, and was held against the tariff then."""
     found = [*_of_batch(request, rows_before), *_of_rows(request, rows_before)] or [*_of_payer(view, bulk, request)]
-    if found or bulk.find(request.batch_id) is not None:  # a batch that is there already was looked at then
+    if found or is_stored:
         return found
     return [*_unpriced(view, request), *_of_corrections(bulk, request)]
 

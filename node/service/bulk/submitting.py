@@ -34,7 +34,8 @@ class Submissions:
         if token is None:
             raise InvalidRequestError(_NOT_OURS)
         parts_before, rows_before = int(token[1]), int(token[2])
-        found = problems.of_page(self._view, self._bulk, page, rows_before)
+        is_stored = not request.validate_only and self._bulk.find(page.batch_id) is not None
+        found = problems.of_page(self._view, self._bulk, page, rows_before, is_stored=is_stored)
         parts = [] if found or request.validate_only else parts_of(page)
         commands = part_commands(page.batch_id, parts, parts_before, maker)
         if parts and request.is_last:

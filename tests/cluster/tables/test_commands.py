@@ -94,7 +94,8 @@ async def test_the_copy_of_the_errors_pays_once_however_it_is_mended(books: Book
     file, copy = saved(tmp_path, HEAD + "0712000001,500,\n07120002,600,=1+1\n254712000003,999999,"), tmp_path / "e.csv"
     assert "--errors FILE.csv" in await submit(file, "a", fails=True)
     assert "another file" in await submit(file, "a", "--errors", file, fails=True)
-    await pay(file, "a", "--errors", copy)
+    for _ in range(2):
+        await pay(file, "a", "--errors", copy)
     _, typo, unpriced = copy.read_text("utf-8").splitlines()
     assert typo.endswith(",a/line-3,07120002,600,'=1+1")
     assert unpriced.endswith(",a/line-4,254 712 000003,999999")

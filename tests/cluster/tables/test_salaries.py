@@ -58,6 +58,8 @@ def test_shillings_without_cents(tmp_path: Path) -> None:
         ("0712000002,5,\n" + HEAD + "0712000001,5,", "line 1: looks like a row, above the header"),
         (HEAD + "0712000001,5,\n+254 712 000 001,6,", "line 3, phone: is on line 2 already"),
         (HEAD + "2.54712E+11,5,", "is '2.54712E+11': a spreadsheet has rounded"),
+        (HEAD + "0712000001,5,\n0712000002,6,Total", "line 3: the total of KES 6.00 is not the sum"),
+        (HEAD + "0712000001,5,\n0712000002,6,\n0712000003,11,Eunice Sum", "line 4, amount: is the sum of the lines"),
         (HEAD + "0712000001,USD 5,", "'USD 5' is no amount"),
         (HEAD + "0712000001,2,000.50", "2,000.50 may be one amount or two cells"),
         (HEAD + "0712000001,5.000,\n0712000002,49.50,", "line 2, amount: '5.000' may be 5000 or about 5.00"),
