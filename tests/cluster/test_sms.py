@@ -99,10 +99,10 @@ def test_who_got_a_wrong_send_reads_what_to_dial_and_gives_it_back(
     assert "Your balance is" in dial(cluster, payer, f"5*{DEMO_PIN}", secrets.token_hex(8))  # no text speaks of it
     pay(cluster, payer, payee, "700")
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 2)
-    listed = dial(cluster, payer, "9*2", secrets.token_hex(8))
-    number = re.search(r"([0-9]{3}): 700\.00 Kamau", listed)
-    assert number, listed
-    assert "The money is reserved" in dial(cluster, payer, f"9*2*{number[1]}*{DEMO_PIN}", secrets.token_hex(8))
+    session = secrets.token_hex(8)
+    assert "\n1 700.00 Kamau" in dial(cluster, payer, "9*2", session)
+    assert "to give back KES 700.00?" in dial(cluster, payer, "9*2*1", session)
+    assert "Kamau must agree to give KES 700.00 back" in dial(cluster, payer, f"9*2*1*{DEMO_PIN}", session)
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 4)
     (asked,) = [text for to, text in texts_to(cluster, payee) if "was sent by mistake" in text]
     assert "KES 700.00 went back to Njeri" in dialled(cluster, payee, asked)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from ussd_edge.menu.marks import Challenged, Mark, StaleQuote, Stoppable, WrongPin
+from ussd_edge.limits import INPUT_CHARACTERS_MAX
+from ussd_edge.menu.marks import Challenged, Mark, StaleQuote, Stoppable, Turn, WrongPin
 from ussd_edge.sessions import Dropped, Kept, Origin, Sealer
 
 SEALER, ORIGIN = Sealer(b"k" * 32), Origin("hubtel", "s1")
@@ -22,7 +23,16 @@ def test_marks_are_read_and_written_as_released(mark: Mark, stored: str) -> None
     assert written | {"d": written["d"][:3]} == released
 
 
-@pytest.mark.parametrize("typed", [stored for _, stored in RELEASED])
+@pytest.mark.parametrize("typed", [stored for _, stored in RELEASED] + ['\x18t{"permit":"x"}'])
 def test_a_text_never_comes_back_as_a_mark(typed: str) -> None:
     sealed = SEALER.seal(Kept(ORIGIN, (typed, "1"), 5))
     assert SEALER.open(sealed, now_ms=5, age_ms_max=0) == Kept(ORIGIN, ("", "1"), 5)
+
+
+def test_a_turn_comes_back_and_is_too_long_for_an_edge_that_would_misread_what_follows_it() -> None:
+    path = (Turn(), Turn("Text", ("9", "5"), "permit", "digest"))
+    kept = Kept(ORIGIN, path, 5, Dropped(ORIGIN, path, told="Not paid yet."), told="Sent.")
+    assert SEALER.open(SEALER.seal(kept), now_ms=5, age_ms_max=0) == kept
+    written = SEALER.open_plain(SEALER.seal(kept), now_ms=5, age_ms_max=0)
+    assert written is not None
+    assert len(written["i"][0]) > INPUT_CHARACTERS_MAX

@@ -31,6 +31,11 @@ _DONE = {
     Kind.REFUND: N_("{amount} went back to {name}."),
     Kind.REMITTANCE: N_("Sent {amount} to {name}, who gets {gets}."),
 }
+# Said again at the next dial, "take" and "hand out" would have the cash change hands twice.
+_DONE_BEFORE = _DONE | {
+    Kind.CASH_OUT: N_("You withdrew {amount} from {name}."),
+    Kind.REDEEM_VOUCHER: N_("Voucher {original} of {amount} was accepted."),
+}
 _CONFIRM = {
     Kind.SEND_MONEY: N_("Send {amount} to {name}?"),
     Kind.PAY_TILL: N_("Pay {amount} to {name}?"),
@@ -109,7 +114,7 @@ def told_later(words: Words, order: Order, answer: Answer) -> str:
             return reason
         return f"{about(words, NOT_PAID_TO, order, answer)} {reason}".replace(f" {words(texts.NOT_PAID)}", "")
     when = words.say(N_("It was at {time}."), time=words.time(answer.time_ns))
-    return f"{about(words, _DONE[order.kind], order, answer)} {when} {answer.receipt}".rstrip()
+    return f"{about(words, _DONE_BEFORE[order.kind], order, answer)} {when} {answer.receipt}".rstrip()
 
 
 def waits(words: Words, order: Order, answer: Answer) -> str:

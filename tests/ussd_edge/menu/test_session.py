@@ -564,3 +564,8 @@ def test_one_input_at_a_time_is_the_same_session_as_all_of_them(inputs: list[str
         if shown.ends:
             return
         path = shown.path
+
+
+@pytest.mark.parametrize("typed", ["1,000", "1,000.00", "1000/=", "Ksh 1000", "KES1000", "1000.", "1 0 0 0"])
+def test_an_amount_may_be_written_as_people_write_it(typed: str) -> None:
+    assert screen(["2", "123 456", typed], SmallLedger()).text.startswith("Pay KES 1,000.00 to Mama Mboga 123456?")
