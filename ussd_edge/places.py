@@ -19,6 +19,7 @@ class Place:
     offered: Dropped | None = None
     pin_dialled: bool = False  # what was dialled had a PIN in it; nothing of it is used
     is_unknown: bool = False  # nothing is kept of it: it begins, or what was kept is lost
+    is_repeated: bool = False  # the store has failed over, and the newest input is left out
 
 
 def chosen(place: Place) -> Place:

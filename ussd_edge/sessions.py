@@ -73,6 +73,7 @@ class Kept:
     ended: bool = False
     tried: bool = False  # the session dropped at a PIN whose outcome is unknown
     told: str = ""  # how its payment ended
+    is_repeated: bool = False  # its screen was shown again, and an input left out
 
 
 def load_key(path: Path) -> bytes:
@@ -145,6 +146,8 @@ def _plain(kept: Kept) -> dict[str, Any]:
         plain["e"] = 1
     if kept.tried:
         plain["u"] = 1
+    if kept.is_repeated:
+        plain["r"] = 1
     if kept.told:
         plain["w"] = kept.told
     if kept.offered is not None:
@@ -162,7 +165,16 @@ def _kept(plain: dict[str, Any]) -> Kept:
     offered = offered and replace(offered, told=plain.get("dw", ""))
     gateway, session_id = plain["o"]
     origin = Origin(gateway, session_id, plain.get("b", 0))
-    return Kept(origin, _path(plain["i"]), int(plain["t"]), offered, "e" in plain, "u" in plain, plain.get("w", ""))
+    return Kept(
+        origin,
+        _path(plain["i"]),
+        int(plain["t"]),
+        offered,
+        "e" in plain,
+        "u" in plain,
+        plain.get("w", ""),
+        "r" in plain,
+    )
 
 
 def _path(stored: list[str]) -> tuple[Input, ...]:

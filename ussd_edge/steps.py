@@ -136,17 +136,26 @@ class Steps:
             return await self._whole(gateway, step)
         if step.phase is Phase.BEGIN:
             return await self._begun(gateway, step)
+        return await self._continued(gateway, step)
+
+    async def _continued(self, gateway: Gateway, step: Step) -> Place | None:
         context = _context(gateway, step)
         found = Found(step.token) if gateway.carries_token else await self._store.get_session(store_key(*context))
         kept = self._opened(found.value, context, SESSION_S_MAX)
         if step.tail is not None and (kept is None or kept.ended or not (kept.inputs or kept.offered)):
             return await self._begun(gateway, step)  # a gateway that does not say which request is the first
-        if found.may_be_stale and (kept is None or kept.ended):
-            return await self._begun(gateway, step)  # a fail-over may have lost this session's first screen
+        # An ended session has no later step to lose, unless the next session may have the same number.
+        is_final = kept is not None and kept.ended and step.session_id and not gateway.numbers_come_again
+        if found.may_be_stale and not is_final:
+            if kept is None or kept.ended:
+                return await self._begun(gateway, step)  # the fail-over may have lost this session's first screen
+            # The phone may be answering a later screen than the one kept, so the input is not used.
+            return Place(kept.origin, kept.inputs, kept.offered, is_repeated=True)
         if kept is None:
             return None
-        # After a fail-over the phone may be answering a later screen than the one kept, so that one is shown again.
-        typed = () if found.may_be_stale or self._is_replay(kept, step.inputs[0]) else step.inputs
+        if kept.is_repeated and not kept.ended and self._clock_ms() - kept.at_ms < REPLAY_MS_MAX:
+            return Place(kept.origin, kept.inputs, kept.offered, is_repeated=True)  # the gateway's retry of that input
+        typed = () if self._is_replay(kept, step.inputs[0]) else step.inputs
         return Place(kept.origin, kept.inputs + typed, kept.offered)
 
     async def _whole(self, gateway: Gateway, step: Step) -> Place:
@@ -245,7 +254,9 @@ class Steps:
         if screen.ends and gateway.carries_token:
             return ""
         path = screen.path[:-1] if screen.ends and step.phase is Phase.INPUT else screen.path
-        kept = Kept(place.origin, path, self._clock_ms(), place.offered, ended=screen.ends)
+        kept = Kept(
+            place.origin, path, self._clock_ms(), place.offered, ended=screen.ends, is_repeated=place.is_repeated
+        )
         if gateway.carries_token:
             return self._sealer.seal(kept, *_context(gateway, step))
         with contextlib.suppress(*([StoreDownError] if screen.ends else [])):  # a final screen is shown in any case

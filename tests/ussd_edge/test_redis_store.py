@@ -135,3 +135,23 @@ async def test_an_address_that_answers_readonly_is_asked_until_it_is_a_primary_a
         await store.put_session("a", "2", 60)
         assert await store.get_session("a") == ("2", False)
         await store.close()
+
+
+async def test_a_gateways_retry_across_a_fail_over_gets_the_same_screen(node: Node, tmp_path: Path) -> None:
+    clock, phone = Clock(step_ms=0), Arkesel()
+    with running(tmp_path) as server, held_port() as elsewhere:
+
+        def promote() -> None:
+            server.ask("REPLICAOF", HOST, elsewhere)
+            server.ask("REPLICAOF", "NO", "ONE")
+
+        async with running_edge(tmp_path, node, store=lambda: RedisStore(server.url), clock_ms=clock) as (_, edge):
+            asks_amount = await phone.journey(edge, "1", "0712000002")
+            promote()
+            assert [await phone.type(edge, PIN) for _ in range(3)] == [asks_amount] * 3  # and is never the amount
+            clock.step_ms = 1_000
+            await phone.type(edge, "500")
+            sent = await phone.type(edge, PIN)
+            promote()
+            assert await phone.type(edge, PIN) == sent
+    assert [payment.amount_minor for payment in node.paid] == [50_000]

@@ -10,7 +10,8 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.ussd_edge.edge import PAYER, PIN, Node, running_edge
-from tests.ussd_edge.wires import CODE, WIRES, Hubtel, Infobip, Korba, Mtn
+from tests.ussd_edge.wires import CODE, WIRES, Hubtel, Infobip, Korba, Mtn, Nalo
+from ussd_edge.app import GatewaySettings
 from ussd_edge.gateways.fields import tail_of_either
 
 
@@ -89,3 +90,11 @@ async def test_a_caller_is_the_same_however_the_number_is_written(edge: httpx.As
         ):
             await phone.type(edge, text)
     assert [payment.payer_msisdn for payment in node.paid] == [PAYER] * len(wires)
+
+
+async def test_the_setting_replaces_the_providers_size(edge: httpx.AsyncClient, node: Node, tmp_path: Path) -> None:
+    small, large = await Nalo().dial(edge), await Hubtel().dial(edge)
+    assert len(small.text) <= 120 < len(large.text)
+    swapped = {"nalo": GatewaySettings(screen_septets_max=182), "hubtel": GatewaySettings(screen_septets_max=120)}
+    async with running_edge(tmp_path, node, gateways=swapped) as (_, other):
+        assert (await Nalo().dial(other), await Hubtel().dial(other)) == (large, small)
