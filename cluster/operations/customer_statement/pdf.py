@@ -22,6 +22,7 @@ _PAGE_COUNT = "{\u00a0nb}"  # replaced wherever it stands, so it has a character
 _TITLES = FontFace(emphasis="BOLD", fill_color=(225, 230, 238))
 _STRIPE = (245, 247, 250)
 _TIME_MM, _AMOUNT_MM_MIN, _PADDING_MM = 17.0, 14.0, 1.0
+_SYLLABLE_LETTERS_MAX = 6
 _NEED_SHAPING = frozenset({"AL", "R", "NSM"})  # Unicode's classes of what runs from right to left, and of marks
 
 
@@ -49,10 +50,16 @@ class _Sheets(FPDF):
 
     def legible(self, text: str) -> str:
         """A script that the font lacks, such as Ethiopic or Chinese, is spelled in Latin letters, not left out."""
-        return "".join(letter if self._has(letter) else anyascii(letter) for letter in text)
+        return "".join(letter if self._has(letter) else _spelled(letter) for letter in text)
 
     def _has(self, letter: str) -> bool:
         return letter.isascii() or all(ord(letter) in alphabet for alphabet in self._alphabets)
+
+
+def _spelled(letter: str) -> str:
+    """An emoji would be spelled as its whole name, and a reference full of them be higher than a page."""
+    latin = anyascii(letter)
+    return latin if len(latin) <= _SYLLABLE_LETTERS_MAX else "?"
 
 
 def write_pdf(path: Path, statement: CustomerStatement, period: str) -> None:

@@ -14,6 +14,7 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KindTerms, terms_of
 from node.payments.receipts import receipt_of
+from node.service.bulk.references import whole_reference
 from node.service.payments.past import PaymentPast, reference_as_id
 from node.service.statements.moves import Move
 from node.service.statements.names import Names, Party
@@ -110,7 +111,7 @@ class Lines:
         if terms.ends_abroad:
             return self._names.of_account(int(payment.transfers["credit_account"][-1]))
         if terms.reference_is_payee:
-            return Party(number=self._names.phone(_reference_text(payment)))
+            return Party(number=self._names.phone(whole_reference(self._store, payment)))
         return self._names.of_account(int(payment.record["payee_account"]))
 
     def _payer(self, payment: StoredPayment) -> Party:
@@ -127,7 +128,7 @@ class Lines:
                 return ""
             sent = self._past.paid_by(original)  # a voucher's sender knows it by the receipt of the sending
             return _receipt(sent if int(sent.record["payer_account"]) == self._account else original)
-        return "" if terms.reference_is_payee else _reference_text(payment)
+        return "" if terms.reference_is_payee else whole_reference(self._store, payment)
 
 
 def _payees_share_minor(move: Move) -> int:
@@ -144,7 +145,3 @@ def _terms(payment: StoredPayment) -> KindTerms:
 
 def _receipt(payment: StoredPayment) -> str:
     return receipt_of(payment.position, payment.offset, payment.timestamp_ns, int(payment.record["ledger"]))
-
-
-def _reference_text(payment: StoredPayment) -> str:
-    return bytes(payment.record["reference"]).rstrip(b"\0").decode("utf-8", "replace")

@@ -25,7 +25,7 @@ from tests.service.one_node import OneNode
 pytestmark = pytest.mark.timeout(400)  # the first payment of a machine waits for the compiler
 STATEMENT = ("statement", "0712000001", "--for-customer")
 LONG = "Oluwadamilola Chukwuemeka-Wanjiku Abdulrahman Nkosinathi Odhiamb"
-NAMES = ("Ọláyínká Ṣẹ̀gun Ɗanjuma", "محمد عبد الله", "አበበ ቢቂላ", "王伟", LONG, "W" * 64, "=1+1 [/b] {nb}\x1b[2J\u202e")
+NAMES = ("Ọláyínká Ṣẹ̀gun Ɗanjuma", "محمد عبد الله", "አበበ ቢቂላ", "王壮🥦", LONG, "W" * 64, "=1+1 [/b] {nb}\x1b[2J\u202e")
 SENDS = 42
 LINES = SENDS + 3
 
@@ -95,7 +95,7 @@ def test_paper_of_several_pages(layout: Layout, tmp_path: Path, monkeypatch: pyt
     first, *others = ("".join(page.extract_text().split()) for page in PdfReader(tmp_path / "s.pdf").pages)
     for text in (
         "Closing balance 0.00 10,000.00 7,300.00 323.00 2,377.00", "536.00 reserved, not paid yet", LONG, "W" * 64,
-        "Ọláyínká", "WangWei", "{nb}", "Page 1 of 3",
+        "Ọláyínká", "WangZhuang?", "{nb}", "Page 1 of 3",
     ):  # fmt: skip
         assert text.replace(" ", "") in first
     assert all(page.startswith("TimeReceiptKind") for page in others)

@@ -199,7 +199,7 @@ class Salary(Way):
 
     async def before(self, case: Case) -> None:
         case.batch_id = f"batch-{next(case.town.ids)}"
-        row = bulk_pb2.Row(row=1, payee=case.payee.phone, amount_minor=case.amount_minor)
+        row = bulk_pb2.Row(row=1, payee=case.payee.phone, amount_minor=case.amount_minor, **self.request)
         request = bulk_pb2.SubmitBatchRequest(
             batch_id=case.batch_id, payer=f"paybill:{case.payer.number}", currency=CURRENCY[case.ledger], rows=[row]
         )

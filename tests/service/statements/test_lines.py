@@ -51,6 +51,13 @@ async def test_every_kind_is_one_line_on_each_side(town: Town, row: list[str], l
         assert "amina" not in str(Reader(town).read(party))
 
 
+async def test_a_salary_has_its_whole_reference(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(WAYS["pay a salary"].request, "reference", "November salary Otieno, with overtime")
+    scene = await scene_of(town, "pay a salary")
+    await paid(scene)
+    assert Reader(town).newest(scene.case.payee).reference == "November salary Otieno, with overtime"
+
+
 def test_no_kind_is_left_out() -> None:
     assert {row[0] for row in ROWS} == set(WAYS)
     assert set(WORDS) == set(KINDS)
