@@ -73,8 +73,8 @@ async def test_nothing_in_it_can_be_read_and_all_of_it_ends(server: Server, node
         assert re.fullmatch("[0-9]{16} [0-9a-f]{40}", client.get(stamp))
         assert 0 < client.ttl(stamp) <= PROMISE_S_MAX
         keys.remove(stamp)
-        # Arkesel's session, and for each phone what it may go on with, the fee that it was told, and its language
-        assert len(keys) == 7
+        # Arkesel's session, and for each phone what it may go on with, the payees and the fee shown, and its language
+        assert len(keys) == 9
         for key in keys:
             text = f"{key} {client.get(key)}"
             assert not any(secret in text for secret in ("254712", "0712000002", "1111", "2222", "arkesel"))
