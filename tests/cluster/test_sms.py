@@ -85,11 +85,11 @@ def test_the_browser_s_phone_sees_its_texts(cluster: Layout, operator: Caller, c
     assert httpx.get(url, params={"msisdn": "254700000000"}, timeout=10).json() == []
 
 
-def dialled(layout: Layout, phone: str, text: str) -> str:
-    """What the text says to dial, and then the PIN."""
+def dialled(layout: Layout, phone: str, text: str, *inputs: str) -> str:
+    """What the text says to dial, and then the inputs."""
     found = re.search(r" dial \*384\*100\*([0-9*]+)#", text)
     assert found, text
-    return dial(layout, phone, f"{found[1]}*{DEMO_PIN}", secrets.token_hex(8))
+    return dial(layout, phone, "*".join((found[1], *inputs)), secrets.token_hex(8))
 
 
 def test_who_got_a_wrong_send_reads_what_to_dial_and_gives_it_back(
@@ -105,7 +105,8 @@ def test_who_got_a_wrong_send_reads_what_to_dial_and_gives_it_back(
     assert "Kamau must agree to give KES 700.00 back" in dial(cluster, payer, f"9*2*1*{DEMO_PIN}", session)
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 4)
     (asked,) = [text for to, text in texts_to(cluster, payee) if "was sent by mistake" in text]
-    assert "KES 700.00 went back to Njeri" in dialled(cluster, payee, asked)
+    assert "No, it is mine" in dialled(cluster, payee, asked)
+    assert "KES 700.00 went back to Njeri" in dialled(cluster, payee, asked, DEMO_PIN)
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 6)
     assert "was returned to you by Kamau" in texts_to(cluster, payer)[-1][1]
     assert len(texts_to(cluster, payer, payee)) == 6
