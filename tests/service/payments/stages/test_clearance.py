@@ -29,7 +29,7 @@ async def test_only_an_agents_float_is_closed_to_what_people_pay(node: OneNode, 
     node.set_pin(people["till"], PIN)
     node.fund(people["till"], 100_000, people["issuance"])
     account = node.account("msisdn", "254712000066", kind=account_kind, name="Somebody")
-    node.account("msisdn", "254712000066", kind=account_kind, name="Somebody", ledger=800)
+    node.account("msisdn", "256712000066", kind=account_kind, name="Somebody", ledger=800)
     for key in BY_NUMBER.values():
         node.add_handle(account, key, "666")
     asks: list[dict[str, Any]] = [{"kind": kind, "payee": "0712000066"} | more for kind, more in BY_PHONE.items()]
