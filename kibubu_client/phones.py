@@ -68,11 +68,14 @@ def national(msisdn: str, currency: str) -> str:
     two countries may have the same number. What is no phone number stays."""
     if len(msisdn) < 10 or not msisdn.isdecimal():
         return msisdn
+    own_mobile, own_code = _numbering(region := region_of(currency))
+    if (own := own_mobile.fullmatch(msisdn)) and own_code + own[1] == msisdn:  # a screen may list several
+        return (phonenumbers.ndd_prefix_for_region(region, True) or "") + own[1]
     try:
         number = phonenumbers.parse(f"+{msisdn}")
     except phonenumbers.NumberParseException:
         return msisdn
-    if number.country_code != phonenumbers.country_code_for_region(region_of(currency)):
+    if number.country_code != phonenumbers.country_code_for_region(region):
         return f"+{msisdn}"
     return "".join(filter(str.isdigit, phonenumbers.format_number(number, phonenumbers.PhoneNumberFormat.NATIONAL)))
 

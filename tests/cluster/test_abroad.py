@@ -22,6 +22,7 @@ from tests.cluster.phone import Customer, balance_minor, wait_for
 from tests.cluster.test_sms import texts_to
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Wire, replay
 from ussd_edge.menu import texts
+from ussd_edge.menu.fields import NUMBER_ABROAD
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180)]
 NewWire = Callable[..., Wire]
@@ -124,5 +125,7 @@ async def test_a_country_without_a_rate_and_a_number_without_an_account(
         for number, told in (("+256772999999", "No customer abroad has this number."),
                              ("+255754000001", "No customer abroad has this number.")):  # fmt: skip
             phone = AfricasTalking(msisdn=payer, session=secrets.token_hex(8))
-            assert (await phone.journey(client, "12", number, "1000")).text == f"{told}\n0 Back\n00 Home"
+            assert (
+                await phone.journey(client, "12", number, "1000")
+            ).text == f"{told}\n{NUMBER_ABROAD.prompt}\n0 Back\n00 Home"
     assert balance_minor(operator, payer) == 1_000_000

@@ -101,7 +101,7 @@ def test_money_for_a_wrong_number_is_reserved_and_comes_back(
     assert asked.startswith("END The money is reserved."), asked
     before = balance_minor(operator, payer)
     too_late = dial(cluster, stranger, f"1*{payer}*10400*{DEMO_PIN}", session())
-    assert "enough money" in too_late  # what is reserved cannot be spent
+    assert "You have 10,000.00. This costs 10,500.00" in too_late  # what is reserved cannot be spent
     assert balance_minor(operator, payer) == before
 
 

@@ -128,3 +128,10 @@ def test_a_national_form_is_of_the_currencys_country_and_a_stored_number_is_itse
     assert len(phones.national(stored, currency)) < len(stored)
     assert read_phone(phones.national(stored, currency), currency) == stored
     assert {read_phone(stored, other) for other in (*REGION_OF, "USD")} == {stored}
+
+
+@pytest.mark.parametrize(("currency", "region"), REGION_OF.items())
+def test_a_mobile_number_at_home_is_written_as_the_library_writes_it(currency: str, region: str) -> None:
+    number = phonenumbers.example_number_for_type(region, phonenumbers.PhoneNumberType.MOBILE)
+    written = phonenumbers.format_number(number, phonenumbers.PhoneNumberFormat.NATIONAL)
+    assert phones.national(f"{number.country_code}{number.national_number}", currency) == re.sub(r"\D", "", written)

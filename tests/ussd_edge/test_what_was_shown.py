@@ -92,7 +92,11 @@ async def test_of_two_sessions_with_the_same_payment_the_second_is_asked(streets
         assert "Send again?" in (await second.type(edge, PIN)).text
         await replay(second, edge, second.sent[-1])
         assert streets.balance("otieno") == 1_010_000
+        third = AfricasTalking(session="c")
+        assert "Send again?" in (await third.journey(edge, "1", OTIENO, "100")).text
+        streets.pass_s(3)
         assert (await second.type(edge, PIN)).ends
+        assert "Send again?" in (await third.type(edge, PIN)).text  # it had been told of the first one only
     assert streets.balance("otieno") == 1_020_000
 
 

@@ -118,7 +118,7 @@ class PaymentAnswers:
         if promise is not None:
             payment.quote = promise.sealed_quote
         if offer is not None:  # without it the question cannot be asked, for its answer would be forgotten too
-            payment.refuse_repeat, payment.again = True, offer.is_repeat
+            payment.refuse_repeat, payment.again, payment.as_of_ns = True, bool(offer.earlier_ns), offer.earlier_ns
             if offer.fee_minor is not None and not order.to_currency:
                 payment.quoted_fee_minor = offer.fee_minor
         request = payments_pb2.MakePaymentRequest(payment=payment, pin=pin, secret=order.secret, answer=answer)

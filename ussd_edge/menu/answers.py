@@ -84,7 +84,7 @@ class Offer:
     text: str = ""
     choices: dict[str, tuple[str, ...]] = field(default_factory=dict)  # by key, the accepted inputs that it leads to
     fee_minor: int | None = None  # a PIN pays, at this fee; None = no PIN was asked for
-    is_repeat: bool = False  # it said that the same was paid a moment ago
+    earlier_ns: int = 0  # it said that the same was paid then
     pin_page: int = 0  # which of its pages asks for the PIN
     refusal: str = ""
     field_index: int = 0  # with a refusal: which of the journey's fields is asked again

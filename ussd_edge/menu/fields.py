@@ -25,8 +25,10 @@ class Field:
 
 def payee_of(text: str, currency: Currency) -> str:
     """The digits as they were typed wherever they name the same phone, because payment ids follow from them."""
+    if text.isdigit():
+        return text
     digits, msisdn = re.sub(r"[^0-9]", "", text), phones.normalised(text, currency.letters)
-    return digits if digits == text or phones.normalised(digits, currency.letters) == msisdn else msisdn
+    return digits if phones.normalised(digits, currency.letters) == msisdn else msisdn
 
 
 def _matches(pattern: str) -> Accepts:

@@ -83,7 +83,7 @@ def _correcting(at: Walk, offer: Offer) -> View:
 
 def _to_pay(at: Walk, order: Order, quote: Answer, question: View) -> Asking[Offer | None]:
     words, pin_page = at.words, len(at.pages(question)) - 1
-    offer = Offer(fee_minor=quote.fee_minor, is_repeat=bool(quote.earlier_ns), pin_page=pin_page)
+    offer = Offer(fee_minor=quote.fee_minor, earlier_ns=quote.earlier_ns, pin_page=pin_page)
     if quote.asked_name:  # the outcome does not name who was asked
         return replace(offer, asked_name=words.name(quote.asked_name, quote.payee_number))
     if order.kind is not Kind.REVERSAL or len(at.place.given) > 1:

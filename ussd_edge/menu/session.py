@@ -164,7 +164,7 @@ def _take_other(at: Walk, text: str) -> Asking[None]:
     elif place.node is journeys.HOME and fields.OWN_ID_NUMBER.accepts(text, at.words.currency):
         yield from at.settle(text, pins.first_by_id(at, text))
     elif place.node is journeys.PIN_FORGOTTEN and text == pins.CANCEL:
-        yield from at.settle(text, pins.cancel(at, text))
+        at.go(journeys.path_to(journeys.NOT_ME))  # it asks first: a cancelled reset bars the next one
     else:
         at.has_turned |= place.node is journeys.HOME and text == GO_ON  # what it went on with may be forgotten
         at.reject(place.field.complaint)
