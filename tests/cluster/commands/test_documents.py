@@ -84,7 +84,7 @@ def test_limits_and_states_outlive_the_leader(
     kibubu("account", "block", payer)
     assert "pin locked" in kibubu("account", "show", payer)
     kibubu("account", "reset-pin", payer, "--pin", "7531")
-    assert "Your PIN is temporary" in dialled(f"1*{payee}*100*7531")
+    assert "Nothing was paid. Choose your own PIN now." in dialled(f"1*{payee}*100*7531")
     kibubu("account", "sim-swap", payer, "--at", "2026-01-02")
     assert "SIM swap    2026-01-02 00:00:00 UTC" in kibubu("account", "show", payer)
     kibubu("account", "freeze", payee)
