@@ -73,11 +73,11 @@ def challenges(
     """Whether a question costs less than what else could be decided, a row: the band between allow and hold."""
     p = probabilities.astype(np.float64)
     lost = p * costs.loss_share * amounts_minor
-    asked = lost * costs.challenge_leaks_share + (1.0 - p) * costs.challenge_friction_minor
+    challenge_cost = lost * costs.challenge_leaks_share + (1.0 - p) * costs.challenge_friction_minor
     held = lost * costs.hold_leaks_share + (1.0 - p) * costs.wrong_hold_minor
     refused = (1.0 - p) * costs.wrong_refusal_minor
     others = np.where(p >= costs.alert_from, np.minimum(np.minimum(held, refused), lost), lost)
-    return np.asarray((p >= costs.challenge_from) & (costs.challenge_from < 1) & (asked < others))
+    return np.asarray((p >= costs.challenge_from) & (costs.challenge_from < 1) & (challenge_cost < others))
 
 
 def hold_probability(amount_minor: float, costs: Costs) -> float:

@@ -123,7 +123,7 @@ PAYMENT_WORDS = 16
 # bits 4..23   probability of fraud in parts per million, 0 where nothing was scored
 # bits 24..31  the strongest reason: feature number + 1, or a rule (node/service/fraud/rules), 0 = none
 # A transfer that is held has TransferFlag.PENDING and a time-out from the leader, too. Whether a record is the same as
-# one before is judged by what the client sent: without this word, and without what a hold added (retries.same_asked).
+# one before is judged by what the client sent: without this word, and without what a hold added (retries.is_same).
 SCORING_DECISION_MASK = 0xF
 SCORING_NOT_ZERO = 15
 SCORING_PPM_SHIFT, SCORING_PPM_MASK = 4, 0xFFFFF

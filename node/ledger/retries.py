@@ -11,6 +11,7 @@ from node.ledger.layout import (
     DUPLICATE,
     ID_HI,
     ID_LO,
+    KEPT_IN_RETRY,
     NOT_ZERO,
     O_CREDIT_AVAILABLE,
     O_DEBIT_BALANCE,
@@ -18,7 +19,6 @@ from node.ledger.layout import (
     O_STATUS,
     OK,
     PENDING,
-    TOLD_AGAIN,
     W_CODE_FLAGS,
     W_TIMEOUT_LEDGER,
     is_held,
@@ -31,7 +31,7 @@ ID_USED, ID_OUTSIDE = int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_US
 
 
 @inlined
-def _asked(words: Any, i: int, scored: int) -> tuple[int, int]:
+def _as_sent(words: Any, i: int, scored: int) -> tuple[int, int]:
     """The words with time-out and with code, flags and scoring, as the client sent them."""
     timed, packed = words[i, W_TIMEOUT_LEDGER], words[i, W_CODE_FLAGS]
     if scored != 0:
@@ -46,12 +46,12 @@ def _asked(words: Any, i: int, scored: int) -> tuple[int, int]:
 
 
 @njit
-def same_asked(words: Any, i: int, scored: int, others: Any, j: int, others_scored: int) -> bool:
+def is_same(words: Any, i: int, scored: int, others: Any, j: int, others_scored: int) -> bool:
     """Whether a client sent the same twice: the leader's additions are no content (records.py)."""
     for at in range(16):
         if at != W_TIMEOUT_LEDGER and at != W_CODE_FLAGS and words[i, at] != others[j, at]:
             return False
-    return _asked(words, i, scored) == _asked(others, j, others_scored)
+    return _as_sent(words, i, scored) == _as_sent(others, j, others_scored)
 
 
 @inlined
@@ -81,7 +81,7 @@ def check_ids(
         if ref == 0:
             continue
         if ref >> OFFSET_BITS == position:
-            same = same_asked(words, i, scored, words, ref & 0xFFFF, scored)
+            same = is_same(words, i, scored, words, ref & 0xFFFF, scored)
         seen[i] = ref
         found += 1
         if not same:
@@ -111,6 +111,6 @@ def copy_first_outcomes(outcomes: Any, start: int, end: int, position: int) -> N
         ref = outcomes[i, O_ORIGINAL]
         if ref >> OFFSET_BITS == position:
             j = ref & 0xFFFF
-            outcomes[i, O_STATUS] = (outcomes[j, O_STATUS] & TOLD_AGAIN) | DUPLICATE
+            outcomes[i, O_STATUS] = (outcomes[j, O_STATUS] & KEPT_IN_RETRY) | DUPLICATE
             for at in range(O_DEBIT_BALANCE, O_CREDIT_AVAILABLE + 1):
                 outcomes[i, at] = outcomes[j, at]

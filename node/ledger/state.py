@@ -248,8 +248,8 @@ class LedgerState:
         payers, verdicts = verdicts_of(entry)
         tries = np.zeros(len(payers), dtype=np.int64)
         self._apply_verdicts_to(self.columns, self.accounts_total, payers, verdicts, self.dirty, tries)
-        told: list[int] = tries.tolist()
-        return told
+        counts: list[int] = tries.tolist()
+        return counts
 
     def _apply_transfers(self, batch: AppliedBatch, words: Int64s, scored: int, history: History) -> None:
         n = len(words)
@@ -271,7 +271,7 @@ class LedgerState:
         self.pending_count += int(counts[2])
         for i, first in firsts.items():
             if int(outcomes[i, 0]) >> 16 & _DUPLICATE:
-                outcomes[i, 0] = (int(first.outcome[0]) & layout.TOLD_AGAIN) | _DUPLICATE << 16
+                outcomes[i, 0] = (int(first.outcome[0]) & layout.KEPT_IN_RETRY) | _DUPLICATE << 16
                 outcomes[i, 1:5] = first.outcome[1:5]
                 batch.first_timestamps_ns[int(refs[i])] = first.timestamp_ns
         batch.first_seen = seen
@@ -289,7 +289,7 @@ class LedgerState:
             return same, firsts
         for i in np.flatnonzero((refs != 0) & (refs >> OFFSET_BITS != position)).tolist():
             firsts[i] = first = history.first_seen(int(refs[i]))
-            same[i] = retries.same_asked(first.words.reshape(1, -1), 0, int(first.scored), words, i, scored)
+            same[i] = retries.is_same(first.words.reshape(1, -1), 0, int(first.scored), words, i, scored)
         return same, firsts
 
     def _note_pending(self, batch: AppliedBatch, words: Int64s, pending_at: Int64s) -> None:
