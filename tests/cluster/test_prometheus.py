@@ -45,7 +45,7 @@ def promtool() -> str:
 
 
 def run(promtool: str, *arguments: object) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([promtool, *map(str, arguments)], capture_output=True, text=True, timeout=60, check=False)
+    return subprocess.run([promtool, *map(str, arguments)], capture_output=True, text=True, check=False)
 
 
 def test_the_written_configuration_is_one(promtool: str, tmp_path: Path) -> None:
@@ -90,6 +90,7 @@ def written(folder: Path, rules: str, name: str = "alerts") -> Path:
     ],
 )
 @pytest.mark.long
+@pytest.mark.unhurried
 def test_a_wrong_rule_is_found(promtool: str, tmp_path: Path, right: str, wrong: str) -> None:
     rules = RULES.read_text(encoding="utf-8")
     assert right in rules

@@ -29,7 +29,8 @@ def kibubu(release: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
     """The command of today, on a cluster that goes on with that data."""
     layout = Layout(home=tmp_path_factory.mktemp("released"), port_base=free_port_base())
     with tarfile.open(release / "data.tar.xz") as archive:
-        archive.extractall(layout.home, filter="tar")
+        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian 12's Python has none
+        archive.extractall(layout.home)
     try:
         lifecycle.up(layout, lambda _: None)
         yield partial(command.kibubu, layout)

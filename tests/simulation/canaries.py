@@ -266,7 +266,7 @@ PATCHES: dict[str, Patch] = {
     "checkpoint_without_pending": _patched(LedgerStore, "_waiting_pending", _no_pending),
     "checkpoint_without_a_row": _patched(LedgerDb, "write", _write_without_rows),
     "day_limits_not_judged": _patched(Tiers, "_rows", _rows_without_day_limits),
-    "held_is_another_content": _patched(retries, "same_asked", _same_bytes),
+    "held_is_another_content": _patched(retries, "is_same", _same_bytes),
     "snapshot_drops_suffix": _patched(RaftLog, "install", _install_without_suffix),
     "scrubber_never_looks": _patched(Scrubber, "_pass", lambda scrubber: iter(())),
     "older_running_copy_accepted": _patched(Member, "is_outdated", _only_lives_count),

@@ -288,7 +288,11 @@ def test_lying_disk_loses_what_it_called_durable() -> None:
 
 @pytest.mark.timeout(1_800)
 @pytest.mark.parametrize(
-    "seeds", [pytest.param(range(1, 4), id="few"), pytest.param(range(4, 25), id="many", marks=pytest.mark.long)]
+    "seeds",
+    [
+        pytest.param(range(1, 4), id="few"),
+        pytest.param(range(4, 25), id="many", marks=[pytest.mark.long, pytest.mark.unhurried]),
+    ],
 )
 def test_whole_runs_are_the_same_on_real_lmdb(seeds: range) -> None:
     """Every frame, outcome and crash, to the last byte: so what the simulated disk shows is true of LMDB."""
