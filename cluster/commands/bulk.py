@@ -122,13 +122,17 @@ def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], sho
 @bulk.command()
 @click.argument("batch_id")
 @click.option("--run/--no-run", default=True, help="Pay it at once.")
-@click.option("--pay-again", is_flag=True, help="It is meant, though another batch has the same rows.")
+@click.option(
+    "--pay-again/--refuse-repeats",
+    default=None,
+    help="Where another batch has the same rows. Without either a person is refused, and a script is warned.",
+)
 @click.option("--yes", is_flag=True, help="Do not ask; a script is never asked.")
 @_AGAINST
 @_SHOWN
 @AS
 def approve(
-    batch_id: str, against: Sequence[str], shown: int, person: str, *, run: bool, pay_again: bool, yes: bool
+    batch_id: str, against: Sequence[str], shown: int, person: str, *, run: bool, pay_again: bool | None, yes: bool
 ) -> None:
     """By somebody else than who submitted it: shows its review, asks, and pays it."""
     with caller_as(person) as caller:
@@ -137,6 +141,8 @@ def approve(
             _reviewed(caller, batch, against, shown)
             if not yes and document_preview.somebody_is_there():
                 click.confirm(f"approve {money(batch.currency, batch.total_minor)}", abort=True)
+        if pay_again is None:  # a script may pay the same wages every week, and nobody is there to say so
+            pay_again = not (batch.corrects or document_preview.somebody_is_there())
         _print_batch(_decided(caller, batch, approve=True, refuse_repeats=not pay_again))
         if run:
             _run(caller, batch_id)

@@ -78,16 +78,27 @@ def mended(path: Path, wrong: str, right: str) -> Path:
     return path
 
 
-async def test_the_same_file_saved_another_way_pays_nobody_twice(books: Books, tmp_path: Path) -> None:
+async def test_the_same_file_saved_another_way_pays_nobody_twice(books: Books, tmp_path: Path, monkeypatch) -> None:
     text = HEAD + "0712000001,500,Noël\n0712000002,600,Noël"
     await pay(saved(tmp_path, text), "a")
     assert "approved by baraka" in await pay(saved(tmp_path, text, "xlsx"), "a")
     books.now_ns += 2 * DAY_NS
-    said = await pay(saved(tmp_path, HEAD + "254712000002,600.00,NO?L", "utf-16"), "b", fails=True)
+    await submit(saved(tmp_path, HEAD + "254712000002,600.00,NO?L", "utf-16"), "b")
+    said = await kibubu("bulk", "approve", "b", "--as", "baraka", "--refuse-repeats", fails=True)
+    monkeypatch.setattr("cluster.operations.document_preview.somebody_is_there", lambda: True)
+    assert "paid twice" in await kibubu("bulk", "approve", "b", "--as", "baraka", "--yes", fails=True)
     assert "row 1, KES 600.00 to 254712000002: batch a pays this person already, in row 2" in said
     assert got(books) == [500, 600, 0]
-    await kibubu("bulk", "approve", "b", "--as", "baraka", "--pay-again")
+    await kibubu("bulk", "approve", "b", "--as", "baraka", "--pay-again", "--yes")
     assert got(books) == [500, 1_200, 0]
+
+
+async def test_a_script_pays_the_same_wages_each_week_and_is_warned(books: Books, tmp_path: Path) -> None:
+    wages = saved(tmp_path, HEAD + "0712000001,500,wages")
+    await pay(wages, "a")
+    books.now_ns += 7 * DAY_NS
+    assert "batch a pays this person already" in await pay(wages, "b")
+    assert got(books) == [1_000, 0, 0]
 
 
 async def test_the_copy_of_the_errors_pays_once_however_it_is_mended(books: Books, tmp_path: Path) -> None:
