@@ -99,10 +99,10 @@ class Table:
 
     def write_errors(self, file: TextIO, added: Mapping[Column, Callable[[Line], str]]) -> None:
         """The lines with a problem. What is added stands in front, so that a line with a cell too many stays one."""
-        told: dict[int, list[str]] = {}
+        complaints: dict[int, list[str]] = {}
         for problem in self.problems:
-            told.setdefault(problem.line, []).append(f"{problem.column}: {problem.rule}")
-        front = {PROBLEM: lambda line: " / ".join(told[line.number]), **added}
+            complaints.setdefault(problem.line, []).append(f"{problem.column}: {problem.rule}")
+        front = {PROBLEM: lambda line: " / ".join(complaints[line.number]), **added}
         replaced = {self.places.get(column) for column in front}
         writer = csv.writer(file, delimiter=self._separator)
 
@@ -113,7 +113,7 @@ class Table:
 
         write((column.name for column in front), self.header.titles)
         for line in self.lines:
-            if line.number in told:
+            if line.number in complaints:
                 write((make(line) for make in front.values()), line.cells)
 
 

@@ -95,9 +95,9 @@ def currency(text: str) -> str:
 
 def choice(text: str, choices: dict[str, frozenset[str]]) -> str:
     """`choices`: each with its other spellings."""
-    said = folded(text)
+    word = folded(text)
     for name, others in choices.items():
-        if said == folded(name) or said in others:
+        if word == folded(name) or word in others:
             return name
     raise ValueError(f"must be one of {', '.join(choices)}, is {quoted(text)}")
 

@@ -47,5 +47,5 @@ def import_labels(file: Path, errors: Path | None, saved: Saved, person: str) ->
         by_payment = imports.labels_by_payment(caller, table, labels)
         check_lines(table, file, errors)
         hand_back(table, errors, {})
-        for said in imports.put_labels(caller, by_payment, person):
-            click.echo(said)
+        for result in imports.put_labels(caller, by_payment, person):
+            click.echo(result)

@@ -178,8 +178,8 @@ def reversals(caller: Caller) -> Table:
 
 def _notes(reversal: review_pb2.Reversal) -> Iterable[str]:
     if reversal.dispute_time_ns:
-        said = clock_of(reversal.currency).local(reversal.dispute_time_ns)
-        yield f'the receiver says "No, it is mine" ({said:%Y-%m-%d %H:%M})'
+        disputed_at = clock_of(reversal.currency).local(reversal.dispute_time_ns)
+        yield f'the receiver says "No, it is mine" ({disputed_at:%Y-%m-%d %H:%M})'
     if reversal.fee_minor:
         yield f"the fee of {money(reversal.currency, reversal.fee_minor)} goes back too"
 

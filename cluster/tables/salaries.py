@@ -120,14 +120,14 @@ class _Sums:
 
     def checked(self, line: Line, total_minor: int) -> str:
         """A note for the maker. Raises TableError."""
-        said, section_minor = (
+        subject, section_minor = (
             f"line {line.number}: the total of {money(self.currency, total_minor)}",
             self.section_minor,
         )
         self.section_minor = 0
         if total_minor in (self.all_minor, section_minor):
-            return f"{said} is right; it is no payment"
+            return f"{subject} is right; it is no payment"
         if not self.is_complete and total_minor > section_minor:
-            return f"{said} cannot be checked, because an amount above it cannot be read; it is no payment"
+            return f"{subject} cannot be checked, because an amount above it cannot be read; it is no payment"
         added = money(self.currency, section_minor or self.all_minor)
-        raise TableError(f"{said} is not the sum of the lines above it, {added}: is a line missing, or changed?")
+        raise TableError(f"{subject} is not the sum of the lines above it, {added}: is a line missing, or changed?")

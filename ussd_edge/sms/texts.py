@@ -35,12 +35,14 @@ def texts_of(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: St
     """The texts to the parties of one event, the payer's first; those without a phone get none."""
     return [
         Sms(f"{event.position}.{event.offset}.{party}", msisdn, shortened(text, TEXT_SEPTETS_MAX), event.timestamp_ns)
-        for party, msisdn, text in _told(event, words_of, style)
+        for party, msisdn, text in _addressed(event, words_of, style)
         if msisdn and text
     ]
 
 
-def _told(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style) -> Iterator[tuple[str, str, str]]:
+def _addressed(
+    event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style
+) -> Iterator[tuple[str, str, str]]:
     """Party, phone and text."""
     what = event.WhichOneof("what")
     if what == "pay_request":

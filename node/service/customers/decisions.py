@@ -33,7 +33,7 @@ class Decision(Struct, frozen=True):
     commands: Sequence[raft_pb2.Command] = ()  # those without a request id get one
 
 
-class Asked(Struct, frozen=True):
+class Fingerprint(Struct, frozen=True):
     """A request: keyed hashes, so that nobody can use up the ids that follow from it, or read an ID out of them."""
 
     key: bytes  # of its call and its id
@@ -53,22 +53,24 @@ class DecisionLog:
     def __init__(self, view: LedgerView, admission: Admission, guard: Guard) -> None:
         self._view, self._admission, self._guard = view, admission, guard
 
-    def asked(self, call: str, request_id: bytes, *content: str) -> Asked:
+    def fingerprint(self, call: str, request_id: bytes, *content: str) -> Fingerprint:
         """Raises InvalidRequestError."""
         if not id_from_bytes(request_id, "request_id"):
             raise InvalidRequestError("request_id: must not be zero")
         key = keyed_hash(self._view.pin_key, call.encode(), request_id)
-        return Asked(key, keyed_hash(self._view.pin_key, key, *(part.encode() for part in content)))
+        return Fingerprint(key, keyed_hash(self._view.pin_key, key, *(part.encode() for part in content)))
 
-    def first_answer(self, asked: Asked) -> Answer | None:
-        first = read(self._view.store, Answer, asked.key.hex())
-        return first if first is None or first.content == asked.content else ID_USED
+    def first_answer(self, fingerprint: Fingerprint) -> Answer | None:
+        first = read(self._view.store, Answer, fingerprint.key.hex())
+        return first if first is None or first.content == fingerprint.content else ID_USED
 
-    async def answer(self, asked: Asked, decision: Decision) -> Answer:
+    async def answer(self, fingerprint: Fingerprint, decision: Decision) -> Answer:
         """Once the log has it; what changes nothing is not logged. Raises a ServiceError."""
         if decision.records or decision.commands:
-            kept = replace(decision.answer, content=asked.content, answer_time_ns=self._view.time_ns())
-            await self.write(asked.key, replace(decision, records=[*decision.records, (asked.key.hex(), kept)]))
+            kept = replace(decision.answer, content=fingerprint.content, answer_time_ns=self._view.time_ns())
+            await self.write(
+                fingerprint.key, replace(decision, records=[*decision.records, (fingerprint.key.hex(), kept)])
+            )
         return decision.answer
 
     async def write(self, seed: bytes, decision: Decision) -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.currencies import CURRENCIES
 from node.service.customers.decisions import Decision, refused
-from node.service.customers.new_pin import setting, told, wrong_id_number
+from node.service.customers.new_pin import setting, with_notice, wrong_id_number
 from node.service.customers.permits import Permit, Purpose, grant_of
 from node.service.customers.records import Answer, Registration
 from node.service.customers.standing import Phone, Standings
@@ -67,7 +67,7 @@ def finish(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Deci
     if waiting.customer.language:
         language = raft_pb2.SetLanguage(account_number=phone.account, language=waiting.customer.language)
         commands.append(raft_pb2.Command(set_language=language))
-    return Decision(told(phone, feed_pb2.ACCOUNT_CHANGE_OPENED), [(phone.account, waiting.customer)], commands)
+    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_OPENED), [(phone.account, waiting.customer)], commands)
 
 
 def _permitted(standings: Standings, phone: Phone, permit: Permit) -> Registration | None:

@@ -11,7 +11,7 @@ from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
 from node.service.customers import blocks
 from node.service.customers.decisions import Decision, refused
-from node.service.customers.new_pin import setting, told, wrong_id_number
+from node.service.customers.new_pin import setting, with_notice, wrong_id_number
 from node.service.customers.permits import Permit, Purpose, grant_of
 from node.service.customers.records import Answer, Customer, Notice, PinReset
 from node.service.customers.standing import DAY_NS, SHUT, Phone, Standings
@@ -52,7 +52,7 @@ def cancel(standings: Standings, phone: Phone) -> Decision:
     if reset is None or not reset.ready_time_ns:
         return refused(CustomerStatus.NOTHING_TO_CANCEL)
     cancelled = replace(reset, ready_time_ns=0, cancel_time_ns=standings.view.time_ns())
-    return Decision(told(phone, feed_pb2.ACCOUNT_CHANGE_PIN_RESET_CANCELLED), [(phone.account, cancelled)])
+    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_RESET_CANCELLED), [(phone.account, cancelled)])
 
 
 def finish(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Decision:
@@ -60,7 +60,7 @@ def finish(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Deci
     if reset is None or not permit.rests_on(standings.view.pin_key, _basis(reset)):
         return refused(CustomerStatus.PERMIT_NOT_VALID)
     ended = (phone.account, replace(reset, ready_time_ns=0))
-    return Decision(told(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), [ended], [setting(standings, phone, pin)])
+    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), [ended], [setting(standings, phone, pin)])
 
 
 def _who_may_reset(standings: Standings, phone: Phone) -> Customer | None:

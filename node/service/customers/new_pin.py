@@ -47,7 +47,7 @@ def change(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Deci
         or row[Column.FLAGS] & (AccountFlag.PIN_LOCKED | AccountFlag.CLOSED)
     ):
         return refused(CustomerStatus.PERMIT_NOT_VALID)
-    return Decision(told(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), commands=[setting(standings, phone, pin)])
+    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), commands=[setting(standings, phone, pin)])
 
 
 def setting(standings: Standings, phone: Phone, pin: str) -> raft_pb2.Command:
@@ -56,7 +56,7 @@ def setting(standings: Standings, phone: Phone, pin: str) -> raft_pb2.Command:
     return raft_pb2.Command(set_pin_verifier=action)
 
 
-def told(phone: Phone, what: feed_pb2.AccountChange.ValueType) -> Answer:
+def with_notice(phone: Phone, what: feed_pb2.AccountChange.ValueType) -> Answer:
     """It is done, and the phone is texted."""
     return Answer(OK, notice=Notice(what, phone.currency, phone.msisdn, phone.account))
 

@@ -20,7 +20,7 @@ from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.customers import blocks, first_pin, forgotten_pin, new_pin
 from node.service.customers.back_office import BackOffice
-from node.service.customers.decisions import AUTHOR, ID_USED, Asked, Decision, DecisionLog, refused
+from node.service.customers.decisions import AUTHOR, ID_USED, Decision, DecisionLog, Fingerprint, refused
 from node.service.customers.identity import read_id_number
 from node.service.customers.permits import Permit, Purpose, grant_of, keyed_hash, permit_in, signed
 from node.service.customers.records import Answer
@@ -59,29 +59,31 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             if request.validate_only:
                 return self._response(validated)
             agent = self._standings.phone(request.currency, request.agent_msisdn)
-            asked = self._log.asked(
+            fingerprint = self._log.fingerprint(
                 "Register", request.request_id, phone.key, agent.key, request.name, *_parts(request.identity)
             )
-            if self._log.first_answer(asked) is None:
+            if self._log.first_answer(fingerprint) is None:
                 if not validated.status and request.agent_msisdn:
-                    validated = await self._judge_pin(asked, agent, request.agent_pin, PIN_ALONE)
+                    validated = await self._judge_pin(fingerprint, agent, request.agent_pin, PIN_ALONE)
                 if validated.status:
                     return self._response(validated)
-            return await self._once(asked, lambda: Application(self._standings, request).decided(asked.key), phone)
+            return await self._once(
+                fingerprint, lambda: Application(self._standings, request).decided(fingerprint.key), phone
+            )
 
     async def CheckPin(self, request: customers_pb2.CheckPinRequest, context: Any) -> CustomerResponse:  # noqa: N802
         async with self._guard.call("CheckPin", context, leader_only=True):
             phone = await self._phone(request.currency, request.msisdn)
-            asked = self._log.asked("CheckPin", request.request_id, phone.key)
-            return self._response(await self._judge_pin(asked, phone, request.pin, OF_OWN_ACCOUNT), phone)
+            fingerprint = self._log.fingerprint("CheckPin", request.request_id, phone.key)
+            return self._response(await self._judge_pin(fingerprint, phone, request.pin, OF_OWN_ACCOUNT), phone)
 
-    async def _judge_pin(self, asked: Asked, phone: Phone, pin: str, terms: KindTerms) -> Answer:
+    async def _judge_pin(self, fingerprint: Fingerprint, phone: Phone, pin: str, terms: KindTerms) -> Answer:
         """Compared, counted and logged like a payment's. The same PIN again is the same try, another one a new try."""
         account, key = phone.account, self._view.pin_key
         if not account:
             return Answer(PaymentStatus.PAYER_NOT_FOUND)
         verifier = pin_rules.verifier(key, account, pin)
-        try_id = int.from_bytes(keyed_hash(key, asked.content, verifier), "big")
+        try_id = int.from_bytes(keyed_hash(key, fingerprint.content, verifier), "big")
         order = Order(try_id, terms, CURRENCIES[phone.currency].number, 0, account, account)
         outcome = await self._pipeline.decide(order, pin)
         if outcome.status:
@@ -95,11 +97,11 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
     ) -> CustomerResponse:
         async with self._guard.call("CheckIdNumber", context, leader_only=True):
             phone, id_number = await self._phone(request.currency, request.msisdn), read_id_number(request.id_number)
-            asked = self._log.asked("CheckIdNumber", request.request_id, phone.key, id_number)
-            first = self._log.first_answer(asked)
+            fingerprint = self._log.fingerprint("CheckIdNumber", request.request_id, phone.key, id_number)
+            first = self._log.first_answer(fingerprint)
             if first is not None and self._view.time_ns() > first.answer_time_ns + PERMIT_S * NS:
                 return self._response(ID_USED)  # or an old request's id would let ID numbers be tried without a count
-            return await self._once(asked, lambda: self._of_id_number(phone, id_number), phone)
+            return await self._once(fingerprint, lambda: self._of_id_number(phone, id_number), phone)
 
     def _of_id_number(self, phone: Phone, id_number: str) -> Decision:
         if not id_number:
@@ -119,26 +121,26 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
                 status = new_pin.refusal_of(self._standings, phone, permit, pin)
             if request.validate_only:
                 return self._response(Answer(status))
-            asked = self._log.asked("SetPin", request.request_id, phone.key, request.permit)
+            fingerprint = self._log.fingerprint("SetPin", request.request_id, phone.key, request.permit)
             if permit is None or status:
-                return await self._once(asked, lambda: refused(status))
-            return await self._set_pin(asked, phone, permit, pin)
+                return await self._once(fingerprint, lambda: refused(status))
+            return await self._set_pin(fingerprint, phone, permit, pin)
 
-    async def _set_pin(self, asked: Asked, phone: Phone, permit: Permit, pin: str) -> CustomerResponse:
-        if permit.purpose is Purpose.FIRST and not phone.account and self._log.first_answer(asked) is None:
+    async def _set_pin(self, fingerprint: Fingerprint, phone: Phone, permit: Permit, pin: str) -> CustomerResponse:
+        if permit.purpose is Purpose.FIRST and not phone.account and self._log.first_answer(fingerprint) is None:
             opening = first_pin.open_account(self._standings, phone, permit)
             if opening.answer.status:
                 return self._response(opening.answer)
-            await self._log.write(asked.content, opening)
+            await self._log.write(fingerprint.content, opening)
             phone = self._standings.phone(phone.currency, phone.msisdn)
-        return await self._once(asked, lambda: _FINISH[permit.purpose](self._standings, phone, permit, pin))
+        return await self._once(fingerprint, lambda: _FINISH[permit.purpose](self._standings, phone, permit, pin))
 
     async def Cancel(self, request: customers_pb2.CancelRequest, context: Any) -> CustomerResponse:  # noqa: N802
         async with self._guard.call("Cancel", context, leader_only=True):
             phone = await self._phone(request.currency, request.msisdn)
-            asked = self._log.asked("Cancel", request.request_id, phone.key)
+            fingerprint = self._log.fingerprint("Cancel", request.request_id, phone.key)
             cancel = forgotten_pin.cancel if phone.account else first_pin.cancel
-            return await self._once(asked, lambda: cancel(self._standings, phone))
+            return await self._once(fingerprint, lambda: cancel(self._standings, phone))
 
     async def GetRegistration(  # noqa: N802
         self, request: customers_pb2.GetRegistrationRequest, context: Any
@@ -151,17 +153,19 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
         async with self._guard.call("RecordId", context, leader_only=True):
             await self._barrier()
             person, account = person_of(context.auth_context()) or AUTHOR, str(request.account_number)
-            asked = self._log.asked("RecordId", request.request_id, account, *_parts(request.identity))
-            return await self._once(asked, lambda: self._office.record_id(request, asked.key, person))
+            fingerprint = self._log.fingerprint("RecordId", request.request_id, account, *_parts(request.identity))
+            return await self._once(fingerprint, lambda: self._office.record_id(request, fingerprint.key, person))
 
     async def _phone(self, currency: str, msisdn: str) -> Phone:
         """Only a proven leader may refuse without the log."""
         await self._barrier()
         return self._standings.phone(currency, msisdn)
 
-    async def _once(self, asked: Asked, decide: Callable[[], Decision], phone: Phone | None = None) -> CustomerResponse:
-        first = self._log.first_answer(asked)
-        response = self._response(first or await self._log.answer(asked, decide()), phone)
+    async def _once(
+        self, fingerprint: Fingerprint, decide: Callable[[], Decision], phone: Phone | None = None
+    ) -> CustomerResponse:
+        first = self._log.first_answer(fingerprint)
+        response = self._response(first or await self._log.answer(fingerprint, decide()), phone)
         response.duplicate = first is not None and first is not ID_USED
         return response
 
