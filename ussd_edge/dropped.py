@@ -38,7 +38,9 @@ class DroppedSessions:
                 kept = self._sealer.open(sealed, *context, now_ms=self._clock_ms(), age_ms_max=RESUME_S_MAX * 1_000)
         if kept is None or kept.origin == origin:
             return None
-        return Dropped(kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.told), kept.told)
+        return Dropped(
+            kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.told), kept.told, kept.at_ms
+        )
 
     def _kept(self, origin: Origin, screen: Screen) -> Kept | None:
         if screen.told:  # an edge of an earlier release knows no `told`, and goes by the path

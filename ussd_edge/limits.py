@@ -25,6 +25,7 @@ PROMISE_S_MAX = SESSION_S_MAX + RESUME_S_MAX  # how long a quote that was shown 
 LANGUAGE_S_MAX = 400 * 24 * 3_600  # a choice of language that the ledger could not take
 LANGUAGE_REMEMBERED_S_MAX = 300  # the ledger's answer is cached only briefly: another edge may change it
 LANGUAGE_UNKNOWN_S_MAX = 30  # the operator's own language, where the ledger did not answer
+DAY_S = 24 * 3_600  # a session's number that comes again after it is another session on every edge
 REPLAY_MS_MAX = 1_000  # no person types the same number again this soon: it is the gateway's retry
 RETRY_MS_MAX = 15_000  # a gateway that got no answer retries within this time
 CLOCKS_APART_MS_MAX = 300_000  # the clock skew between an edge and the leader that is tolerated

@@ -20,6 +20,7 @@ class Place:
     pin_dialled: bool = False  # what was dialled had a PIN in it; nothing of it is used
     is_unknown: bool = False  # nothing is kept of it: it begins, or what was kept is lost
     is_repeated: bool = False  # the store has failed over, and the newest input is left out
+    is_resumed: bool = False  # GO_ON led here
 
 
 def chosen(place: Place) -> Place:
@@ -31,7 +32,7 @@ def chosen(place: Place) -> Place:
     for at, raw in enumerate(place.inputs):
         if text_of(raw) == GO_ON and not dropped.looks:
             stops = stoppable_s(dropped.inputs)  # then the key itself is that session's next input
-            return Place(dropped.origin, dropped.inputs + place.inputs[at if stops else at + 1 :])
+            return Place(dropped.origin, dropped.inputs + place.inputs[at if stops else at + 1 :], is_resumed=True)
         if text_of(raw) not in (NEXT, GO_ON):
             # All inputs keep their places, so that a payment has the same id if the offer is forgotten.
             return Place(place.origin, place.inputs)

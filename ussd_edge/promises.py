@@ -16,11 +16,11 @@ from typing import TypeVar
 
 import msgspec
 
-from ussd_edge.limits import PROMISE_S_MAX, SESSION_S_MAX
+from ussd_edge.limits import DAY_S, PROMISE_S_MAX, SESSION_S_MAX
 from ussd_edge.menu.answers import Answer, Offer
 from ussd_edge.menu.asks import AskDigest, AskOffer, AskOfMemory, AskTurn
 from ussd_edge.menu.marks import Turn
-from ussd_edge.sessions import Origin, Sealer, store_key
+from ussd_edge.sessions import EVER_MS, Origin, Sealer, store_key
 from ussd_edge.step_ids import what_of
 from ussd_edge.store import SessionStore, StoreDownError
 
@@ -53,6 +53,16 @@ class Promises:
     ) -> None:
         self._store, self._sealer, self._clock_ms = store, sealer, clock_ms
         self._context = ("promise", origin.gateway, origin.session_id, msisdn)
+        self._begun_ms = origin.begun_ms
+
+    async def is_number_reused(self) -> bool:
+        """Whether an earlier session of this phone has asked this under the same number, within a day."""
+        if self._begun_ms != EVER_MS:
+            key = store_key(*self._context, "first")
+            with contextlib.suppress(StoreDownError):
+                if not await self._store.add(key, str(self._begun_ms or self._clock_ms()), DAY_S):
+                    return int(await self._store.get(key) or self._begun_ms) < self._begun_ms
+        return False
 
     async def answer(self, ask: AskOfMemory) -> Answer:
         """A store that is down keeps nothing and recalls nothing."""

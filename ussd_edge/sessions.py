@@ -62,6 +62,7 @@ class Dropped:
     tried_ms: int = 0
     looks: bool = False
     told: str = ""
+    at_ms: int = 0  # of its last step; known only at the next dial
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ import hashlib
 
 from kibubu.payments.v1 import payments_pb2
 
-from ussd_edge.limits import CLOCKS_APART_MS_MAX, PROMISE_S_MAX
+from ussd_edge.limits import CLOCKS_APART_MS_MAX, DAY_S, PROMISE_S_MAX
 from ussd_edge.menu.orders import Order
 from ussd_edge.sessions import EVER_MS, Origin
 
@@ -32,10 +32,17 @@ class StepIds:
         self._begun = f"{origin.session_id}.{origin.begun_ms}" if origin.begun_ms > EVER_MS else ""
         since_ms = origin.begun_ms - CLOCKS_APART_MS_MAX if origin.begun_ms else now_ms - PROMISE_S_MAX * 1_000
         self._since_ns = since_ms * 1_000_000
+        day = (origin.begun_ms or now_ms) // (DAY_S * 1_000)
+        self._of_day = origin.session_id if origin.begun_ms == EVER_MS else f"{origin.session_id}.d{day}"
+        self.is_number_reused = False  # by this phone, within a day
 
     def of(self, step: int, what: str) -> bytes:
-        """The id of a request that is no payment."""
-        return step_id(self._gateway, self._begun or self._session_id, self._msisdn, step, what)
+        """The id of a request that is no payment. Edges without a common store agree on a session's day but not on its
+        start, and under two ids a wrong PIN would count twice."""
+        return step_id(self._gateway, self._begun if self.is_number_reused else self._of_day, self._msisdn, step, what)
+
+    def of_quote(self, order: Order, screen: int) -> bytes:
+        return step_id(self._gateway, self._session_id, self._msisdn, screen, f"quote {what_of(order)}")
 
     def of_payment(self, order: Order, step: int) -> bytes:
         return step_id(self._gateway, self._session_id, self._msisdn, step, what_of(order))

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
-from kibubu_client import Client
+from kibubu_client import Client, KibubuError
 from ussd_edge.catalogues import Languages
 from ussd_edge.dropped import DroppedSessions
 from ussd_edge.gateways.seam import Gateway, Phase, Step
@@ -34,7 +34,7 @@ from ussd_edge.limits import (
 from ussd_edge.menu import resuming, texts
 from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
 from ussd_edge.menu.asks import Asking, Result
-from ussd_edge.menu.marks import Mark, text_of
+from ussd_edge.menu.marks import Mark, stoppable_s, text_of
 from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import converse, dialled_inputs
 from ussd_edge.menu.walk import GO_ON, Phone
@@ -200,8 +200,8 @@ class Steps:
     async def _offering(self, gateway: Gateway, step: Step, place: Place, call: _Call) -> Place:
         """Finds what the first screen tells of the last session, and stores it if the gateway sends whole paths."""
         dropped = await self._looked_up(place.offered, call) if place.offered else await self._sent_lately(place, call)
-        if dropped is None:
-            return place
+        if dropped is None or await _is_overtaken(dropped, place, call.holder):
+            return replace(place, offered=None)
         if step.phase is Phase.PATH:
             place = self._begun_now(place)
             try:
@@ -230,7 +230,7 @@ class Steps:
     async def _screen(self, place: Place, call: _Call) -> Screen:
         dropped = place.offered
         if dropped is None:
-            return await self._run(converse(place.inputs, call.phone), place.origin, call)
+            return await self._run(converse(place.inputs, call.phone, is_resumed=place.is_resumed), place.origin, call)
         if GO_ON in map(text_of, place.inputs):
             dropped = await self._looked_up(dropped, call)
         return await self._run(resuming.first_screen(dropped.told, place.inputs, call.phone), place.origin, call)
@@ -276,6 +276,16 @@ class Steps:
         if not sealed:
             return None
         return self._sealer.open(sealed, *context, now_ms=self._clock_ms(), age_ms_max=seconds_max * 1_000)
+
+
+async def _is_overtaken(dropped: Dropped, place: Place, holder: Holder) -> bool:
+    """Whether the phone has paid since the last step that this store saw. The session may have been finished on another
+    edge, or while the store was down, so "nothing was paid" must not be said."""
+    if place.offered is None or dropped.looks or stoppable_s(dropped.inputs):
+        return False
+    with contextlib.suppress(KibubuError):
+        return await holder.last_pay_ms() > place.offered.at_ms > 0
+    return False
 
 
 def _begins(screen: Screen) -> bool:

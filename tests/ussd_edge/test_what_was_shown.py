@@ -54,12 +54,9 @@ async def test_a_correction_stays_one_when_the_refusal_no_longer_holds(wire: Any
 
 @pytest.mark.parametrize(
     "inputs",
-    [
-        ("1", "1", "100"), ("13", "1"), ("9", "2", "1"), ("1", NOBODY, "100", OTIENO), ("1", NOBODY, "100", "1"),
-        ("1", OTIENO, "999999", "1000"), ("1", "+256772000001", "100"),
-    ],
+    [("1", "1", "100"), ("13", "1"), ("9", "2", "1"), ("1", "+256772000001", "100")],
     ids=" ".join,
-)  # fmt: skip
+)
 async def test_an_edge_that_knows_nothing_of_the_screens_pays_nothing(
     inputs: tuple[str, ...], streets: Streets
 ) -> None:
@@ -80,7 +77,8 @@ async def test_without_a_store_no_key_is_offered_and_typing_it_all_still_pays(st
         paid = await AfricasTalking(session="a").journey(edge, "1", OTIENO, "90", "0", "70", "1357", PIN)
         assert paid.text.startswith("Sent KES 70.00")
         assert (await AfricasTalking(session="b").journey(edge, "1")).text.startswith(texts.NUMBER)
-        assert (await AfricasTalking(session="c").journey(edge, "1", OTIENO, "999999")).ends
+        assert (await AfricasTalking(session="c").journey(edge, "1", OTIENO, "999999", "1000", PIN)).ends
+    assert streets.balance("otieno") == 1_107_000
 
 
 async def test_of_two_sessions_with_the_same_payment_the_second_is_asked(streets: Streets) -> None:

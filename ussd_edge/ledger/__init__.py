@@ -12,6 +12,8 @@ from ussd_edge.limits import HINT_DEADLINE_S
 from ussd_edge.menu.answers import NOT_APPLIED, UNKNOWN, Answer
 from ussd_edge.menu.asks import (
     Ask,
+    AskBalance,
+    AskForPayment,
     Asking,
     AskOfAccount,
     AskOfCustomer,
@@ -61,6 +63,8 @@ class LedgerAnswers:
             return Answer("ok", profile=await self._holder.profile())
         if isinstance(ask, AskOfPayment):
             return await PaymentAnswers(self._holder, self._ids, self._promises).answer(ask)
+        if isinstance(ask, AskBalance | AskForPayment | AskOfCustomer):
+            self._ids.is_number_reused = await self._promises.is_number_reused()
         if isinstance(ask, AskOfAccount):
             return await account.answer(self._holder, self._ids, ask)
         return await customers.answer(self._holder, self._ids, ask)

@@ -23,6 +23,9 @@ class Holder:
         except InvalidRequestError:  # a node of an earlier release
             return await self.client.language(self.msisdn, self.currency, deadline_s=LANGUAGE_DEADLINE_S)
 
+    async def last_pay_ms(self) -> int:
+        return (await self._profile()).last_pay_time_ns // 1_000_000
+
     async def profile(self) -> Profile:
         found = await self._profile()
         standing = found.standing

@@ -17,6 +17,7 @@ from ussd_edge.menu.asks import (
     AskOfStop,
     AskPay,
     AskQuote,
+    AskRefusal,
     AskStop,
     AskStoppable,
 )
@@ -32,6 +33,15 @@ def _promised(promise: Promise) -> Answer:
     return Answer(
         "ok", promise.name, promise.fee_minor, gets_minor=promise.gets_minor, currency=promise.currency,
         rate=promise.rate, until_ns=promise.until_ns,
+    )  # fmt: skip
+
+
+def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
+    return Answer(
+        quote.status_name, quote.payee_name, fee_minor=quote.fee_minor, amount_minor=quote.amount_minor,
+        limit_minor=quote.payer_limit_minor, left_minor=quote.payer_left_today_minor, asked_name=quote.asked_name,
+        payee_number=quote.asked_number if quote.asked_name else quote.payee_number,
+        earlier_ns=quote.earlier.pay_time_ns,
     )  # fmt: skip
 
 
@@ -72,6 +82,8 @@ class PaymentAnswers:
             return await self._pay(ask, pin=ask.pin)
         if isinstance(ask, AskAnswer):
             return await self._pay(ask, answer=ask.answer)
+        if isinstance(ask, AskRefusal):
+            return await self._refusal(ask)
         return await self._stop(ask)
 
     def _payment(self, order: Order, payment_id: bytes) -> payments_pb2.Payment:
@@ -94,7 +106,7 @@ class PaymentAnswers:
         promise = await self._promises.shown(ask.screen, what) if ask.order.to_currency else None
         if promise is not None:
             return _promised(promise)
-        quote = await self._client.quote(self._payment(ask.order, b""))
+        quote = await self._client.quote(self._payment(ask.order, self._ids.of_quote(ask.order, ask.screen)))
         if ask.order.to_currency and quote.status_name == "ok":
             promise = Promise(
                 what, base64.b64encode(quote.quote).decode(), quote.payee_name, quote.fee_minor,
@@ -103,12 +115,11 @@ class PaymentAnswers:
             return replace(
                 _promised(await self._promises.keep(ask.screen, promise)), earlier_ns=quote.earlier.pay_time_ns
             )
-        return Answer(
-            quote.status_name, quote.payee_name, fee_minor=quote.fee_minor, amount_minor=quote.amount_minor,
-            limit_minor=quote.payer_limit_minor, left_minor=quote.payer_left_today_minor, asked_name=quote.asked_name,
-            payee_number=quote.asked_number if quote.asked_name else quote.payee_number,
-            earlier_ns=quote.earlier.pay_time_ns,
-        )  # fmt: skip
+        return _quoted(quote)
+
+    async def _refusal(self, ask: AskRefusal) -> Answer:
+        found = await self._client.lookup_payment(self._ids.of_quote(ask.order, ask.screen), self._msisdn)
+        return _quoted(found.refused_quote) if found.HasField("refused_quote") else Answer(NOT_MADE)
 
     async def _pay(self, ask: AskPay | AskAnswer, *, pin: str = "", answer: str = "") -> Answer:
         order, step, offer = ask.order, ask.step, ask.offer

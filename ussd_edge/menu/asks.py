@@ -20,6 +20,14 @@ class AskQuote:
 
 
 @dataclass(frozen=True, slots=True)
+class AskRefusal:
+    """The quote of that screen, if it was refused; else NOT_MADE."""
+
+    order: Order
+    screen: int
+
+
+@dataclass(frozen=True, slots=True)
 class AskPay:
     """`step` is the place of the PIN among the session's inputs: the same step is the same payment. `screen`: which
     one showed the quote that the PIN is for."""
@@ -232,7 +240,7 @@ class AskDigest:
 AskOfList = AskWaiting | AskReturnable | AskStoppable
 AskOfHint = AskProfile | AskHabits | AskIdentity  # the menu does without these where the ledger is slow
 AskOfStop = AskMade | AskLeft | AskStop | AskStoppable | AskStopNumbered
-AskOfPayment = AskQuote | AskPay | AskAnswer | AskOfStop
+AskOfPayment = AskQuote | AskRefusal | AskPay | AskAnswer | AskOfStop
 AskOfRequest = AskWaiting | AskRefuse | AskForPayment
 AskOfAccount = AskBalance | AskReturnable | AskDispute | AskHabits | AskIdentity | AskForgetBiller | AskOfRequest
 AskOfCustomer = AskChangePin | AskBlock | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel

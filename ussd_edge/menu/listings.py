@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import takewhile
 
 from ussd_edge.menu import fields, journeys, menus, texts
 from ussd_edge.menu.answers import NOT_APPLIED, Answer, Offer
@@ -17,11 +18,15 @@ from ussd_edge.menu.orders import Kind
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.registering import id_kind_name
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import Walk, last_view
+from ussd_edge.menu.walk import HOME, Walk, last_view
 from ussd_edge.septets import to_gsm
 
 LISTED_NAME_SEPTETS_MAX = 14
 _KEYS = tuple(str(number) for number in range(1, 11))
+# What these take is no amount and no PIN, so behind a key it can only be meant instead of that key.
+_RETYPABLE = (fields.PAYEE, fields.RETURN)
+NO_LIST = N_("The list cannot be used now.")
+_TYPE_IT = N_("Go home and type the number in full.")
 Choices = Iterator[tuple[str, tuple[str, ...]]]  # each line, and the accepted inputs that it stands for
 
 
@@ -92,9 +97,11 @@ def is_key(field: Field, text: str) -> bool:
 
 
 def choose(at: Walk, key: str) -> Asking[None]:
-    offer = yield from at.recall(_about(at))
-    if offer is None:
-        at.follow(at.lost())
+    field, offer = at.place.field, (yield from at.recall(_about(at)))
+    if field in _RETYPABLE and any(field.accepts(text, at.words.currency) for text in at.ahead[:1]):
+        at.reject(NO_LIST)  # alike on every edge, with the list or without it
+    elif offer is None:
+        yield from _choose_unseen(at, key)
     elif key in offer.choices:
         at.has_turned = True
         at.go(offer.choices[key])
@@ -102,9 +109,29 @@ def choose(at: Walk, key: str) -> Asking[None]:
         at.reject(at.place.field.complaint)
 
 
+def _choose_unseen(at: Walk, key: str) -> Asking[None]:
+    """Today's list may name somebody else under the key, so it only tells a key from a slip of the finger. A list with
+    a title loses the line that was chosen, and does not even tell that."""
+    listing = LISTED[at.place.field]
+    if listing.choices is not None and not listing.title:
+        answer = yield listing.ask
+        if answer.status == "ok" and int(key) > len(list(listing.choices(at, answer))):
+            at.reject(at.place.field.complaint)
+            return
+    since = takewhile(lambda text: text != HOME, at.ahead)
+    may_have_paid = any(not text or fields.PIN.accepts(text, at.words.currency) for text in since)
+    if may_have_paid or at.place.field in (fields.ID_KIND, fields.SAVED_BILLER):
+        at.follow(at.lost())
+    else:
+        at.is_list_lost, at.is_astray = True, not (at.is_newest and at.place.field in _RETYPABLE)
+        at.reject(NO_LIST)
+
+
 def view(at: Walk) -> Asking[View]:
     words, field = at.words, at.place.field
     listing = LISTED[field]
+    if at.is_astray:  # an edge that has the list would take a till for the amount
+        return View((at.notice, words(_TYPE_IT)), words.back[1:])
     answer = yield listing.ask
     if listing.title and answer.status != "ok":  # no answer must not look like an empty list
         return last_view(words(texts.BUSY_READING), answer.status)
@@ -121,7 +148,9 @@ def view(at: Walk) -> Asking[View]:
 
 
 def _kept(at: Walk, choices: Choices) -> Asking[str | None]:
-    """The lines that this screen showed first. None = the store is down, and no key may be offered."""
+    """The lines that this screen showed first. None = no key may be offered, since it could not be read."""
+    if at.is_list_lost:
+        return None
     keyed = dict(zip(_KEYS, choices, strict=False))
     text = "\n".join(f"{key} {line}" for key, (line, _) in keyed.items())
     offer = Offer(text, {key: accepted for key, (_, accepted) in keyed.items()})

@@ -10,14 +10,13 @@ from ussd_edge.menu.answers import (
     MAY_BE_STOPPED,
     NEW_QUOTE,
     NOT_APPLIED,
-    NOT_MADE,
     SESSION_LOST,
     STOPPABLE,
     UNKNOWN,
     Answer,
     Offer,
 )
-from ussd_edge.menu.asks import AskAnswer, AskDigest, AskDispute, Asking, AskLeft, AskMade, AskPay, AskStop
+from ussd_edge.menu.asks import AskAnswer, AskDigest, AskDispute, Asking, AskMade, AskPay, AskStop
 from ussd_edge.menu.marks import Challenged, Mark, StaleQuote, Stoppable, Turn
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import View
@@ -28,14 +27,6 @@ from ussd_edge.menu.walk import GO_ON, Walk, last_view
 STOP = N_("Stop this payment")
 _STOP_KEYS = (GO_ON, "1")  # right behind the PIN, 1 has always meant it
 _DISPUTED = N_("You said it is yours. It stays reserved. We decide by {day}, by SMS.")
-
-
-def is_unreadable(at: Walk, text: str) -> bool:
-    """Whether an input cannot be read because its screen is forgotten: that may have asked for another number or amount
-    instead of the PIN. A payment that was typed straight through needs no memory."""
-    if at.offer is not None or not text or at.is_stoppable or at.question is not None:
-        return False
-    return at.has_turned or not (at.is_newest or fields.PIN.accepts(text, at.words.currency))
 
 
 def is_too_early(at: Walk, text: str, page: int) -> bool:
@@ -50,8 +41,7 @@ def take(at: Walk, order: Order, text: str) -> Asking[None]:
     if at.is_stoppable or at.question is not None:
         yield from _take_after_pin(at, order, text)
     elif text in offer.choices:
-        at.has_turned = True
-        at.go(offer.choices[text])
+        _choose(at, order, offer.choices[text])
     elif offer.refusal:
         _correct(at, offer.field_index, text)
     elif offer.disputable and text == quoting.DISPUTE:
@@ -96,11 +86,17 @@ def stopped(at: Walk, answer: Answer) -> Turn:
     return Turn(f"{told} {balance} {answer.receipt}", outcome="stopped", told=told)
 
 
+def _choose(at: Walk, order: Order, accepted: tuple[str, ...]) -> None:
+    """Whether another journey was offered depends on the ledger; a PIN right behind the key shows that it was."""
+    at.go(accepted)
+    is_signed = any(fields.PIN.accepts(text, at.words.currency) for text in at.ahead[:1])
+    at.has_turned |= at.order() != order and not (is_signed and at.place.is_last)
+
+
 def _correct(at: Walk, index: int, text: str) -> None:
     """The other fields stay as they were typed."""
     asked, place = at.place.asked[index], len(at.accepted) - len(at.place.given) + index
     if asked.accepts(text, at.words.currency):
-        at.has_turned = True
         at.go((*at.accepted[:place], text, *at.accepted[place + 1 :]))
     else:
         at.reject(asked.complaint)
@@ -118,11 +114,6 @@ def _take_after_pin(at: Walk, order: Order, text: str) -> Asking[None]:
 
 
 def _pay(at: Walk, order: Order, pin: str) -> Asking[Mark]:
-    if at.offer is None and not at.is_newest:
-        # The ledger has every PIN's try. Four digits that it has not were a corrected amount.
-        found = yield AskLeft(order, at.step)
-        if found.status in (NOT_MADE, NOT_APPLIED, UNKNOWN):
-            return at.lost()
     answer = yield AskPay(order, pin, at.step, at.screen, at.offer)
     if answer.status == CHALLENGED:
         return Challenged(min(answer.question, 9))

@@ -57,9 +57,10 @@ def view(at: Walk, order: Order) -> Asking[View]:
     quote = yield AskQuote(order, at.screen)
     # A dormant account is woken by a new PIN, which is asked for behind the old one.
     is_payable = quote.status == "ok" or (quote.status == "payer_dormant" and not order.to_currency)
-    question = at.view(payment_texts.confirm(at.words, order, quote), at.words(texts.PIN))
-    offer = yield from (_to_pay(at, order, quote, question) if is_payable else _to_correct(at, order, quote))
+    offer = yield from (to_pay if is_payable else to_correct)(at, order, quote)
     kept = None if offer is None else (yield AskOffer(at.screen, order, offer)).offer
+    if kept is None and offer is not None and not offer.goes_on:
+        kept = offer  # the store is down; recalling.py does without it
     if kept is not None and kept.goes_on:
         _go_on(at, kept)
         return (yield from view(at, at.order() or order))
@@ -67,7 +68,11 @@ def view(at: Walk, order: Order) -> Asking[View]:
         return _correcting(at, kept)
     if not is_payable:
         return last_view(refused(at.words, quote, order), quote.status)
-    return at.view(kept.text) if kept is not None and kept.disputable else question
+    return at.view(kept.text) if kept is not None and kept.disputable else _question(at, order, quote)
+
+
+def _question(at: Walk, order: Order, quote: Answer) -> View:
+    return at.view(payment_texts.confirm(at.words, order, quote), at.words(texts.PIN))
 
 
 def _go_on(at: Walk, offer: Offer) -> None:
@@ -81,8 +86,8 @@ def _correcting(at: Walk, offer: Offer) -> View:
     return at.asking(at.place.asked[offer.field_index], at.notice if is_rejected else offer.text, offer.refusal)
 
 
-def _to_pay(at: Walk, order: Order, quote: Answer, question: View) -> Asking[Offer | None]:
-    words, pin_page = at.words, len(at.pages(question)) - 1
+def to_pay(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
+    words, pin_page = at.words, len(at.pages(_question(at, order, quote))) - 1
     offer = Offer(fee_minor=quote.fee_minor, earlier_ns=quote.earlier_ns, pin_page=pin_page)
     if quote.asked_name:  # the outcome does not name who was asked
         return replace(offer, asked_name=words.name(quote.asked_name, quote.payee_number))
@@ -97,9 +102,11 @@ def _to_pay(at: Walk, order: Order, quote: Answer, question: View) -> Asking[Off
     return offer
 
 
-def _to_correct(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
+def to_correct(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
     """None = nothing that can be typed would help."""
     status, asked = quote.status, at.place.asked
+    if status not in OF_AMOUNT and status not in _OF_FIRST_FIELD:
+        return None
     offer = Offer(refused(at.words, quote, order), refusal=status)
     if status in OF_AMOUNT and fields.AMOUNT in asked:
         return replace(offer, field_index=asked.index(fields.AMOUNT))

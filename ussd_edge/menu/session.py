@@ -2,7 +2,7 @@
 
 Every request brings all inputs of the session; they are read again from the first. Wrong inputs are passed over, `0`
 takes the last accepted one back, `00` takes back all. The ledger changes meanwhile, so an input whose meaning depends
-on it (a key of a list, a correction after a refusal) is read by what its screen offered, or the session ends.
+on it (a key of a list, a correction after a refusal) is read by what its screen offered, and never guessed.
 
 A screen carries the path that led to it, with marks in place of PINs (marks.py). An edge keeps that path for gateways
 that send only the last input.
@@ -15,8 +15,21 @@ from dataclasses import replace
 
 from kibubu_client.currencies import Currency
 from ussd_edge.limits import INPUT_CHARACTERS_MAX, INPUTS_MAX
-from ussd_edge.menu import fields, journeys, listings, menus, paying, pins, quoting, registering, services, texts
-from ussd_edge.menu.asks import AskDigest, Asking, AskWaiting
+from ussd_edge.menu import (
+    fields,
+    journeys,
+    listings,
+    menus,
+    paying,
+    pins,
+    quoting,
+    recalling,
+    registering,
+    services,
+    texts,
+)
+from ussd_edge.menu.answers import Offer
+from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskWaiting
 from ussd_edge.menu.journeys import Menu, place_of
 from ussd_edge.menu.marks import Input, Turn, text_of
 from ussd_edge.menu.paging import NEXT, Screen, View
@@ -41,14 +54,14 @@ def dialled_inputs(tail: Sequence[str], currency: Currency, numbering: str = "cl
     return tuple(tail)
 
 
-def converse(inputs: Sequence[Input], phone: Phone) -> Asking[Screen]:
+def converse(inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False) -> Asking[Screen]:
     """The screen for these inputs; yields what it must ask first."""
-    at = yield from fold(inputs, phone)
+    at = yield from fold(inputs, phone, is_resumed=is_resumed)
     return screen_of(at, (yield from _view(at)))
 
 
-def fold(inputs: Sequence[Input], phone: Phone) -> Asking[Walk]:
-    at = Walk(phone, phone.language, len(inputs))
+def fold(inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False) -> Asking[Walk]:
+    at = Walk(phone, phone.language, inputs, may_be_resumed=is_resumed)
     if len(inputs) > INPUTS_MAX or any(isinstance(one, str) and len(one) > INPUT_CHARACTERS_MAX for one in inputs):
         at.ending = at.end(texts.TOO_LONG, "too_long")
     for raw in inputs:
@@ -100,10 +113,13 @@ def _read(at: Walk, raw: Input) -> Asking[None]:
         if isinstance(raw, Turn) or at.place.field.is_secret:
             at.follow(raw)
     elif text == HOME:
+        at.has_turned = False
         at.go(())
+    elif at.is_astray:
+        at.reject(listings.NO_LIST)
     elif text == BACK:
         _back(at)
-    elif order is not None and paying.is_unreadable(at, text):
+    elif order is not None and not (yield from recalling.is_readable(at, order, text)):
         at.follow(at.lost())
     elif text == NEXT and (yield from _turns_page(at)):
         at.page = page + 1
@@ -165,9 +181,21 @@ def _take_other(at: Walk, text: str) -> Asking[None]:
         yield from at.settle(text, pins.first_by_id(at, text))
     elif place.node is journeys.PIN_FORGOTTEN and text == pins.CANCEL:
         at.go(journeys.path_to(journeys.NOT_ME))  # it asks first: a cancelled reset bars the next one
+    elif text == GO_ON and all(text_of(one) == NEXT for one in at.path[:-1]):
+        yield from _refuse_go_on(at)
     else:
-        at.has_turned |= place.node is journeys.HOME and text == GO_ON  # what it went on with may be forgotten
         at.reject(place.field.complaint)
+
+
+def _refuse_go_on(at: Walk) -> Asking[None]:
+    """An offer to go on may have been taken and then forgotten: what follows would be an amount or a PIN, and no key of
+    the main menu. So the session goes on only where it is known that the menu was shown again."""
+    refused = yield AskOffer(at.step, GO_ON, Offer() if at.is_newest else None)
+    if at.is_newest or refused.offer is not None:
+        at.may_be_resumed = True
+        at.reject(texts.NOT_A_CHOICE)
+    else:
+        at.follow(at.lost())
 
 
 def _view(at: Walk) -> Asking[View]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from ussd_edge.menu import texts
@@ -10,7 +10,7 @@ from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, O
 from ussd_edge.menu.asks import Asking, AskOffer, AskTurn
 from ussd_edge.menu.fields import Field
 from ussd_edge.menu.journeys import Caller, Place, place_of
-from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable, Turn, WrongPin
+from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable, Turn, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, View, pages
 from ussd_edge.menu.refusals import refused
@@ -37,7 +37,7 @@ class Phone:
 class Walk:
     phone: Phone
     language: str
-    inputs_count: int = 0
+    inputs: Sequence[Input] = ()
     path: list[Input] = field(default_factory=list)  # up to the input that is being read
     accepted: tuple[str, ...] = ()
     place: Place = _START
@@ -46,6 +46,9 @@ class Walk:
     notice: str = ""  # stands above the screen
     offer: Offer | None = None  # of that screen, once it is recalled
     has_turned: bool = False  # the inputs alone no longer say what is paid
+    may_be_resumed: bool = False  # the same, to the session's end: another edge may read its GO_ON otherwise
+    is_list_lost: bool = False  # a key of this screen's list could not be read
+    is_astray: bool = False  # so edges read what follows differently, up to HOME
     tries_left: int | None = None  # after a wrong PIN
     question: int | None = None  # of the fraud check; the next input answers it
     is_stoppable: bool = False  # the next input stops the payment, or leads away from it
@@ -66,7 +69,12 @@ class Walk:
     @property
     def is_newest(self) -> bool:
         """Whether the input was typed just now; all earlier ones have been answered before."""
-        return len(self.path) == self.inputs_count
+        return len(self.path) == len(self.inputs)
+
+    @property
+    def ahead(self) -> list[str]:
+        """What was typed after the input that is being read."""
+        return [text_of(one) for one in self.inputs[len(self.path) :]]
 
     def order(self) -> Order | None:
         return self.place.order(Caller(self.phone.number, self.words.currency))
@@ -77,7 +85,8 @@ class Walk:
         """On to a new screen."""
         self.accepted, self.place, self.screen, self.notice = accepted, place_of(accepted), len(self.path), notice
         self.offer = self.tries_left = self.question = self.paid = None
-        self.is_stoppable, self.permit, self.digest = False, "", ""
+        self.is_stoppable = self.is_list_lost = self.is_astray = False
+        self.permit = self.digest = ""
 
     def reject(self, complaint: str) -> None:
         self.notice = self.words.complaint(complaint)

@@ -24,6 +24,7 @@ from node.service.customers import blocks
 from node.service.customers.new_pin import is_too_easy
 from node.service.customers.records import Customer, read
 from node.service.limits import RECENT_PAYMENTS_MAX
+from node.service.payments.first_quotes import FirstQuotes
 from node.service.payments.habits.servicer import HabitsServicer, check_count
 from node.service.payments.kinds import own_account, vouchers
 from node.service.payments.order import Order
@@ -50,6 +51,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         super().__init__(view, pipeline, barrier, guard, admission)
         self._pin_key = pin_key
         self._stops = PaymentStops(view)
+        self._first_quotes = FirstQuotes(view.time_ns)
 
     async def QuotePayment(  # noqa: N802
         self, request: payments_pb2.QuotePaymentRequest, context: Any
@@ -68,7 +70,9 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
 
     async def _quoted(self, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
         await self._find_originals([payment])
-        return quote_of(self._view, payment)
+        quote = quote_of(self._view, payment)
+        self._first_quotes.note(payment.payment_id, quote)
+        return quote
 
     async def MakePayment(  # noqa: N802
         self, request: payments_pb2.MakePaymentRequest, context: Any
@@ -143,7 +147,9 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
                 found = await asyncio.to_thread(self._stored.lookup_receipt, place, receipt)
             else:
                 found = self._stored.lookup(payment_id)
-            return self._for_phone(found, request.msisdn) if is_edge and found.found else found
+            if not found.found:
+                return payments_pb2.LookupPaymentResponse(refused_quote=self._first_quotes.refusal(request.payment_id))
+            return self._for_phone(found, request.msisdn) if is_edge else found
 
     def _for_phone(self, found: payments_pb2.LookupPaymentResponse, msisdn: str) -> payments_pb2.LookupPaymentResponse:
         """What this phone may know of a payment. Edges of release 0.1.0 name none: they ask, by an id that they have

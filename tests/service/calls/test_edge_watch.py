@@ -82,6 +82,23 @@ async def test_who_asks_about_many_phones_is_refused(books: Books) -> None:
             await thief.returnable(PHONES[0], "KES")
 
 
+@pytest.mark.parametrize("call", ["profile", "habits", "identify", "dispute_reversal", "forget_biller"])
+async def test_each_phone_that_a_menu_asks_about_counts_once(call: str, books: Books) -> None:
+    async def ask(phone: str) -> None:
+        arguments: dict[str, tuple[Any, ...]] = {
+            "dispute_reversal": (payments_pb2.DisputeReversalRequest(msisdn=phone, currency="KES", number=417),),
+            "forget_biller": (payments_pb2.ForgetBillerRequest(msisdn=phone, currency="KES", paybill="888880"),),
+        }
+        await getattr(thief, call)(*arguments.get(call, (phone, "KES")))
+
+    books.edges._limits = EdgeLimits(phones=2)
+    async with books.client("edge") as thief:
+        await asyncio.gather(*map(ask, PHONES[:2] * 2))  # reads share a call
+        await ask(PHONES[2])
+        with pytest.raises(NotAppliedError, match="this certificate asked about too many phones"):
+            await ask(PHONES[0])
+
+
 async def test_one_phone_in_many_spellings_is_proved_once(books: Books) -> None:
     async with books.client("edge") as edge:
         for phone in ("254712000001", "0712000001", "+254 712 000 001"):
