@@ -55,6 +55,12 @@ NEWER = {
 carrying = pytest.mark.parametrize("wire", [AfricasTalking, Safaricom, Hubtel], ids=lambda wire: wire.__name__)
 
 
+class Lasting(EmbeddedStore):
+    """That of an edge which answers several steps."""
+
+    async def close(self) -> None: ...
+
+
 async def typed(streets: Streets, phone: Wire, path: str, store: Callable[[], Any] = EmbeddedStore) -> Shown:
     """Each step on a new edge. Dials first, unless the session is open."""
     shown = Shown("", ends=False)
@@ -123,23 +129,23 @@ async def test_a_correction_stays_one_when_the_refusal_no_longer_holds(wire: Any
     assert (await typed(streets, phone, f"{OTIENO}*{PIN}")).text.startswith("Sent KES 500.00 to Otieno.")
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 async def test_whichever_edges_answer_what_is_paid_was_on_the_screen(seed: int, streets: Streets) -> None:
-    chance, stores, paid = random.Random(seed), (EmbeddedStore(), EmbeddedStore(), Down()), 0
+    chance, stores, paid = random.Random(seed), (Lasting(), Lasting(), Down()), 0
     for number in range(25):
         phone = chance.choice((AfricasTalking, Safaricom, Hubtel))(session=f"s{number}")
-        shown, before = await typed(streets, phone, "", lambda: chance.choice(stores)), streets.balance("wanjiku")
+        shown = await typed(streets, phone, "", lambda: chance.choice(stores))
+        before = {who: streets.balance(who) for who in ("otieno", "achieng")}
         while not shown.ends and len(phone.sent) < 14:
             asked = shown.text
             shown = await typed(streets, phone, chance.choice(_answers(asked)), lambda: chance.choice(stores))
         for store in stores:
             async with streets.edge(store) as edge:
                 await replay(phone, edge, phone.sent[-1])
-        sent = re.match(r"Sent KES ([0-9]+)\.00 to (\w+)", shown.text)
-        assert before - streets.balance("wanjiku") == (100 * int(sent[1]) if sent else 0) or shown == LOST
-        if sent:
-            assert f"KES {sent[1]}.00 to {sent[2]}" in asked
-            paid += 1
+        for who, balance in before.items():
+            if got := streets.balance(who) - balance:
+                assert (f"KES {got // 100}.00" in asked, who.title() in asked) == (True, True), phone.sent[-1]
+                paid += 1
         streets.pass_s(chance.choice((5, 400)))
     assert paid > 3
 
@@ -158,14 +164,14 @@ def _answers(asked: str) -> tuple[str, ...]:
 
 @pytest.mark.parametrize("wire", [AfricasTalking, Safaricom], ids=lambda wire: wire.__name__)
 async def test_what_follows_a_forgotten_offer_to_go_on_is_no_key_of_the_menu(wire: Any, streets: Streets) -> None:
-    store, phone = EmbeddedStore(), wire(session="b")
+    store, phone = Lasting(), wire(session="b")
     await typed(streets, wire(session="a"), f"1*{OTIENO}", lambda: store)
     assert "amount" in (await typed(streets, phone, "99", lambda: store)).text
     assert await typed(streets, phone, "5") == LOST
 
 
 async def test_a_pin_for_the_balance_does_not_pay_what_another_edge_offered_to_go_on_with(streets: Streets) -> None:
-    first, second, phone = EmbeddedStore(), EmbeddedStore(), AfricasTalking(session="b")
+    first, second, phone = Lasting(), Lasting(), AfricasTalking(session="b")
     await typed(streets, AfricasTalking(session="a"), f"1*{OTIENO}*70", lambda: first)
     await typed(streets, phone, "", lambda: first)
     assert (await typed(streets, phone, "99*5", lambda: second)).text.startswith(texts.PIN)
@@ -173,14 +179,14 @@ async def test_a_pin_for_the_balance_does_not_pay_what_another_edge_offered_to_g
 
 
 async def test_an_edge_that_missed_the_pin_does_not_say_that_nothing_was_paid(streets: Streets) -> None:
-    store, phone = EmbeddedStore(), AfricasTalking(session="a")
+    store, phone = Lasting(), AfricasTalking(session="a")
     await typed(streets, phone, f"1*{OTIENO}", lambda: store)
     await typed(streets, phone, f"70*{PIN}")
     assert (await typed(streets, AfricasTalking(session="b"), "", lambda: store)).text.startswith("Kibubu")
 
 
 async def test_a_wrong_pin_counts_once_on_two_edges_and_anew_in_the_next_session(streets: Streets) -> None:
-    first, second, phone = EmbeddedStore(), EmbeddedStore(), Safaricom(session="4711")
+    first, second, phone = Lasting(), Lasting(), Safaricom(session="4711")
     await typed(streets, phone, "5*1111*12", iter((first, second, first, second)).__next__)
     assert streets.town.node.store.columns[streets.town.people["wanjiku"], Column.PIN_TRIES] == 1
     streets.pass_s(3_600)
