@@ -141,10 +141,10 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             await self._admission.submit(commands=commands)
         results = await self._pipeline.decide_all([(order, "") for order in due.values()])
         by_row.update(zip(due, results, strict=True))
-        rows = [self._row_outcome(stored, number, by_row.get(number)) for number in numbers]
+        rows = [self._after_run(stored, number, by_row.get(number)) for number in numbers]
         return bulk_pb2.PayRowsResponse(status=_OK, rows=rows)
 
-    def _row_outcome(
+    def _after_run(
         self, stored: Stored, number: int, result: payments_pb2.Outcome | ServiceError | None
     ) -> bulk_pb2.RowOutcome:
         """`result`: None = the row was paid elsewhere."""
