@@ -48,7 +48,8 @@ COLUMNS = (_KIND, _FROM, _TO, _FEE, _BUSINESS_FEE, *_OF_TARIFF, *_OF_KIND)
 
 def content_of(table: Table) -> tuple[dict[str, Any], dict[str, int]]:
     """The document, and the line of each band. Raises TableError."""
-    content, places = _settings(table, table.lines, _OF_TARIFF), {}
+    content = _settings(table, table.lines, _OF_TARIFF)
+    places: dict[str, int] = {}
     for column in (CURRENCY, _DATE, _EXCISE):
         if not any(table.text(line, column) for line in table.lines):
             table.refuse(table.lines[0], column, "missing: add this column, with its value on one line")
