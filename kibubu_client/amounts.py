@@ -21,6 +21,7 @@ _SIGNS = {
     "GHS": ("gh₵", "gh¢", "₵", "ghc", "cedis"), "RWF": ("frw", "rf"), "ZMW": ("zk", "k"), "MWK": ("mk", "k"),
     "MZN": ("mt", "mtn"), "LSL": ("m",), "SZL": ("e",), "EUR": ("€",),
 }  # fmt: skip
+_PLAIN = re.compile(r"[0-9]{1,9}")  # nearly all that is typed, and the menu reads it again at every step
 _SPACED_OUT = re.compile(r"[0-9](?: [0-9])+", re.ASCII)  # some keypads put a space after each key
 
 
@@ -38,6 +39,8 @@ def typed_minor(text: str, currency: Currency) -> int:
     A comma before three digits groups them, as on our own screens. A point before three digits may be meant either
     way, so that is no amount.
     """
+    if _PLAIN.fullmatch(text):
+        return int(text) * int(10**currency.exponent)
     number = without_currency(text, currency.letters)
     if _SPACED_OUT.fullmatch(number):
         number = number.replace(" ", "")

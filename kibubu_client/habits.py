@@ -39,8 +39,8 @@ class HabitCalls(Calls):
     async def _send_profiles(self, phones: list[p.Phone], left_s: float) -> list[p.Profile]:
         return list((await self._payment("GetProfiles", p.GetProfilesRequest(phones=phones), left_s)).profiles)
 
-    async def habits(self, msisdn: str, currency: str, as_of_ns: int = 0) -> p.Habits:
-        query = p.HabitsQuery(msisdn=msisdn, currency=currency, as_of_ns=as_of_ns)
+    async def habits(self, msisdn: str, currency: str, as_of_ns: int = 0, *, only: int = 0) -> p.Habits:
+        query = p.HabitsQuery(msisdn=msisdn, currency=currency, as_of_ns=as_of_ns, only=p.PaymentKind.ValueType(only))
         habits = await self._habits.submit(query, time.monotonic() + self._deadline_s)
         if habits.is_busy:
             raise NotAppliedError("the leader is busy with payments; nothing was read")

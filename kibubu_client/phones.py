@@ -70,7 +70,7 @@ def national(msisdn: str, currency: str) -> str:
         return msisdn
     own_mobile, own_code = _numbering(region := region_of(currency))
     if (own := own_mobile.fullmatch(msisdn)) and own_code + own[1] == msisdn:  # a screen may list several
-        return (phonenumbers.ndd_prefix_for_region(region, True) or "") + own[1]
+        return _national_prefix(region) + own[1]
     try:
         number = phonenumbers.parse(f"+{msisdn}")
     except phonenumbers.NumberParseException:
@@ -86,6 +86,11 @@ def country_of(msisdn: str) -> str:
         return phonenumbers.region_code_for_number(phonenumbers.parse(f"+{msisdn}")) or ""
     except phonenumbers.NumberParseException:
         return ""
+
+
+@cache
+def _national_prefix(region: str) -> str:
+    return phonenumbers.ndd_prefix_for_region(region, True) or ""
 
 
 @cache

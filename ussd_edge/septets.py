@@ -65,6 +65,8 @@ def without_marks(text: str) -> str:
 
 def shortened(text: str, septets_max: int) -> str:
     """As GSM text of at most so many septets; what was cut ends in two dots."""
+    if len(text) <= septets_max and BASIC.issuperset(text):
+        return text
     gsm = to_gsm(text)
     if length(gsm) <= septets_max:
         return gsm

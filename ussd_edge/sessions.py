@@ -10,12 +10,11 @@ import base64
 import binascii
 import hashlib
 import hmac
-import json
 import os
 import re
 import stat
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -107,7 +106,7 @@ class Sealer:
     def seal_plain(self, plain: dict[str, Any], *context: str) -> str:
         """`t` in it is when it was sealed, in ms."""
         nonce = os.urandom(_NONCE_BYTES)
-        content = json.dumps(plain, separators=(",", ":")).encode()
+        content = msgspec.json.encode(plain)
         return base64.urlsafe_b64encode(nonce + self._cipher.encrypt(nonce, content, _bound(context))).decode()
 
     def open(self, sealed: str, *context: str, now_ms: int, age_ms_max: int) -> Kept | None:
@@ -121,7 +120,7 @@ class Sealer:
     def open_plain(self, sealed: str, *context: str, now_ms: int, age_ms_max: int) -> dict[str, Any] | None:
         try:
             raw = base64.b64decode(sealed.encode("ascii"), altchars=b"-_", validate=True)
-            plain = json.loads(self._cipher.decrypt(raw[:_NONCE_BYTES], raw[_NONCE_BYTES:], _bound(context)))
+            plain = msgspec.json.decode(self._cipher.decrypt(raw[:_NONCE_BYTES], raw[_NONCE_BYTES:], _bound(context)))
             return plain if now_ms - int(plain["t"]) <= age_ms_max else None
         except (InvalidTag, UnicodeEncodeError, binascii.Error, ValueError, KeyError, TypeError):
             return None
@@ -162,8 +161,7 @@ def _plain(kept: Kept) -> dict[str, Any]:
 
 def _kept(plain: dict[str, Any]) -> Kept:
     dropped = plain.get("d")
-    offered = Dropped(Origin(*dropped[:2], *dropped[3:4]), _path(dropped[2]), *dropped[4:]) if dropped else None
-    offered = offered and replace(offered, told=plain.get("dw", ""))
+    offered = _dropped(plain.get("dw", ""), *dropped[:6]) if dropped else None
     gateway, session_id = plain["o"]
     origin = Origin(gateway, session_id, plain.get("b", 0))
     return Kept(
@@ -176,6 +174,11 @@ def _kept(plain: dict[str, Any]) -> Kept:
         plain.get("w", ""),
         "r" in plain,
     )
+
+
+def _dropped(told: str, gateway: str, session_id: str, inputs: list[str], *newer: Any) -> Dropped:
+    begun_ms, tried_ms, looks = newer or (0, 0, False)
+    return Dropped(Origin(gateway, session_id, begun_ms), _path(inputs), tried_ms, looks, told)
 
 
 def _path(stored: list[str]) -> tuple[Input, ...]:

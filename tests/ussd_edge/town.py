@@ -72,8 +72,8 @@ class DirectClient:
         request = p.GetProfilesRequest(phones=[p.Phone(msisdn=msisdn, currency=currency)])
         return (await self._call("GetProfiles", request)).profiles[0]
 
-    async def habits(self, msisdn: str, currency: str) -> Any:
-        request = p.GetHabitsRequest(queries=[p.HabitsQuery(msisdn=msisdn, currency=currency)])
+    async def habits(self, msisdn: str, currency: str, *, only: Any) -> Any:
+        request = p.GetHabitsRequest(queries=[p.HabitsQuery(msisdn=msisdn, currency=currency, only=only)])
         return (await self._call("GetHabits", request)).habits[0]
 
     async def identify(self, number: str, currency: str) -> Any:

@@ -26,8 +26,8 @@ from ussd_edge.step_ids import StepIds
 async def answer(holder: Holder, ids: StepIds, ask: AskOfAccount) -> Answer:
     client, msisdn, currency = holder.client, holder.msisdn, holder.currency
     match ask:
-        case AskHabits():
-            return Answer("ok", habits=_habits(await client.habits(msisdn, currency)))
+        case AskHabits(only):
+            return Answer("ok", habits=_habits(await client.habits(msisdn, currency, only=only or 0)))
         case AskBalance():
             return await _balance(holder, ids, ask)
         case AskIdentity(number):

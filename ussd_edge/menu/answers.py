@@ -93,7 +93,7 @@ class Offer:
     asked_name: str = ""  # who is asked to give money back
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # frozen, so many fields would take ten times as long to set
 class Answer:
     """`status` is a PaymentStatus name, or UNKNOWN or NOT_APPLIED where there was no answer."""
 

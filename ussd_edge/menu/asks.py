@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from ussd_edge.menu.answers import Answer, Offer
 from ussd_edge.menu.marks import Turn
-from ussd_edge.menu.orders import Order
+from ussd_edge.menu.orders import Kind, Order
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +147,8 @@ class AskProfile:
 @dataclass(frozen=True, slots=True)
 class AskHabits:
     """Whom this phone pays often."""
+
+    only: Kind | None = None
 
 
 @dataclass(frozen=True, slots=True)

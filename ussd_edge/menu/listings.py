@@ -76,10 +76,12 @@ def _id_kinds(at: Walk, answer: Answer) -> Choices:
 
 
 LISTED: Mapping[Field, _Listing] = {
-    fields.PAYEE: _Listing(AskHabits(), _payees),
-    fields.TILL: _Listing(AskHabits(), _payees),
-    fields.PAYBILL: _Listing(AskHabits(), _billers),
-    fields.SAVED_BILLER: _Listing(AskHabits(), _billers, journeys.FORGET_BILLER.item, none=N_("No bill is saved.")),
+    fields.PAYEE: _Listing(AskHabits(Kind.SEND_MONEY), _payees),
+    fields.TILL: _Listing(AskHabits(Kind.PAY_TILL), _payees),
+    fields.PAYBILL: _Listing(AskHabits(Kind.PAY_BILL), _billers),
+    fields.SAVED_BILLER: _Listing(
+        AskHabits(Kind.PAY_BILL), _billers, journeys.FORGET_BILLER.item, none=N_("No bill is saved.")
+    ),
     fields.LAST_PAYMENT: _Listing(
         AskHabits(), _last_payment, journeys.PAY_AGAIN.item, none=N_("There is no payment to repeat.")
     ),

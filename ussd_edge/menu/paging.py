@@ -50,7 +50,7 @@ def pages(view: View, more: str, septets_max: int) -> list[str]:
     prompt = [view.prompt] if view.prompt else []
     for keys in (view.keys, view.keys[:1]):
         whole = "\n".join([*lines, *prompt, *keys])
-        if length(whole) <= septets_max:
+        if len(whole) <= septets_max and length(whole) <= septets_max:
             return [whole]
     if view.takes_next:
         return [_last_sentences("\n".join([*lines, *prompt]), septets_max)]

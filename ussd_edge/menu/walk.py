@@ -77,7 +77,7 @@ class Walk:
         return [text_of(one) for one in self.inputs[len(self.path) :]]
 
     def order(self) -> Order | None:
-        return self.place.order(Caller(self.phone.number, self.words.currency))
+        return self.place.order(Caller(self.phone.number, self.words.currency)) if self.place.is_last else None
 
     # --- moving -----------------------------------------------------------------------------------------------------
 

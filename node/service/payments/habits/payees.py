@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
+from typing import Any
 
 from kibubu.payments.v1 import payments_pb2
 
@@ -16,6 +17,7 @@ from node.ledger.tiers import NS
 from node.payments.kinds import KINDS
 from node.service.limits import LAST_PAYEES_MAX, RECENT_WALK_MAX
 from node.service.payments.habits import billers
+from node.service.payments.habits.profiles import moment_ns
 from node.service.payments.past import id_of, payment_id_of, reference_text
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
@@ -26,25 +28,36 @@ _CODES = frozenset(KINDS[kind].code for kind in _REPEATABLE)
 
 class Payees:
     def __init__(self, view: LedgerView, account: int, as_of_ns: int) -> None:
-        self._view, self._account, self._as_of_ns = view, account, as_of_ns
+        """`as_of_ns`: 0 = now."""
+        self._view, self._account, self._as_of_ns = view, account, as_of_ns or moment_ns(view)
         self._voided_since: set[int] = set()  # ids of payments
-        self._newest = 0  # the reference of the account's last transfer up to that moment
-        for transfer in islice(view.past.transfers(account), RECENT_WALK_MAX):
-            if transfer.timestamp_ns <= as_of_ns:
-                self._newest = reference_of(transfer.position, transfer.offset)
-                break
+        self._newest = self._newest_then() if as_of_ns else view.store.newest_move(account)[1]
+
+    def _newest_then(self) -> int:
+        """The reference of the account's last transfer up to that moment."""
+        for transfer in islice(self._view.past.transfers(self._account), RECENT_WALK_MAX):
+            if transfer.timestamp_ns <= self._as_of_ns:
+                return reference_of(transfer.position, transfer.offset)
             if int(transfer.record["flags"]) & TransferFlag.VOID:
                 self._voided_since.add(payment_id_of(transfer))
+        return 0
 
-    def habits(self) -> payments_pb2.Habits:
-        habits = payments_pb2.Habits(billers=self._billers())
-        lists = {payments_pb2.PAYMENT_KIND_SEND_MONEY: habits.payees, payments_pb2.PAYMENT_KIND_PAY_TILL: habits.tills}
-        for payment in filter(None, map(self._offered, self._newest_to_each(habits))):
-            if not habits.HasField("last"):
+    def habits(self, only: int = 0) -> payments_pb2.Habits:
+        if only == PaymentKind.PAY_BILL:
+            return payments_pb2.Habits(billers=self._billers())
+        is_all = only not in (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL)
+        habits = payments_pb2.Habits(billers=self._billers() if is_all else ())
+        lists: dict[int, Any] = {PaymentKind.SEND_MONEY: habits.payees, PaymentKind.PAY_TILL: habits.tills}
+        wanted: set[int] = set(_REPEATABLE) if is_all else {only}
+        for payment in filter(None, map(self._offered, self._newest_to_each(wanted))):
+            if is_all and not habits.HasField("last"):
                 habits.last.CopyFrom(payment)
-            if payment.kind in lists and len(lists[payment.kind]) < LAST_PAYEES_MAX:
+                wanted.intersection_update(lists)
+            if payment.kind in wanted:
                 lists[payment.kind].append(payment)
-            if len(habits.payees) == len(habits.tills) == LAST_PAYEES_MAX:
+                if len(lists[payment.kind]) == LAST_PAYEES_MAX:
+                    wanted.remove(payment.kind)
+            if not wanted:
                 break
         return habits
 
@@ -53,18 +66,23 @@ class Payees:
         payments = filter(None, (self._view.past.named(one.payment_id) for one in saved))
         return list(filter(None, map(self._offered, payments)))
 
-    def _newest_to_each(self, so_far: payments_pb2.Habits) -> Iterator[StoredPayment]:
+    def _newest_to_each(self, wanted: set[int]) -> Iterator[StoredPayment]:
         """The newest payment to a payee decides: a wrong number may have been paid twice, and asked back once."""
         view, seen = self._view, set()
         for debit in view.store.debits(self._account, self._newest, RECENT_WALK_MAX):
             if debit.code not in _CODES or debit.payee in seen:
                 continue
-            if len(so_far.payees) == LAST_PAYEES_MAX and view.parties.kind_of(debit.payee) != AccountKind.TILL:
-                continue  # only tills are still wanted, and a payment is costly to read
+            if not any(self._may_be(kind, debit.code, debit.payee) for kind in wanted):
+                continue  # a payment is costly to read
             stored = view.past.payment_of(view.store.transfer_at(debit.reference))
             if stored is not None and int(stored.record["kind"]) in _REPEATABLE:
                 seen.add(debit.payee)
                 yield stored
+
+    def _may_be(self, kind: int, code: int, payee: int) -> bool:
+        """Tills and bills are paid under one code."""
+        is_other = kind == PaymentKind.PAY_TILL and self._view.parties.kind_of(payee) != AccountKind.TILL
+        return KINDS[kind].code == code and not is_other
 
     def _offered(self, stored: StoredPayment) -> payments_pb2.PastPayment | None:
         record, parties = stored.record, self._view.parties

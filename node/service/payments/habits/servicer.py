@@ -69,11 +69,13 @@ class HabitsServicer:
             return p.IdentifyNumbersResponse(identities=[identity_of(self._view, one) for one in request.numbers])
 
     async def GetHabits(self, request: p.GetHabitsRequest, context: Any) -> p.GetHabitsResponse:  # noqa: N802
-        async with self._guard.call("GetHabits", context):
+        async with self._guard.call("GetHabits", context, leader_only=True):
             check_count("queries", len(request.queries), HABITS_IN_CALL_MAX)
             if self._budget.is_spent():
                 return p.GetHabitsResponse(habits=[_BUSY] * len(request.queries))
-            await self._barrier()
+            # Lists of now promise nothing, so they need no round of the quorum.
+            if any(query.as_of_ns for query in request.queries):
+                await self._barrier()
             habits = await asyncio.to_thread(lambda: [self._habits(query) for query in request.queries])
             return p.GetHabitsResponse(habits=habits)
 
@@ -82,7 +84,7 @@ class HabitsServicer:
             return _BUSY
         view, began_s = self._view, time.thread_time()
         account = view.parties.customer(query.currency, query.msisdn)
-        habits = Payees(view, account, query.as_of_ns or moment_ns(view)).habits()
+        habits = Payees(view, account, query.as_of_ns).habits(query.only)
         self._budget.spend(time.thread_time() - began_s)
         return habits
 

@@ -19,8 +19,8 @@ async def profile(street: Street, phone: str) -> Any:
     return (await street.call("GetProfiles", phones=[pb.Phone(msisdn=phone, currency="KES")])).profiles[0]
 
 
-async def habits(street: Street, as_of_ns: int = 0) -> Any:
-    query = pb.HabitsQuery(msisdn=street.me.phone, currency="KES", as_of_ns=as_of_ns)
+async def habits(street: Street, as_of_ns: int = 0, only: Any = 0) -> Any:
+    query = pb.HabitsQuery(msisdn=street.me.phone, currency="KES", as_of_ns=as_of_ns, only=only)
     return (await street.call("GetHabits", queries=[query])).habits[0]
 
 
@@ -56,6 +56,10 @@ async def test_the_last_three_people_each_once_and_the_last_payment(street: Stre
     assert [one.payee for one in found.payees] == [c, d, b]
     assert (found.last.kind, found.last.payee, found.last.amount_minor) == (Kind.PAY_TILL, street.shop.number, 7_000)
     assert [one.payee for one in found.tills] == [street.shop.number, older.number]
+    await pay_bill(street, "A1")
+    found = await habits(street)
+    for kind, name in ((Kind.SEND_MONEY, "payees"), (Kind.PAY_TILL, "tills"), (Kind.PAY_BILL, "billers")):
+        assert await habits(street, only=kind) == pb.Habits(**{name: getattr(found, name)}) != pb.Habits()
 
 
 async def test_wrong_numbers_are_not_offered_but_a_sessions_lists_stay(street: Street) -> None:

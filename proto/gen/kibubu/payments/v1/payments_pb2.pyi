@@ -1883,20 +1883,24 @@ class HabitsQuery(_message.Message):
     MSISDN_FIELD_NUMBER: _builtins.int
     CURRENCY_FIELD_NUMBER: _builtins.int
     AS_OF_NS_FIELD_NUMBER: _builtins.int
+    ONLY_FIELD_NUMBER: _builtins.int
     msisdn: _builtins.str
     currency: _builtins.str
     as_of_ns: _builtins.int
     """the lists as they were then, so that a key means the same throughout a session; 0 = now"""
+    only: Global___PaymentKind.ValueType
+    """SEND_MONEY, PAY_TILL or PAY_BILL: just that list, which costs less; else all, and `last`"""
     def __init__(
         self,
         *,
         msisdn: _builtins.str = ...,
         currency: _builtins.str = ...,
         as_of_ns: _builtins.int = ...,
+        only: Global___PaymentKind.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "currency", b"currency", "msisdn", b"msisdn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "currency", b"currency", "msisdn", b"msisdn", "only", b"only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
