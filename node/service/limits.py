@@ -62,6 +62,7 @@ VOUCHERS_SHOWN_MAX = 10
 LAST_PAYEES_MAX = 3
 SAVED_BILLERS_MAX = 8
 QUOTES_REMEMBERED_MAX, QUOTE_REMEMBERED_S = 200_000, 300  # 50 MB; longer than a USSD session lasts
+TRAILS_MAX, TRAIL_DEBITS_MAX = 50_000, 8  # lists whose walk is remembered, about 30 MB; payees met in each
 HABITS_IN_CALL_MAX = 64
 HABITS_SHARE, HABITS_BURST_S = 0.1, 0.25  # of the leader's time while payments wait; and how far ahead of it
 REPEAT_WINDOW_S, REPEAT_WINDOW_S_MAX = 300, 3_600  # the same payment within it is a repeat; at most, by a rule

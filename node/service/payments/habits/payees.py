@@ -18,6 +18,7 @@ from node.payments.kinds import KINDS
 from node.service.limits import LAST_PAYEES_MAX, RECENT_WALK_MAX
 from node.service.payments.habits import billers
 from node.service.payments.habits.profiles import moment_ns
+from node.service.payments.habits.trails import Trails
 from node.service.payments.past import id_of, payment_id_of, reference_text
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
@@ -27,9 +28,10 @@ _CODES = frozenset(KINDS[kind].code for kind in _REPEATABLE)
 
 
 class Payees:
-    def __init__(self, view: LedgerView, account: int, as_of_ns: int) -> None:
+    def __init__(self, view: LedgerView, account: int, as_of_ns: int, trails: Trails) -> None:
         """`as_of_ns`: 0 = now."""
         self._view, self._account, self._as_of_ns = view, account, as_of_ns or moment_ns(view)
+        self._trails = Trails() if as_of_ns else trails  # they lead back from now
         self._voided_since: set[int] = set()  # ids of payments
         self._newest = self._newest_then() if as_of_ns else view.store.newest_move(account)[1]
 
@@ -49,7 +51,9 @@ class Payees:
         habits = payments_pb2.Habits(billers=self._billers() if is_all else ())
         lists: dict[int, Any] = {PaymentKind.SEND_MONEY: habits.payees, PaymentKind.PAY_TILL: habits.tills}
         wanted: set[int] = set(_REPEATABLE) if is_all else {only}
-        for payment in filter(None, map(self._offered, self._newest_to_each(wanted))):
+        for payment in filter(
+            None, map(self._offered, self._newest_to_each(wanted, Trails() if is_all else self._trails))
+        ):
             if is_all and not habits.HasField("last"):
                 habits.last.CopyFrom(payment)
                 wanted.intersection_update(lists)
@@ -66,21 +70,22 @@ class Payees:
         payments = filter(None, (self._view.past.named(one.payment_id) for one in saved))
         return list(filter(None, map(self._offered, payments)))
 
-    def _newest_to_each(self, wanted: set[int]) -> Iterator[StoredPayment]:
+    def _newest_to_each(self, wanted: set[int], trails: Trails) -> Iterator[StoredPayment]:
         """The newest payment to a payee decides: a wrong number may have been paid twice, and asked back once."""
-        view, seen = self._view, set()
-        for debit in view.store.debits(self._account, self._newest, RECENT_WALK_MAX):
+        view, seen, key = self._view, {}, (self._account, min(wanted))
+        for debit in trails.shortened(key, view.store.debits(self._account, self._newest, RECENT_WALK_MAX)):
             if debit.code not in _CODES or debit.payee in seen:
                 continue
             if not any(self._may_be(kind, debit.code, debit.payee) for kind in wanted):
                 continue  # a payment is costly to read
             stored = view.past.payment_of(view.store.transfer_at(debit.reference))
             if stored is not None and int(stored.record["kind"]) in _REPEATABLE:
-                seen.add(debit.payee)
+                seen[debit.payee] = debit
                 yield stored
+        trails.keep(key, self._newest, list(seen.values()))
 
     def _may_be(self, kind: int, code: int, payee: int) -> bool:
-        """Tills and bills are paid under one code."""
+        """Sends, tills and bills are paid under one code."""
         is_other = kind == PaymentKind.PAY_TILL and self._view.parties.kind_of(payee) != AccountKind.TILL
         return KINDS[kind].code == code and not is_other
 

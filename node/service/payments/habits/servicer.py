@@ -28,6 +28,7 @@ from node.service.payments.habits.budget import Budget
 from node.service.payments.habits.numbers import identity_of
 from node.service.payments.habits.payees import Payees
 from node.service.payments.habits.profiles import moment_ns, profile_of
+from node.service.payments.habits.trails import Trails
 from node.service.payments.order import OK, Order
 from node.service.payments.parties import BUSINESS_KEYS
 from node.service.payments.pipeline import PaymentPipeline
@@ -51,6 +52,7 @@ class HabitsServicer:
         self._guard = guard
         self._admission = admission
         self._budget = Budget(lambda: pipeline.queue_length)
+        self._trails = Trails()
         self._stored, self._returns = StoredPayments(view), PaymentReturns(view)
 
     async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:  # noqa: N802
@@ -84,7 +86,7 @@ class HabitsServicer:
             return _BUSY
         view, began_s = self._view, time.thread_time()
         account = view.parties.customer(query.currency, query.msisdn)
-        habits = Payees(view, account, query.as_of_ns).habits(query.only)
+        habits = Payees(view, account, query.as_of_ns, self._trails).habits(query.only)
         self._budget.spend(time.thread_time() - began_s)
         return habits
 

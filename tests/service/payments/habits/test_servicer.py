@@ -62,6 +62,18 @@ async def test_the_last_three_people_each_once_and_the_last_payment(street: Stre
         assert await habits(street, only=kind) == pb.Habits(**{name: getattr(found, name)}) != pb.Habits()
 
 
+async def test_a_list_that_is_read_again_follows_new_payments_and_reversals(street: Street) -> None:
+    async def listed() -> list[str]:
+        return [one.payee for one in (await habits(street, only=Kind.SEND_MONEY)).payees]
+
+    first = await street.pay()
+    assert await listed() == await listed() == [street.friend.phone]
+    await street.pay(payee=street.shop.phone)
+    assert await listed() == [street.shop.phone, street.friend.phone]
+    await street.reverse(street.me, first.receipt)
+    assert await listed() == [street.shop.phone]
+
+
 async def test_wrong_numbers_are_not_offered_but_a_sessions_lists_stay(street: Street) -> None:
     await pay_bill(street, "A1")
     await street.pay()
