@@ -13,7 +13,8 @@ from ussd_edge.menu.paging import Screen
 from ussd_edge.sessions import Dropped, Kept, Origin, Sealer, store_key
 from ussd_edge.store import SessionStore, StoreDownError
 
-_OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST})  # what was kept stays, to learn the real outcome
+# What was kept stays, to learn the real outcome: also for who reads "we still do not know" and leaves by Exit.
+_OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST, "exit"})
 
 
 class DroppedSessions:

@@ -21,6 +21,7 @@ _HEADER_END = b"\r\n\r\n"
 _LENGTH = b"content-length:"
 # What each answer must hold. The last payment may stand above the menu, the last payees above the number.
 _EXPECTED = (b"Kibubu\n", b"Enter phone number", b"CON Enter amount", b"\nEnter PIN", b"END Sent KES")
+_AGAIN = b"\n1 Yes"  # before the PIN, where the payers have come round within minutes
 _HELD = b"END Your payment is being checked"  # instead of the last: an analyst will look at it
 
 
@@ -35,10 +36,11 @@ def request(session: str, msisdn: str, text: str) -> bytes:
     ).encode() + body
 
 
-def journey(session: str, payer: str, payee: str) -> list[bytes]:
-    """Send money, one screen at a time: the menu, its first choice, the number, the amount, the PIN."""
+def journey(session: str, payer: str, payee: str, *, again: bool = False) -> list[bytes]:
+    """Send money, one screen at a time: the menu, its first choice, the number, the amount, the PIN. `again`: with
+    the yes that a second payment of the same needs."""
     path, texts = [], [""]
-    for given in ("1", payee, AMOUNT_KES, DEMO_PIN):
+    for given in ("1", payee, AMOUNT_KES, *("1",) * again, DEMO_PIN):
         path.append(given)
         texts.append("*".join(path))
     return [request(session, payer, text) for text in texts]
@@ -78,7 +80,8 @@ class Phone(asyncio.Protocol):
         self._begin(random.uniform(0, len(_EXPECTED) * self._think_s))
 
     def _begin(self, think_s: float | None = None) -> None:
-        self._requests, self._step = journey(secrets.token_hex(8), *self._payers.take()), 0
+        self._journey = partial(journey, secrets.token_hex(8), *self._payers.take())
+        self._requests, self._step = self._journey(), 0
         self._ask(think_s)
 
     def _ask(self, think_s: float | None = None) -> None:
@@ -118,7 +121,8 @@ class Phone(asyncio.Protocol):
         body = answer[answer.find(_HEADER_END) + len(_HEADER_END) :]
         is_last = self._step == len(_EXPECTED) - 1
         is_held = is_last and body.startswith(_HELD)
-        is_expected = is_held or _EXPECTED[self._step] in body
+        is_asked = self._step == len(_EXPECTED) - 2 and _AGAIN in body
+        is_expected = is_held or is_asked or _EXPECTED[self._step] in body
         if not answer.startswith(b"HTTP/1.1 200") or not is_expected:
             self._tally.others[f"step {self._step}: {body[:40].decode(errors='replace')}"] += 1
             self._begin()
@@ -130,7 +134,10 @@ class Phone(asyncio.Protocol):
         if is_last:
             self._begin()
             return
-        self._step += 1
+        if is_asked:
+            self._requests = self._journey(again=True)[1:]  # one screen more, then the same are expected
+        else:
+            self._step += 1
         self._ask()
 
     def connection_lost(self, error: Exception | None) -> None:

@@ -47,9 +47,9 @@ async def test_the_last_step_five_times_at_once_and_once_more_is_one_payment(
 
 
 async def test_a_dropped_session_goes_on_and_pays_once(cluster: Layout, operator: Caller, customer: Customer) -> None:
-    payer, payee = customer(), customer(name="Njeri")
+    payers, payee = [customer() for _ in WIRES], customer(name="Njeri")
     async with connected(cluster) as client:
-        for wire in WIRES:
+        for wire, payer in zip(WIRES, payers, strict=True):
             phone = wire(msisdn=payer, session=secrets.token_hex(8))
             await phone.journey(client, "1", payee, "10")
             again = wire(msisdn=payer, session=secrets.token_hex(8))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -15,7 +15,7 @@ from tests.service.one_node import PIN
 from tests.ussd_edge.edge import KEY, OPEN, serving
 from tests.ussd_edge.town import Town
 from tests.ussd_edge.wires import CODE, Wire
-from ussd_edge.app import EdgeSettings, UssdApp
+from ussd_edge.app import EdgeSettings, GatewaySettings, UssdApp
 from ussd_edge.store import EmbeddedStore
 
 FARE = ("2", "123456", "50")
@@ -31,13 +31,22 @@ class Streets:
     def pass_s(self, seconds: float) -> None:
         self.town.leader.now_ns += int(seconds * 1_000_000_000)
 
+    async def wait_s(self, seconds: float) -> None:
+        """Time passes, and the sends that nobody stopped are posted."""
+        self.pass_s(seconds)
+        await self.town.stops.look()
+
     @asynccontextmanager
     async def edge(
-        self, store: EmbeddedStore | None = None, currency: str = "KES", **more: Any
+        self,
+        store: EmbeddedStore | None = None,
+        currency: str = "KES",
+        gateways: Mapping[str, GatewaySettings] = OPEN,
+        **more: Any,
     ) -> AsyncIterator[httpx.AsyncClient]:
         kept, settings = (
             store or EmbeddedStore(),
-            EdgeSettings(currency, CODE, OPEN, KEY, 10_000, customer_care="234", **more),
+            EdgeSettings(currency, CODE, gateways, KEY, 10_000, customer_care="234", **more),
         )
         app = UssdApp(
             lambda: self.town.client, lambda: kept, settings, CollectorRegistry(),
@@ -48,10 +57,13 @@ class Streets:
 
     async def buy(self, phone: Wire, edge: httpx.AsyncClient) -> str:
         await phone.dial(edge)
-        for text in (*FARE, PIN):
+        for text in FARE:
             self.pass_s(3)
             shown = await phone.type(edge, text)
-        return shown.text
+        if "Again?" in shown.text:
+            await phone.type(edge, "1")
+        self.pass_s(3)
+        return (await phone.type(edge, PIN)).text
 
     def balance(self, who: str) -> int:
         row = self.town.node.store.columns[self.town.people[who]]

@@ -47,7 +47,7 @@ AS_RELEASED = {
 }
 NEWER = {
     f"1*{NOBODY}*31*{ACHIENG}*7391": "Sent KES 31.00 to Achieng",
-    f"1*{OTIENO}*250001*1032*1111*7391": "Sent KES 1,032.00 to Otieno",
+    f"1*{OTIENO}*250001*1050*1111*7391": "Sent KES 1,050.00 to Otieno",
     f"1*{NOBODY}*133*1*7391": "Voucher KES 133.00",
     "2*1*00*2*123456*34*7391": "Paid KES 34.00",
     "9*5*1111*7391*8052*8052": texts.PIN_CHANGED,

@@ -144,7 +144,7 @@ async def test_a_store_that_was_lost_in_between_leaves_the_last_payments(streets
         assert (await Arkesel(session="s3", msisdn="254712000002").dial(edge)).text.startswith(MENU)
         await Arkesel(session="s4").journey(edge, "1", "0712000003", "100", PIN)  # of this one, more is known
         assert (await AfricasTalking(session="s5").dial(edge)).text.startswith("Sent KES 100.00 to Achieng.")
-        await Arkesel(session="s7").journey(edge, "0")
+        await Arkesel(session="s7").journey(edge, "9")
         assert (await AfricasTalking(session="s8").dial(edge)).text.startswith(lately)
         streets.pass_s(600)
         assert (await Arkesel(session="s6").dial(edge)).text.startswith(MENU)

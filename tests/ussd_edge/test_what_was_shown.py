@@ -54,7 +54,7 @@ async def test_a_correction_stays_one_when_the_refusal_no_longer_holds(wire: Any
 
 @pytest.mark.parametrize(
     "inputs",
-    [("1", "1", "100"), ("13", "1"), ("9", "2", "1"), ("1", "+256772000001", "100")],
+    [("1", "1", "100"), ("13", "1", "1"), ("9", "2", "1"), ("1", "+256772000001", "100")],
     ids=" ".join,
 )
 async def test_an_edge_that_knows_nothing_of_the_screens_pays_nothing(
@@ -93,9 +93,34 @@ async def test_of_two_sessions_with_the_same_payment_the_second_is_asked(streets
         third = AfricasTalking(session="c")
         assert "Send again?" in (await third.journey(edge, "1", OTIENO, "100")).text
         streets.pass_s(3)
+        for phone in (second, third):
+            await phone.type(edge, "1")
         assert (await second.type(edge, PIN)).ends
         assert "Send again?" in (await third.type(edge, PIN)).text  # it had been told of the first one only
     assert streets.balance("otieno") == 1_020_000
+
+
+async def test_a_whole_path_in_one_request_pays_the_same_again_without_the_yes(streets: Streets) -> None:
+    async with streets.edge() as edge:
+        for session in "ab":
+            assert (await AfricasTalking(session=session).dial(edge, f"1*{OTIENO}*100*{PIN}")).ends
+    assert streets.balance("otieno") == 1_020_000
+
+
+async def test_a_yes_does_not_hold_for_the_corrected_amount(streets: Streets) -> None:
+    async with streets.edge() as edge:
+        for amount in ("100", "6000"):
+            await AfricasTalking(session=amount).journey(edge, "1", OTIENO, amount, PIN)
+        phone = AfricasTalking()
+        assert "Enter amount" in (await phone.journey(edge, "1", OTIENO, "6000", "1", PIN)).text
+        assert "Send again?" in (await phone.type(edge, "100")).text
+
+
+async def test_after_a_refusal_four_odd_digits_are_an_amount_only_with_a_zero_before_them(streets: Streets) -> None:
+    async with streets.edge() as edge:
+        phone = AfricasTalking()
+        assert texts.MAY_BE_THE_PIN in (await phone.journey(edge, "1", OTIENO, "999999", "1357")).text
+        assert (await phone.type(edge, "01357")).text.startswith("Send KES 1,357.00")
 
 
 @some_wires

@@ -16,6 +16,7 @@ from node.service.calls.reads import ReadBarrier
 from node.service.customers.servicer import CustomersServicer
 from node.service.payments.requests_servicer import PayRequestsServicer
 from node.service.payments.servicer import PaymentsServicer
+from node.service.runners.stops import StopRunner
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, PIN_KEY, OneNode
 
@@ -112,6 +113,7 @@ class Town:
 
     def lead(self, leader: Leader) -> None:
         self.leader = leader
+        self.stops = StopRunner(self.node, self.node.store, leader.admission, leader.view.time_ns, leader.view.time_ns)
         self.client: Any = DirectClient(self.node, leader)
 
     def offer_registration(self) -> None:

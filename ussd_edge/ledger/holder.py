@@ -6,7 +6,7 @@ from kibubu.customers.v1 import customers_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import Client, InvalidRequestError, KibubuError
-from ussd_edge.limits import HINT_DEADLINE_S, LANGUAGE_DEADLINE_S
+from ussd_edge.limits import HINT_DEADLINE_S, LANGUAGE_DEADLINE_S, RESUME_S_MAX
 from ussd_edge.menu.answers import Profile
 
 
@@ -29,12 +29,14 @@ class Holder:
     async def profile(self) -> Profile:
         found = await self._profile()
         standing = found.standing
+        is_lately = found.as_of_ns - found.last_pay_time_ns < RESUME_S_MAX * 1_000_000_000
         return Profile(
             is_known=True,
             has_account=found.has_account,
             is_agent=found.is_agent,
             is_business=found.is_business,
             has_paid=bool(found.last_pay_time_ns),
+            paid_lately_ns=found.last_pay_time_ns if is_lately else 0,
             is_first_pin_due=standing.pin_state == customers_pb2.PIN_STATE_FIRST_DUE,
             is_pin_locked=found.pin_state == payments_pb2.PIN_STATE_LOCKED,
             may_register=standing.may_register,

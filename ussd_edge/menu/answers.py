@@ -68,6 +68,7 @@ class Profile:
     is_agent: bool = True
     is_business: bool = True
     has_paid: bool = False
+    paid_lately_ns: int = 0  # when it last paid, if a dropped session may be as old
     is_first_pin_due: bool = False
     is_pin_locked: bool = False
     may_register: bool = False
@@ -91,6 +92,11 @@ class Offer:
     goes_on: tuple[str, ...] = ()  # it showed the quote of these accepted inputs instead
     disputable: str = ""  # the receipt of a payment that is asked back
     asked_name: str = ""  # who is asked to give money back
+
+    @property
+    def asks_again(self) -> bool:
+        """Whether it wanted a yes for a second payment: a PIN is typed without looking."""
+        return bool(self.earlier_ns and self.choices)
 
 
 @dataclass(slots=True)  # frozen, so many fields would take ten times as long to set

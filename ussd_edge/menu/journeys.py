@@ -118,7 +118,7 @@ FORGET_BILLER = Journey(N_("Remove a saved bill"), (fields.SAVED_BILLER,), last=
 DEPOSIT = Journey(N_("Deposit cash"), (NUMBER, AMOUNT), _payee_and_amount(Kind.CASH_IN))
 SEND_FLOAT = Journey(N_("Float to agent"), (fields.AGENT, AMOUNT), _payee_and_amount(Kind.AGENT_FLOAT))
 PAY_OUT_VOUCHER = Journey(N_("Pay out a voucher"), (fields.RECEIPT, fields.SECRET), _redemption)
-REGISTER = Journey(N_("Register a customer"), (NUMBER, *_IDENTITY))
+REGISTER = Journey(N_("Register a customer"), (fields.NEW_NUMBER, *_IDENTITY))
 
 PAY_A_CUSTOMER = Journey(N_("Pay a customer"), (NUMBER, AMOUNT), _payee_and_amount(Kind.MERCHANT_PAYOUT))
 REFUND = Journey(N_("Refund a payment"), (fields.RECEIPT, AMOUNT), _refund)
@@ -177,6 +177,11 @@ class Place:
     @property
     def asked(self) -> tuple[Field, ...]:
         return self.node.fields if isinstance(self.node, Journey) else ()
+
+    @property
+    def is_agreed(self) -> bool:
+        """A question between the last field and the PIN was answered with yes."""
+        return len(self.given) > len(self.asked)
 
     def order(self, who: Caller) -> Order | None:
         """None = nothing to pay, or not all of it is known yet."""

@@ -149,6 +149,12 @@ def view(at: Walk) -> Asking[View]:
     return last_view(words(texts.BUSY_READING), NOT_APPLIED) if text is None else last_view(words(listing.none), "ok")
 
 
+def request_line(at: Walk, number: int) -> Asking[str]:
+    """Who asks for how much under that number."""
+    waiting = (yield AskWaiting()).waiting
+    return _numbered(at, Answer("ok", waiting=tuple(one for one in waiting if one.number == number)))
+
+
 def _kept(at: Walk, choices: Choices) -> Asking[str | None]:
     """The lines that this screen showed first. None = no key may be offered, since it could not be read."""
     if at.is_list_lost:

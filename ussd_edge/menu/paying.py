@@ -26,6 +26,9 @@ from ussd_edge.menu.walk import GO_ON, Walk, last_view
 
 STOP = N_("Stop this payment")
 _STOP_KEYS = (GO_ON, "1")  # right behind the PIN, 1 has always meant it
+# A thumb types the PIN behind the amount, also where that was refused. Asking the ledger whether four digits are the
+# PIN would give a thief free tries, so only a round sum is taken there as it is.
+_ROUND_UNITS = 50
 _DISPUTED = N_("You said it is yours. It stays reserved. We decide by {day}, by SMS.")
 
 
@@ -46,12 +49,12 @@ def take(at: Walk, order: Order, text: str) -> Asking[None]:
         _correct(at, offer.field_index, text)
     elif offer.disputable and text == quoting.DISPUTE:
         yield from at.settle(text, _dispute(at, offer.disputable))
-    elif fields.PIN.accepts(text, at.words.currency):
+    elif fields.PIN.accepts(text, at.words.currency) and not offer.asks_again:
         yield from at.settle(text, _pay(at, order, text))
     else:
         if at.tries_left is None:
             at.go(at.accepted)  # it is quoted anew
-        at.reject(texts.NOT_A_CHOICE if offer.disputable else texts.NOT_A_PIN)
+        at.reject(texts.NOT_A_CHOICE if offer.choices else texts.NOT_A_PIN)
 
 
 def view(at: Walk, order: Order) -> Asking[View]:
@@ -96,8 +99,10 @@ def _choose(at: Walk, order: Order, accepted: tuple[str, ...]) -> None:
 def _correct(at: Walk, index: int, text: str) -> None:
     """The other fields stay as they were typed."""
     asked, place = at.place.asked[index], len(at.accepted) - len(at.place.given) + index
-    if asked.accepts(text, at.words.currency):
-        at.go((*at.accepted[:place], text, *at.accepted[place + 1 :]))
+    if asked is fields.AMOUNT and fields.PIN.accepts(text, at.words.currency) and int(text) % _ROUND_UNITS:
+        at.reject(texts.MAY_BE_THE_PIN)
+    elif asked.accepts(text, at.words.currency):
+        at.go((*at.accepted[:place], text, *at.filled_in[place + 1 :]))
     else:
         at.reject(asked.complaint)
 
@@ -126,10 +131,10 @@ def _pay(at: Walk, order: Order, pin: str) -> Asking[Mark]:
     if at.offer is None and quoting.may_go_abroad(at, answer.status):
         return at.lost()  # this PIN may have sent it abroad before
     if answer.status == "same_payment_was_just_made":
-        return Turn(refused(at.words, answer), at.accepted)
+        return Turn(refused(at.words, answer), at.filled_in)
     if _is_of_last_field(at, answer.status) and (at.offer is not None or not at.is_newest):
         text = f"{at.words(texts.NOT_PAID)} {refused(at.words, answer, order)}"
-        return Turn(text, at.accepted[:-1], digest=(yield AskDigest(pin)).digest)
+        return Turn(text, at.filled_in[:-1], digest=(yield AskDigest(pin)).digest)
     return _made(at, order, answer)
 
 

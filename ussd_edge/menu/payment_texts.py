@@ -67,17 +67,18 @@ _SPEAK_FOR_THEMSELVES = (
 )
 
 
-def confirm(words: Words, order: Order, quote: Answer) -> str:
+def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = False) -> str:
     """The number stands beside the name: this is the only guard against a wrong one."""
     name = quote.asked_name or quote.payee_name
     name = words.name_and_number(name, quote.payee_number or order.payee, _name_septets_max(order))
     if quote.asked_name:
         return about(words, _ASK_BACK, order, quote, name=name)
     fee = words.say(_FEE, fee=words.currency.text(quote.fee_minor)) if quote.fee_minor else words(_NO_FEE)
-    if quote.earlier_ns and order.kind is Kind.SEND_MONEY:
+    asks_again = quote.earlier_ns and not is_agreed
+    if asks_again and order.kind is Kind.SEND_MONEY:
         return f"{about(words, _SEND_AGAIN, order, quote, name=name, time=words.time(quote.earlier_ns))} {fee}"
     question = f"{about(words, _CONFIRM[order.kind], order, quote, name=name)} {fee}"
-    return f"{words.say(_SAME_AGAIN, time=words.time(quote.earlier_ns))}\n{question}" if quote.earlier_ns else question
+    return f"{words.say(_SAME_AGAIN, time=words.time(quote.earlier_ns))}\n{question}" if asks_again else question
 
 
 def is_done(order: Order, answer: Answer) -> bool:

@@ -22,6 +22,7 @@ from ussd_edge.menu.texts import N_
 from ussd_edge.menu.walk import Walk, last_view
 
 CANCEL = "1"
+RESET_BARRED_DAYS = 30  # by the ledger, after a reset was cancelled
 MUST_CHANGE = ("pin_is_temporary", "payer_dormant")
 CHOOSE = N_("Choose your own PIN now.")
 _OF_NEW_PIN = ("new_pin_too_easy", "new_pin_is_the_old_one")
@@ -35,7 +36,7 @@ def change(at: Walk, typed: str) -> Asking[Mark]:
     if new:
         answer = yield AskChangePin(old, new, at.step)
         if answer.status not in _OF_NEW_PIN:
-            return at.end(texts.PIN_CHANGED) if answer.status == "ok" else at.failed(answer)
+            return at.done(texts.PIN_CHANGED) if answer.status == "ok" else at.failed(answer)
         notice = refused(at.words, answer)
     answer = yield AskCheckPin(old, at.step)
     if answer.status == NOT_APPLIED:  # a node of an earlier release gives no permits
@@ -83,6 +84,14 @@ def view_forgotten(at: Walk) -> Asking[View]:
     return last_view(refused(words, Answer("reset_needs_customer_care")), "reset_needs_customer_care")
 
 
+def view_cancel(at: Walk) -> Asking[View]:
+    words, yes = at.words, at.words(fields.YES.prompt)
+    if (yield AskProfile()).profile.is_first_pin_due:
+        return at.view(words(N_("Cancel the registration of this number?")), yes)
+    barred = words.say(N_("Then for {days} days only we can give you a new PIN."), days=RESET_BARRED_DAYS)
+    return at.view(words(N_("Cancel the new PIN that was asked for?")), barred, yes)
+
+
 def view_new(at: Walk) -> View:
     return at.view(at.words(N_("Enter new PIN again") if at.digest else N_("Enter new PIN (4 digits)")))
 
@@ -106,8 +115,7 @@ def _set(at: Walk, pin: str) -> Asking[Mark]:
     if is_first_entry:
         return Turn("", at.accepted, at.permit, digest)
     if at.place.node in (journeys.HOME, journeys.OPEN_ACCOUNT):
-        return at.end(_OPENED)
-    changed = at.words(texts.PIN_CHANGED)
+        return at.done(_OPENED)
     if at.place.node in (journeys.CHANGE_PIN, journeys.PIN_FORGOTTEN):
-        return Turn(changed, outcome="ok", told=changed)
-    return Turn(changed, at.accepted)
+        return at.done(texts.PIN_CHANGED)
+    return Turn(at.words(texts.PIN_CHANGED), at.accepted)

@@ -68,11 +68,11 @@ def view(at: Walk, order: Order) -> Asking[View]:
         return _correcting(at, kept)
     if not is_payable:
         return last_view(refused(at.words, quote, order), quote.status)
-    return at.view(kept.text) if kept is not None and kept.disputable else _question(at, order, quote)
+    return at.view(kept.text) if kept is not None and kept.choices else _question(at, order, quote)
 
 
 def _question(at: Walk, order: Order, quote: Answer) -> View:
-    return at.view(payment_texts.confirm(at.words, order, quote), at.words(texts.PIN))
+    return at.view(payment_texts.confirm(at.words, order, quote, is_agreed=at.place.is_agreed), at.words(texts.PIN))
 
 
 def _go_on(at: Walk, offer: Offer) -> None:
@@ -83,15 +83,19 @@ def _correcting(at: Walk, offer: Offer) -> View:
     if offer.choices:
         return at.view(offer.text, at.words(N_("Or enter another number")), outcome=offer.refusal)
     is_rejected = at.screen < len(at.path) and at.notice
-    return at.asking(at.place.asked[offer.field_index], at.notice if is_rejected else offer.text, offer.refusal)
+    above = f"{offer.text}\n{at.notice}" if is_rejected else offer.text  # a hasty thumb has not read the reason yet
+    return at.asking(at.place.asked[offer.field_index], above, offer.refusal)
 
 
 def to_pay(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
     words, pin_page = at.words, len(at.pages(_question(at, order, quote))) - 1
     offer = Offer(fee_minor=quote.fee_minor, earlier_ns=quote.earlier_ns, pin_page=pin_page)
+    if quote.earlier_ns and not at.place.is_agreed:
+        text = f"{payment_texts.confirm(words, order, quote)}\n{words(fields.YES.prompt)}"
+        return replace(offer, text=text, choices={INSTEAD: (*at.accepted, INSTEAD)}, pin_page=0)
     if quote.asked_name:  # the outcome does not name who was asked
         return replace(offer, asked_name=words.name(quote.asked_name, quote.payee_number))
-    if order.kind is not Kind.REVERSAL or len(at.place.given) > 1:
+    if order.kind is not Kind.REVERSAL or at.place.is_agreed:
         return offer
     for one in (yield AskReturnable()).waiting:
         if one.is_requested and one.until_ns and order.original in (one.receipt, str(one.number)):
@@ -149,9 +153,8 @@ def _or_other_kind(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
 
 def _or_instead(at: Walk, offer: Offer, journey: Journey, payee: str, line: str = "") -> Offer:
     """The offer with a key into another journey, which takes along what was typed as far as it fits."""
-    if journey is at.place.node:
-        rest = at.place.given[1:]
-    else:
-        rest = () if journey is journeys.PAY_BILL else at.place.given[-1:]
+    given = at.place.given[: len(at.place.asked)]
+    amount = () if journey is journeys.PAY_BILL else given[-1:]
+    rest = given[1:] if journey is at.place.node else amount
     text = f"{offer.text}\n{INSTEAD} {line or at.words(journey.item)}"
     return replace(offer, text=text, choices={INSTEAD: (*path_to(journey), payee, *rest)})

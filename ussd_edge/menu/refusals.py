@@ -50,7 +50,7 @@ REFUSED = {
     "tariff_missing": N_("This service is not available today."),
     "pin_not_set": N_("You have no PIN yet. {care}"),
     "pin_locked": N_("Your PIN is locked. {care}"),
-    "cannot_be_blocked_here": N_("It cannot be locked from this phone any more. {care}"),
+    "cannot_be_blocked_here": N_("It is locked already, or cannot be locked from this phone. {care}"),
     "pin_wrong_and_now_locked": N_("Wrong PIN. Your PIN is now locked. {care}"),
     "insufficient_funds": N_("You do not have enough money for this and its fee."),
     "payer_is_no_agent": N_("Only agents can do this."),

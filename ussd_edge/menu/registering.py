@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 from ussd_edge.menu import fields, journeys, pins
@@ -16,12 +17,13 @@ from ussd_edge.septets import to_gsm
 
 JOURNEYS = (journeys.REGISTER, journeys.OPEN_ACCOUNT)
 _NAMES_SEPTETS_MAX = 64  # all that can be typed: the agent checks the spelling
+_DATE_IN_A_ROW = re.compile(r"^(\d\d)(\d\d)(\d{4})$")
 _ID_KINDS = {
     "national_id": N_("National ID"), "passport": N_("Passport"), "alien_id": N_("Foreigner's ID"),
     "refugee_id": N_("Refugee ID"), "voter_card": N_("Voter card"), "driving_licence": N_("Driving licence"),
 }  # fmt: skip
 _FIELD_OF = {
-    "number_malformed": fields.NUMBER, "number_has_account": fields.NUMBER, "number_had_another_holder": fields.NUMBER,
+    **dict.fromkeys(("number_malformed", "number_has_account", "number_had_another_holder"), fields.NEW_NUMBER),
     "name_malformed": fields.NAMES, "id_kind_not_taken": fields.ID_KIND, "id_number_malformed": fields.ID_NUMBER,
     "id_used_before": fields.ID_NUMBER, "birth_date_malformed": fields.BIRTH_DATE, "too_young": fields.BIRTH_DATE,
 }  # fmt: skip
@@ -45,7 +47,7 @@ def question(at: Walk) -> str:
     number, names, kind, id_number, birth_date = _with_number(at, at.place.given)
     return words.say(
         N_("Register {name}, {id}, born {date}?"), name=words.name_and_number(names, number, _NAMES_SEPTETS_MAX),
-        id=f"{id_kind_name(words, kind)} {id_number}", date=birth_date,
+        id=f"{id_kind_name(words, kind)} {id_number}", date=_DATE_IN_A_ROW.sub(r"\1/\2/\3", birth_date),
     )  # fmt: skip
 
 
@@ -56,7 +58,7 @@ def register(at: Walk, typed: str) -> Asking[Mark]:
         back = _back_to_field(at, answer)
         return replace(back, digest=(yield AskDigest(typed)).digest) if back else at.failed(answer)
     if by_agent:
-        return at.end(_REGISTERED, number=at.words.number(at.place.given[0]))
+        return at.done(_REGISTERED, number=at.words.number(at.place.given[0]))
     return Turn(at.words(pins.CHOOSE), at.accepted, answer.permit)
 
 

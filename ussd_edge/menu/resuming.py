@@ -10,7 +10,7 @@ from itertools import takewhile
 from ussd_edge.limits import INPUTS_MAX, RESUME_S_MAX, UNSURE_S_MAX
 from ussd_edge.menu import journeys, menus, paying, payment_texts, quoting, texts
 from ussd_edge.menu.answers import CHALLENGED, NOT_APPLIED, NOT_MADE, STOPPABLE, UNKNOWN, Answer
-from ussd_edge.menu.asks import Asking, AskLeft, AskQuote, AskReturnable
+from ussd_edge.menu.asks import Asking, AskLeft, AskProfile, AskQuote, AskReturnable
 from ussd_edge.menu.marks import Challenged, Input, Mark, Stoppable, WrongPin, text_of
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import NEXT, Screen
@@ -20,6 +20,8 @@ from ussd_edge.menu.walk import GO_ON, Phone, Walk
 from ussd_edge.menu.words import Words
 
 STILL_NOT_KNOWN = N_("We still do not know if {amount} for {name} was paid. Do NOT pay it again.")
+_DONE_ONCE = N_("Done once, at {time}: {amount}, {name}.")
+_LAST_PAID = N_("Your last payment was at {time}.")
 _GO_ON, _LOOK_AGAIN = N_("Go on"), N_("Look again")
 _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the next input goes on behind one
     "pin_wrong": lambda answer: WrongPin(min(answer.tries_left, 9)),
@@ -48,11 +50,12 @@ def look_up(
         return Left(inputs, at.ending.told or words(texts.LOST), looks=True)
     order = yield from quoting.shown_order(at)
     if order is None or at.permit:
-        return Left(inputs, _with_key(words, _unfinished(at, words, was_tried=tried_s is not None), _GO_ON))
+        told = yield from _unfinished(at, words, was_tried=tried_s is not None)
+        return Left(inputs, _with_key(words, told, _GO_ON))
     answer = yield AskLeft(order, at.paid_step if at.is_stoppable or at.question is not None else len(inputs))
     may_still_come = answer.status in (NOT_MADE, CHALLENGED) and tried_s is not None and tried_s < UNSURE_S_MAX
     if answer.status in (UNKNOWN, NOT_APPLIED) or (may_still_come and (answer.status == NOT_MADE or at.question)):
-        told = yield from _about(words, STILL_NOT_KNOWN, texts.NOT_KNOWN, order)
+        told = _about(words, STILL_NOT_KNOWN, texts.NOT_KNOWN, order, (yield from _quote(order)))
         return Left(inputs, _with_key(words, told, _LOOK_AGAIN), looks=True)
     if answer.status in _MARKS:
         inputs = (*inputs, _MARKS[answer.status](answer))
@@ -62,7 +65,7 @@ def look_up(
         told, key = payment_texts.waits(words, order, answer), paying.STOP
     else:
         sentence = payment_texts.NOT_PAID_TO if only_looks else payment_texts.NOT_PAID_YET
-        told, key = (yield from _about(words, sentence, texts.NOT_PAID, order)), _GO_ON
+        told, key = (yield from _unpaid(words, sentence, order)), _GO_ON
     return Left(inputs, told if only_looks else _with_key(words, told, key), only_looks)
 
 
@@ -95,17 +98,36 @@ def _with_key(words: Words, told: str, key: str) -> str:
     return f"{told}\n{GO_ON} {words(key)}"
 
 
-def _unfinished(at: Walk, words: Words, *, was_tried: bool) -> str:
+def _unfinished(at: Walk, words: Words, *, was_tried: bool) -> Asking[str]:
     node = at.place.node
     item = (journeys.AIRTIME if node in journeys.AIRTIME.items else node).item or journeys.OPEN_ACCOUNT.item
     sentence = N_("Not sure yet: {what}.") if was_tried else N_("Not finished: {what}.")
     told = words.say(sentence, what=words(item).rstrip("?"))
-    return f"{told} {words(texts.NOT_PAID)}" if isinstance(node, journeys.Journey) and node.order else told
+    if not (isinstance(node, journeys.Journey) and node.order):
+        return told
+    return (yield from _with_last_payment(words, f"{told} {words(texts.NOT_PAID)}"))
 
 
-def _about(words: Words, sentence: str, in_general: str, order: Order) -> Asking[str]:
+def _unpaid(words: Words, sentence: str, order: Order) -> Asking[str]:
+    quote = yield from _quote(order)
+    if quote.earlier_ns:
+        return payment_texts.about(words, _DONE_ONCE, order, quote, time=words.time(quote.earlier_ns))
+    return (yield from _with_last_payment(words, _about(words, sentence, texts.NOT_PAID, order, quote)))
+
+
+def _with_last_payment(words: Words, told: str) -> Asking[str]:
+    """The dropped session may have been a second try at a payment whose receipt never arrived. "Not paid" alone would
+    be read as being about that one."""
+    paid_ns = (yield AskProfile()).profile.paid_lately_ns
+    return f"{told} {words.say(_LAST_PAID, time=words.time(paid_ns))}" if paid_ns else told
+
+
+def _quote(order: Order) -> Asking[Answer]:
     """Name and amount come from a quote, since the order for a request or a return has neither."""
-    quote = Answer(NOT_APPLIED) if order.to_currency else (yield AskQuote(order))
+    return Answer(NOT_APPLIED) if order.to_currency else (yield AskQuote(order))
+
+
+def _about(words: Words, sentence: str, in_general: str, order: Order, quote: Answer) -> str:
     if quote.asked_name or not (order.payee or (quote.amount_minor and quote.payee_name)):
         return words(in_general)
     return payment_texts.about(words, sentence, order, quote)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from kibubu_client.amounts import typed_minor
-from ussd_edge.menu import account_texts, paying, pins, registering
+from ussd_edge.menu import account_texts, listings, paying, pins, registering
 from ussd_edge.menu import journeys as j
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.asks import (
@@ -35,7 +35,6 @@ _QUESTIONS: Mapping[j.Journey | j.Menu, str] = {
     j.LOCK: N_("Lock {number}? Only we can open it again."),
     j.ASK_FOR_PAYMENT: N_("Ask {number} for {amount}?"),
     j.FORGET_BILLER: N_("Remove {bill}?"),
-    j.NOT_ME: N_("Cancel the new PIN that was asked for?"),
 }
 _HELP = N_("Wrong number or PIN forgotten: see My account. We never ask for your PIN in a call. {only_care}")
 _HELP_TO_JOIN = N_("Look for a shop with the Kibubu sign, and take your ID.")
@@ -52,8 +51,8 @@ def view(at: Walk) -> Asking[View]:
         return at.view(words(_HELP_TO_JOIN), words.say("{care}") if words.customer_care else "")
     if place.node is j.PIN_FORGOTTEN:
         return (yield from pins.view_forgotten(at))
-    if place.node is j.NOT_ME and (yield AskProfile()).profile.is_first_pin_due:
-        return at.view(words(N_("Cancel the registration of this number?")), words(place.field.prompt))
+    if place.node is j.NOT_ME:
+        return (yield from pins.view_cancel(at))
     first, *_ = given = place.given or ("",)
     prompt = words.say(place.field.prompt, number=words.number(first))
     if at.tries_left is not None:
@@ -62,7 +61,8 @@ def view(at: Walk) -> Asking[View]:
         return at.view(registering.question(at), prompt)
     amount = words.currency.text(typed_minor(given[-1], words.currency))
     question = words.say(_QUESTIONS.get(place.node, ""), number=words.number(first), amount=amount, bill=to_gsm(first))
-    return at.view(question, prompt)
+    which = (yield from listings.request_line(at, int(first))) if place.node is j.REFUSE_A_REQUEST else ""
+    return at.view(question, which, prompt)
 
 
 def do(at: Walk, typed: str) -> Asking[Mark]:
@@ -84,7 +84,9 @@ def _done(at: Walk, ask: Ask, sentence: str) -> Asking[Mark]:
     answer = yield ask
     if answer.status == "payer_not_found" and isinstance(ask, AskBlock | AskForPayment):  # the number that was typed
         return Turn(refused(at.words, answer), at.accepted[: -len(at.place.given)])
-    return at.end(sentence) if answer.status == "ok" else at.failed(answer)
+    if answer.status != "ok":
+        return at.failed(answer)
+    return at.done(sentence) if isinstance(ask, AskForPayment) else at.end(sentence)  # the rest can be done only once
 
 
 def _refuse(at: Walk, _: str) -> Asking[Mark]:

@@ -32,6 +32,7 @@ from ussd_edge.menu.answers import Offer
 from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskWaiting
 from ussd_edge.menu.journeys import Menu, place_of
 from ussd_edge.menu.marks import Input, Turn, text_of
+from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, Screen, View
 from ussd_edge.menu.texts import LANGUAGES, N_
 from ussd_edge.menu.walk import BACK, GO_ON, HOME, Phone, Walk, last_view
@@ -146,9 +147,9 @@ def _back(at: Walk) -> None:
 
 def _turns_page(at: Walk) -> Asking[bool]:
     """`98` may be an amount, an account number, or the number of a request."""
-    if at.place.field is fields.REQUEST:
-        return all(one.number != int(NEXT) for one in (yield AskWaiting()).waiting)
     asked = at.place.asked[at.offer.field_index] if at.offer and at.offer.refusal else at.place.field
+    if asked is fields.REQUEST:
+        return all(one.number != int(NEXT) for one in (yield AskWaiting()).waiting)
     return not asked.accepts(NEXT, at.words.currency)
 
 
@@ -165,7 +166,8 @@ def _take(at: Walk, text: str) -> Asking[None]:
     elif place.is_last:
         yield from at.settle(read, services.do(at, read))
     elif at.digest and (yield AskDigest(read)).digest == at.digest:
-        at.follow(Turn(at.words(N_("Do not enter your PIN here.")), at.accepted, digest=at.digest))
+        warning = texts.MAY_BE_THE_PIN if place.field is fields.AMOUNT else N_("Do not enter your PIN here.")
+        at.follow(Turn(at.words(warning), at.accepted, digest=at.digest))
     elif place.node in registering.JOURNEYS:
         yield from at.settle(read, registering.check(at, read))
     else:
@@ -207,8 +209,17 @@ def _view(at: Walk) -> Asking[View]:
     if isinstance(place.node, Menu):
         return (yield from menus.view(at, place.node))
     if (order := at.order()) is not None:
-        return (yield from paying.view(at, order))
+        return (yield from _payment_view(at, order))
     if place.field in listings.LISTED:
         return (yield from listings.view(at))
     barred = yield from menus.barred(at)
     return barred or ((yield from services.view(at)) if place.is_last else at.asking(place.field, at.notice))
+
+
+def _payment_view(at: Walk, order: Order) -> Asking[View]:
+    view = yield from paying.view(at, order)
+    if view.outcome != "request_not_found" or view.ends or not order.request:
+        return view
+    # Nobody knows the right number without the list.
+    listed = yield from listings.view(replace(at, place=place_of(at.filled_in[:-1]), notice=view.lines[0]))
+    return replace(listed, outcome=view.outcome)

@@ -20,6 +20,7 @@ BRAND = "Kibubu"
 BACK, HOME, EXIT, MORE = N_("Back"), N_("Home"), N_("Exit"), N_("More")  # no N_ is found within an f-string
 NUMBER, NOT_A_NUMBER = N_("Enter phone number"), N_("That is not a phone number.")
 PIN, NOT_A_PIN = N_("Enter PIN"), N_("A PIN has 4 digits.")
+MAY_BE_THE_PIN = N_("No PIN here. If that was the amount, put a 0 before it.")
 NOT_A_CHOICE = N_("Choose a number from the list.")
 NOT_AN_AMOUNT, NOT_A_WHOLE_AMOUNT = N_("Amount like 500 or 500.50."), N_("Whole amount, like 5000: there are no cents.")
 RATE_CHANGED, PRICE_CHANGED = N_("New rate. Nothing was paid."), N_("New price. Nothing was paid.")

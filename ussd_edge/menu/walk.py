@@ -76,6 +76,11 @@ class Walk:
         """What was typed after the input that is being read."""
         return [text_of(one) for one in self.inputs[len(self.path) :]]
 
+    @property
+    def filled_in(self) -> tuple[str, ...]:
+        """The accepted inputs without a yes behind the last field, which holds for one payment only."""
+        return self.accepted[:-1] if self.place.is_agreed else self.accepted
+
     def order(self) -> Order | None:
         return self.place.order(Caller(self.phone.number, self.words.currency)) if self.place.is_last else None
 
@@ -135,6 +140,11 @@ class Walk:
 
     def end(self, sentence: str, outcome: str = "ok", **values: object) -> Turn:
         return Turn(self.words.say(sentence, **values), outcome=outcome)
+
+    def done(self, sentence: str, **values: object) -> Turn:
+        """An ending that the next dial tells again, because who misses it would do the same once more."""
+        text = self.words.say(sentence, **values)
+        return Turn(text, outcome="ok", told=text)
 
     def lost(self) -> Turn:
         """For an input that answers a screen of which nothing is known any more."""

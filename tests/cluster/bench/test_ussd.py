@@ -107,6 +107,13 @@ async def test_a_held_payment_is_done_and_told() -> None:
     assert tally.done > tally.others["held_for_review (done)"]
 
 
+async def test_the_same_payment_again_is_agreed_to() -> None:
+    asked = http("CON You sent KES 150.00 to X at 09:00. Send again?\n1 Yes")
+    tally, texts = await load_of(lambda text: asked if text.endswith("*150") else good(text.replace("*150*1", "*150")))
+    assert not tally.others
+    assert {text.partition("*150")[2] for text in texts} == {"", "*1", "*1*2468"}
+
+
 async def test_a_journey_that_was_cut_short_before_is_started_again() -> None:
     def answer(text: str) -> bytes:
         if not text:

@@ -123,7 +123,7 @@ def test_what_waits_is_listed_and_refused_without_a_pin() -> None:
     assert listed.text.startswith(
         "You are asked to pay\n7: 400.00 Mama Mboga\n5: 1,200.00 Kibubu Power\nEnter its number"
     )
-    assert screen(["9", "4", "7"], recorder).text.startswith("Refuse request 7?\n1 Yes\n0 Back")
+    assert screen(["9", "4", "7"], recorder).text.startswith("Refuse request 7?\n7: 400.00 Mama Mboga\n1 Yes\n0 Back")
     assert screen(["9", "4", "7", "0"], recorder) == listed
     assert screen(["9", "4", "7", "2"], recorder).text.startswith(texts.NOT_A_CHOICE)
     assert not any(isinstance(ask, AskRefuse) for ask in recorder.asks)
