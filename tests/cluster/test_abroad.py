@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import time
 from collections.abc import Callable, Iterator
 
 import httpx
@@ -26,7 +25,8 @@ from ussd_edge.menu.fields import NUMBER_ABROAD
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180)]
 NewWire = Callable[..., Wire]
-by_wire = pytest.mark.parametrize("wire", [AfricasTalking, Arkesel, Hubtel], ids=lambda wire: wire.__name__)
+WIRES = (AfricasTalking, Arkesel, Hubtel)
+by_wire = pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.__name__)
 
 
 def put_rate(operator: Caller, rate: str, valid_s: int) -> None:
@@ -91,30 +91,27 @@ async def test_it_arrives_as_promised_once_and_both_phones_read_of_it(
     assert f"You have received USh28,450 from Wangari +{payer} on" in told[payee]
 
 
-@by_wire
 async def test_a_rate_that_ran_out_is_never_paid(
-    wire: NewWire, cluster: Layout, operator: Caller, customer: Customer, ugandan: Callable[..., str],
-    rate: Callable[[str, int], None],
-) -> None:  # fmt: skip
-    payer, payee = customer(), ugandan("Nakato")
-    phone = wire(msisdn=payer, session=secrets.token_hex(8))
+    cluster: Layout, operator: Caller, customer: Customer, ugandan: Callable[..., str], rate: Callable[[str, int], None]
+) -> None:
+    sends = [(wire(msisdn=customer(), session=secrets.token_hex(8)), ugandan("Nakato")) for wire in WIRES]
     async with connected(cluster) as client:
         rate("28.45", 10)
-        assert "rate 28.45" in (await phone.journey(client, "12", f"+{payee}", "1000")).text
-        over_s = time.monotonic() + 10
+        for phone, payee in sends:
+            assert "rate 28.45" in (await phone.journey(client, "12", f"+{payee}", "1000")).text
         rate("29", 300)
-        await asyncio.to_thread(wait_for, lambda: time.monotonic() > over_s)  # the promise's own time
-        anew = await phone.type(client, DEMO_PIN)
-        assert anew.text.startswith(
-            f"{texts.RATE_CHANGED}\nSend KES 1,000.00 to Nakato +{payee}? Gets UGX 29,000, rate 29, "
-        )
-        assert (balance_minor(operator, payer), ugx(operator, payee)) == (1_000_000, 0)
-        read_s = time.monotonic() + 1.1  # a PIN that comes sooner is the gateway's retry: nobody reads so fast
-        await asyncio.to_thread(wait_for, lambda: time.monotonic() > read_s)
-        assert "who gets UGX 29,000." in (await phone.type(client, DEMO_PIN)).text
-        for call in phone.sent:
-            await replay(phone, client, call)
-    assert (balance_minor(operator, payer), ugx(operator, payee)) == (898_700, 29_000)
+        await asyncio.sleep(10)  # the promise's own time
+        for phone, payee in sends:
+            anew = await phone.type(client, DEMO_PIN)
+            assert anew.text.startswith(
+                f"{texts.RATE_CHANGED}\nSend KES 1,000.00 to Nakato +{payee}? Gets UGX 29,000, rate 29, "
+            )
+            assert (balance_minor(operator, phone.msisdn), ugx(operator, payee)) == (1_000_000, 0)
+            await asyncio.sleep(1.1)  # a PIN that comes sooner is the gateway's retry: nobody reads so fast
+            assert "who gets UGX 29,000." in (await phone.type(client, DEMO_PIN)).text
+            for call in phone.sent:
+                await replay(phone, client, call)
+            assert (balance_minor(operator, phone.msisdn), ugx(operator, payee)) == (898_700, 29_000)
 
 
 async def test_a_country_without_a_rate_and_a_number_without_an_account(

@@ -94,11 +94,9 @@ def assert_told_once_and_true(layout: Layout, operator: Caller, phone: Wire, sho
     assert balance_minor(operator, phone.msisdn) == OPENING_MINOR - COST_MINOR
 
 
-@pytest.mark.parametrize("silent", ["every node", ONE_ANSWERS, "both followers"])
-def test_every_gateway_is_answered_and_what_it_was_told_is_true(
-    cluster: Layout, operator: Caller, customer: Customer, silent: str
-) -> None:
-    payee, phones = customer(name=PAYEE), phones_of(customer, WIRES)
+def pay_into_silence(cluster: Layout, operator: Caller, customer: Customer, payee: str, silent: str) -> list[Wire]:
+    print("silent:", silent)
+    phones = phones_of(customer, WIRES)
     asyncio.run(to_the_pin(cluster, phones, payee))
     leader = find_leader(operator, cluster)
     others = [node_id for node_id in NODE_IDS if node_id != leader]
@@ -121,6 +119,15 @@ def test_every_gateway_is_answered_and_what_it_was_told_is_true(
         told = texts_to(cluster, phone.msisdn)
         assert len(told) <= (PAID_NOTHING not in shown.text)
         assert balance_minor(operator, phone.msisdn) == OPENING_MINOR - COST_MINOR * len(told)
+    return phones
+
+
+def test_every_gateway_is_answered_and_what_it_was_told_is_true(
+    cluster: Layout, operator: Caller, customer: Customer
+) -> None:
+    """The three silences share one wait: only after UNSURE_S_MAX does a screen say that a payment was not made."""
+    payee, silences = customer(name=PAYEE), ("every node", ONE_ANSWERS, "both followers")
+    phones = [phone for silent in silences for phone in pay_into_silence(cluster, operator, customer, payee, silent)]
     shown_again = [asyncio.run(heard_in_the_end(cluster, phone)) for phone in phones]
     nothing_else_is_told(cluster, customer, payee)
     for phone, shown in zip(phones, shown_again, strict=True):
