@@ -21,7 +21,7 @@ from tests.ussd_edge.wires import AfricasTalking, Hubtel, Safaricom, Shown, Wire
 from ussd_edge.catalogues import load_words
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import NOT_MADE, Answer
-from ussd_edge.menu.asks import Ask, AskLeft, AskRefusal
+from ussd_edge.menu.asks import Ask, AskFirstQuote, AskLeft
 from ussd_edge.store import EmbeddedStore
 
 OTIENO, ACHIENG, NOBODY = "0712000002", "0712000003", "0712000099"
@@ -79,7 +79,7 @@ def test_a_journey_of_the_release_needs_no_memory(name: str) -> None:
             return super().__call__(ask) if getattr(ask, "keep", True) else Answer("ok")
 
     def ledger(ask: Ask) -> Answer:
-        return Answer(NOT_MADE) if isinstance(ask, AskRefusal | AskLeft) else second(ask)
+        return Answer(NOT_MADE) if isinstance(ask, AskFirstQuote | AskLeft) else second(ask)
 
     inputs, first, second, memory = RELEASED[name].split("*"), SmallLedger(), SmallLedger(), Memory()
     words_of = load_words(KES)
@@ -176,6 +176,16 @@ async def test_a_pin_for_the_balance_does_not_pay_what_another_edge_offered_to_g
     await typed(streets, phone, "", lambda: first)
     assert (await typed(streets, phone, "99*5", lambda: second)).text.startswith(texts.PIN)
     assert await typed(streets, phone, PIN, lambda: first) == LOST
+
+
+async def test_a_pin_that_was_passed_over_at_send_again_is_not_paid_by_the_next_edge(streets: Streets) -> None:
+    store, phone = Lasting(), AfricasTalking(session="b")
+    await typed(streets, AfricasTalking(session="a"), f"1*{OTIENO}*70*{PIN}")
+    streets.pass_s(270)
+    assert "again?" in (await typed(streets, phone, f"1*{OTIENO}*70*{PIN}", lambda: store)).text
+    streets.pass_s(30)  # by now a quote no longer tells of the first
+    assert (await typed(streets, phone, f"0*20*{PIN}")).text.startswith("Sent KES 20.00")
+    assert streets.balance("otieno") == 1_009_000
 
 
 async def test_an_edge_that_missed_the_pin_does_not_say_that_nothing_was_paid(streets: Streets) -> None:

@@ -11,13 +11,13 @@ from ussd_edge.ledger.holder import Holder
 from ussd_edge.menu.answers import NOT_MADE, SESSION_LOST, STOPPABLE, UNKNOWN, WAS_STOPPED, Answer, Waiting
 from ussd_edge.menu.asks import (
     AskAnswer,
+    AskFirstQuote,
     AskLeft,
     AskMade,
     AskOfPayment,
     AskOfStop,
     AskPay,
     AskQuote,
-    AskRefusal,
     AskStop,
     AskStoppable,
 )
@@ -82,8 +82,8 @@ class PaymentAnswers:
             return await self._pay(ask, pin=ask.pin)
         if isinstance(ask, AskAnswer):
             return await self._pay(ask, answer=ask.answer)
-        if isinstance(ask, AskRefusal):
-            return await self._refusal(ask)
+        if isinstance(ask, AskFirstQuote):
+            return await self._first_quote(ask)
         return await self._stop(ask)
 
     def _payment(self, order: Order, payment_id: bytes) -> payments_pb2.Payment:
@@ -117,9 +117,9 @@ class PaymentAnswers:
             )
         return _quoted(quote)
 
-    async def _refusal(self, ask: AskRefusal) -> Answer:
+    async def _first_quote(self, ask: AskFirstQuote) -> Answer:
         found = await self._client.lookup_payment(self._ids.of_quote(ask.order, ask.screen), self._msisdn)
-        return _quoted(found.refused_quote) if found.HasField("refused_quote") else Answer(NOT_MADE)
+        return _quoted(found.first_quote) if found.HasField("first_quote") else Answer(NOT_MADE)
 
     async def _pay(self, ask: AskPay | AskAnswer, *, pin: str = "", answer: str = "") -> Answer:
         order, step, offer = ask.order, ask.step, ask.offer

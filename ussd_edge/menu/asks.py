@@ -20,8 +20,8 @@ class AskQuote:
 
 
 @dataclass(frozen=True, slots=True)
-class AskRefusal:
-    """The quote of that screen, if it was refused; else NOT_MADE."""
+class AskFirstQuote:
+    """The quote of that screen, if it was refused or told of the same payment; else NOT_MADE."""
 
     order: Order
     screen: int
@@ -242,7 +242,7 @@ class AskDigest:
 AskOfList = AskWaiting | AskReturnable | AskStoppable
 AskOfHint = AskProfile | AskHabits | AskIdentity  # the menu does without these where the ledger is slow
 AskOfStop = AskMade | AskLeft | AskStop | AskStoppable | AskStopNumbered
-AskOfPayment = AskQuote | AskRefusal | AskPay | AskAnswer | AskOfStop
+AskOfPayment = AskQuote | AskFirstQuote | AskPay | AskAnswer | AskOfStop
 AskOfRequest = AskWaiting | AskRefuse | AskForPayment
 AskOfAccount = AskBalance | AskReturnable | AskDispute | AskHabits | AskIdentity | AskForgetBiller | AskOfRequest
 AskOfCustomer = AskChangePin | AskBlock | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel

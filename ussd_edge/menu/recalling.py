@@ -7,8 +7,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ussd_edge.menu import fields, quoting
-from ussd_edge.menu.answers import NOT_APPLIED, NOT_MADE, UNKNOWN, Offer
-from ussd_edge.menu.asks import Asking, AskLeft, AskQuote, AskRefusal
+from ussd_edge.menu.answers import NOT_APPLIED, NOT_MADE, UNKNOWN, Answer, Offer
+from ussd_edge.menu.asks import AskFirstQuote, Asking, AskLeft, AskQuote
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.walk import Walk
 
@@ -23,39 +23,39 @@ def is_readable(at: Walk, order: Order, text: str) -> Asking[bool]:
         return not text
     if at.tries_left is not None:
         return True
-    is_pin = fields.PIN.accepts(text, at.words.currency)
+    is_pin, quote = fields.PIN.accepts(text, at.words.currency), Answer(NOT_MADE)
     if at.offer is None:
-        quote = yield AskRefusal(order, at.screen)
+        quote = yield AskFirstQuote(order, at.screen)
         if quote.status in _UNANSWERED:
             return is_pin and at.is_newest  # a corrected amount would be a wrong PIN, and pay nothing
         if quoting.may_go_abroad(at, quote.status):
             return False  # its rate is only in the store
         at.offer = yield from quoting.to_correct(at, order, quote)
     if is_pin and not at.is_newest:
-        return (yield from _earlier_pin(at, order))
+        return (yield from _earlier_pin(at, order, quote))
     if at.offer is None and text in (quoting.INSTEAD, quoting.DISPUTE):
-        at.offer = yield from _anew(at, order)
+        at.offer = yield from _anew(at, order, quote)
     return True
 
 
-def _earlier_pin(at: Walk, order: Order) -> Asking[bool]:
+def _earlier_pin(at: Walk, order: Order, first: Answer) -> Asking[bool]:
     """An edge that has the offer passes over a PIN that comes too early, and one without it pays. Both must go on from
     what the first of them did."""
     if at.offer is not None and (at.offer.refusal or not _defers_pin(at.offer)):
         return True
     tried = yield AskLeft(order, at.step)
     if tried.status == NOT_MADE:
-        at.offer = at.offer or (yield from _anew(at, order))
+        at.offer = at.offer or (yield from _anew(at, order, first))
     elif at.offer is not None:
         at.offer = replace(at.offer, choices={}, pin_page=0)
     return tried.status not in _UNANSWERED
 
 
-def _anew(at: Walk, order: Order) -> Asking[Offer | None]:
-    """Its keys stay with this payment, so today's quote will do."""
+def _anew(at: Walk, order: Order, first: Answer) -> Asking[Offer | None]:
+    """Its keys stay with this payment, so today's quote will do where the first is not kept."""
     if order.to_currency:
         return None
-    quote = yield AskQuote(order)
+    quote = first if first.status == "ok" else (yield AskQuote(order))
     offer = (yield from quoting.to_pay(at, order, quote)) if quote.status == "ok" else None
     return offer if offer is not None and _defers_pin(offer) else None
 

@@ -148,7 +148,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             else:
                 found = self._stored.lookup(payment_id)
             if not found.found:
-                return payments_pb2.LookupPaymentResponse(refused_quote=self._first_quotes.refusal(request.payment_id))
+                return payments_pb2.LookupPaymentResponse(first_quote=self._first_quotes.of(request.payment_id))
             return self._for_phone(found, request.msisdn) if is_edge else found
 
     def _for_phone(self, found: payments_pb2.LookupPaymentResponse, msisdn: str) -> payments_pb2.LookupPaymentResponse:

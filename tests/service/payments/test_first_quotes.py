@@ -17,14 +17,14 @@ def test_the_first_answer_stands_until_its_time_is_over() -> None:
     for quote_id, quote in ((A, OK), (A, REFUSED), (B, REFUSED), (B, OK), (b"", REFUSED)):
         quotes.note(quote_id, quote)
     now_ns = QUOTE_REMEMBERED_S * NS - 1
-    assert [quotes.refusal(one) for one in (A, B, b"")] == [None, REFUSED, None]
+    assert [quotes.of(one) for one in (A, B, b"")] == [None, REFUSED, None]
     now_ns += 1
     quotes.note(A, REFUSED)
-    assert [quotes.refusal(one) for one in (A, B)] == [REFUSED, None]
+    assert [quotes.of(one) for one in (A, B)] == [REFUSED, None]
 
 
 def test_one_too_many_pushes_the_oldest_out() -> None:
     quotes = FirstQuotes(lambda: 0, quotes_max=2)
     for quote_id in (A, B, C):
         quotes.note(quote_id, REFUSED)
-    assert [quotes.refusal(one) for one in (A, B, C)] == [None, REFUSED, REFUSED]
+    assert [quotes.of(one) for one in (A, B, C)] == [None, REFUSED, REFUSED]

@@ -784,7 +784,7 @@ class LookupPaymentResponse(_message.Message):
     OUTCOME_FIELD_NUMBER: _builtins.int
     END_FIELD_NUMBER: _builtins.int
     STOP_LEFT_MS_FIELD_NUMBER: _builtins.int
-    REFUSED_QUOTE_FIELD_NUMBER: _builtins.int
+    FIRST_QUOTE_FIELD_NUMBER: _builtins.int
     found: _builtins.bool
     end: Global___PaymentEnd.ValueType
     """by now"""
@@ -797,8 +797,8 @@ class LookupPaymentResponse(_message.Message):
         """the first one"""
 
     @_builtins.property
-    def refused_quote(self) -> Global___QuotePaymentResponse:
-        """Where none is found: the first quote under this id, if this node refused it within the last five minutes."""
+    def first_quote(self) -> Global___QuotePaymentResponse:
+        """Where none is found: this node's first quote under this id in the last five minutes, if refused or with `earlier`."""
 
     def __init__(
         self,
@@ -808,11 +808,11 @@ class LookupPaymentResponse(_message.Message):
         outcome: Global___Outcome | None = ...,
         end: Global___PaymentEnd.ValueType = ...,
         stop_left_ms: _builtins.int = ...,
-        refused_quote: Global___QuotePaymentResponse | None = ...,
+        first_quote: Global___QuotePaymentResponse | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["outcome", b"outcome", "payment", b"payment", "refused_quote", b"refused_quote"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["first_quote", b"first_quote", "outcome", b"outcome", "payment", b"payment"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "found", b"found", "outcome", b"outcome", "payment", b"payment", "refused_quote", b"refused_quote", "stop_left_ms", b"stop_left_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "first_quote", b"first_quote", "found", b"found", "outcome", b"outcome", "payment", b"payment", "stop_left_ms", b"stop_left_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
