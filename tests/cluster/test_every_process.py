@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 SERVICES = {
     "node": {
         f"kibubu.{name.lower()}.v1.{name}Service"
-        for name in ("Ledger", "Payments", "Admin", "Review", "Config", "Feed", "Bulk")
+        for name in ("Ledger", "Payments", "Admin", "Review", "Config", "Feed", "Bulk", "Customers")
     }
     | {"kibubu.payments.v1.PayRequestsService"},
     "fraud": {"kibubu.fraud.v1.FraudService"},
