@@ -27,7 +27,7 @@ from node.storage.disk.damage import DAMAGE, DamagedFolderError, damage_of, mark
 from node.storage.disk.files import sync_path
 from node.storage.disk.kept_away import why_kept_away
 from node.storage.journal.raft_log import RaftLog
-from node.storage.manifest import DATA, has_all_pages
+from node.storage.manifest import DATA, crashes_its_reader, has_all_pages
 from node.storage.snapshot_files import Mark, SnapshotError, SnapshotFiles, install_if_marked
 
 NEW_CLUSTER, RESTORING = "new-cluster", "restoring"
@@ -77,6 +77,8 @@ def _open(folder: Path, config: StoreConfig, *, alone: bool) -> DataFolder:
     with ExitStack() as undo:
         undo.callback(log.close)
         installed = install_if_marked(folder / "snapshots", folder / "ledger", log, adopt)
+        if crashes_its_reader(folder / "ledger" / DATA):
+            raise DamagedDataError("the ledger's file is cut short")
         store = LedgerStore(folder / "ledger", config)
         undo.callback(store.close)
         for marker in markers:

@@ -4,6 +4,7 @@ process on missing pages. Backups of release 0.1.0 have none."""
 from __future__ import annotations
 
 import json
+import signal
 import subprocess
 import sys
 from contextlib import closing
@@ -22,6 +23,7 @@ PARTIAL = ".partial"  # behind the name of a backup that is being taken
 FORMAT = 1
 _HASHED_AT_ONCE = 4 << 20
 _HEADER_BYTES = 8_192  # LMDB's two first pages, which say how many there are
+_LEDGER_READ_S_MAX = 15
 _READ_THROUGH = "import sys, pathlib, node.storage.books.ledger_db as db; db.read_copy(pathlib.Path(sys.argv[1]))"
 
 
@@ -96,13 +98,25 @@ def _read_manifest(path: Path) -> Manifest | None:
 
 
 def has_all_pages(data: Path) -> bool:
-    """Judged by LMDB's header. The last pages may be free and never written, so a shorter file is read through in a
-    separate process."""
-    if data.stat().st_size < _HEADER_BYTES:
+    return data.stat().st_size >= _HEADER_BYTES and _reading_status(data) == 0
+
+
+def crashes_its_reader(data: Path) -> bool:
+    """Of a ledger, which may be too large to read at a start: only a missing page that is met soon counts."""
+    if not data.exists() or data.stat().st_size < _HEADER_BYTES:
         return False
+    try:
+        return _reading_status(data, _LEDGER_READ_S_MAX) == -signal.SIGBUS
+    except subprocess.TimeoutExpired:
+        return False
+
+
+def _reading_status(data: Path, timeout_s: float | None = None) -> int:
+    """0 for a file as long as LMDB's header says. The last pages may be free and never written, so a shorter one is
+    read through in a separate process, whose exit status this is."""
     with closing(lmdb.open(str(data.parent), readonly=True, lock=False)) as env:
         size = int(env.info()["last_pgno"] + 1) * int(env.stat()["psize"])
     if data.stat().st_size >= size:
-        return True
-    reading = subprocess.run([sys.executable, "-c", _READ_THROUGH, data.parent], capture_output=True, check=False)
-    return reading.returncode == 0
+        return 0
+    command = [sys.executable, "-c", _READ_THROUGH, str(data.parent)]
+    return subprocess.run(command, capture_output=True, check=False, timeout=timeout_s).returncode

@@ -245,3 +245,11 @@ def test_setting_aside_that_broke_off_is_completed(tmp_path: Path, moved: int) -
     set_aside(folder)
     assert sorted(path.name for path in (folder / SET_ASIDE).iterdir()) == ["ledger", "raft", "snapshots"]
     assert sorted(path.name for path in folder.iterdir()) == [SET_ASIDE]
+
+
+def test_a_ledger_that_is_cut_short_is_damage_and_no_crash(node: OneNode, tmp_path: Path) -> None:
+    cut = tmp_path / "copy" / "ledger" / "data.mdb"
+    cut.parent.mkdir(parents=True)
+    cut.write_bytes((tmp_path / "data" / "ledger" / "data.mdb").read_bytes()[:8_192])
+    with pytest.raises(DamagedFolderError, match="cut short"):
+        open_data_folder(tmp_path / "copy", CONFIG, alone=True)
