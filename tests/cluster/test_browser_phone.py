@@ -17,7 +17,10 @@ from cluster.layout import Layout
 from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
 from cluster.setup.demo import DEMO_PIN
 from tests.cluster.phone import Customer, balance_minor
+from tests.ussd_edge.phone import KES
+from ussd_edge.catalogues import load_words
 from ussd_edge.gateways import GATEWAYS
+from ussd_edge.menu.texts import LANGUAGES
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 WAIT_S = 60
@@ -193,3 +196,12 @@ def test_an_agent_a_shop_and_a_phone_without_an_account(phone: Phone, browser: C
     phone.send("16")
     ActionChains(browser).send_keys("Zawadi Mwangi").perform()
     assert phone.send("").startswith("Kitambulisho gani?")
+
+
+def test_it_shows_every_language(phone: Phone, customer: Customer) -> None:
+    phone.use(customer(), "arkesel")
+    phone.dial("*384*100#")
+    words_of = load_words(KES)
+    for key, language in enumerate(LANGUAGES, 1):
+        phone.send("6")
+        assert f"\n4 {words_of[language]('Buy airtime')}\n" in phone.send(str(key))

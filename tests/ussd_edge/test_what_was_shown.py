@@ -107,6 +107,21 @@ async def test_a_whole_path_in_one_request_pays_the_same_again_without_the_yes(s
     assert streets.balance("otieno") == 1_020_000
 
 
+async def test_a_number_that_is_not_listed_brings_the_list_again(streets: Streets) -> None:
+    async with streets.edge() as edge:
+        await AfricasTalking(session="a").journey(edge, "1", OTIENO, "100", PIN)
+        phone = AfricasTalking()
+        (number,) = re.findall(r"([0-9]{3}): 100.00 Otieno", (await phone.journey(edge, "9", "2", "246")).text)
+        assert (await phone.type(edge, number)).text.startswith("Ask Otieno")
+
+
+async def test_a_slip_before_the_pin_makes_no_second_request_to_pay(streets: Streets) -> None:
+    async with streets.edge() as edge:
+        for typed in (PIN, f"246*{PIN}"):
+            await AfricasTalking("254711000009").dial(edge, f"11*3*{OTIENO}*100*{typed}")
+    assert len((await streets.town.client.waiting("254712000002", "KES")).requests) == 1
+
+
 async def test_a_yes_does_not_hold_for_the_corrected_amount(streets: Streets) -> None:
     async with streets.edge() as edge:
         for amount in ("100", "6000"):

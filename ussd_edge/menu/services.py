@@ -20,7 +20,7 @@ from ussd_edge.menu.asks import (
     AskStopNumbered,
 )
 from ussd_edge.menu.fields import payee_of
-from ussd_edge.menu.marks import Mark, Turn
+from ussd_edge.menu.marks import Mark, Turn, WrongPin
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.texts import LANGUAGES, N_
@@ -100,7 +100,9 @@ def _lock(at: Walk, pin: str) -> Asking[Mark]:
 
 def _ask_for_payment(at: Walk, pin: str) -> Asking[Mark]:
     (number, amount), currency = at.place.given, at.words.currency
-    ask = AskForPayment(pin, payee_of(number, currency), typed_minor(amount, currency), at.step)
+    # Only a wrong PIN makes it another request: who goes on after an unknown outcome may slip before the right one.
+    step = at.screen + sum(isinstance(one, WrongPin) for one in at.path[at.screen :])
+    ask = AskForPayment(pin, payee_of(number, currency), typed_minor(amount, currency), step)
     return _done(at, ask, N_("The customer was asked to pay."))
 
 

@@ -37,6 +37,8 @@ from ussd_edge.menu.paging import NEXT, Screen, View
 from ussd_edge.menu.texts import LANGUAGES, N_
 from ussd_edge.menu.walk import BACK, GO_ON, HOME, Phone, Walk, last_view
 
+_NOT_LISTED = ((fields.REQUEST, "request_not_found"), (fields.RETURN, "original_not_found"))
+
 
 def dialled_inputs(tail: Sequence[str], currency: Currency, numbering: str = "classic") -> tuple[str, ...] | None:
     """What was dialled behind the code, up to the first thing that is refused, wants a yes, or is a key of a list that
@@ -218,8 +220,8 @@ def _view(at: Walk) -> Asking[View]:
 
 def _payment_view(at: Walk, order: Order) -> Asking[View]:
     view = yield from paying.view(at, order)
-    if view.outcome != "request_not_found" or view.ends or not order.request:
+    if view.ends or (at.place.asked[0], view.outcome) not in _NOT_LISTED:
         return view
-    # Nobody knows the right number without the list.
-    listed = yield from listings.view(replace(at, place=place_of(at.filled_in[:-1]), notice=view.lines[0]))
-    return replace(listed, outcome=view.outcome)
+    # Nobody knows the right number without the list. A correction takes the ledger's numbers, and no keys.
+    before = replace(at, place=place_of(at.filled_in[:-1]), notice=view.lines[0], is_list_lost=not order.request)
+    return replace((yield from listings.view(before)), outcome=view.outcome)

@@ -20,6 +20,7 @@ class Errand:
     payee: str | None = None  # the number that is looked for above the PIN; "" = it has none, None = nothing is paid
     listed: str = ""  # the line of a list to choose
     habit: tuple[str, ...] = ()  # what a thumb types before the PIN, without looking
+    errs: bool = False  # that has a wrong amount, which is typed at the first dial only
     needs: str = "customer"  # one of circumstances.py
     stops: bool = False
     sets_pin: bool = False
@@ -58,15 +59,15 @@ _MISTAKE = ("My account", "Sent by mistake?")
 ERRANDS = {
     "send": replace(_SEND, mpesa_inputs=5),
     "send to the last payee": replace(_SEND, listed=OTIENO, habit=("1", "1", AMOUNT), needs="has_sent"),
-    "send too much first": replace(_SEND, habit=("1", OTIENO, "999999")),
-    "send more than there is first": replace(_SEND, habit=("1", OTIENO, "9999")),
+    "send too much first": replace(_SEND, habit=("1", OTIENO, "999999"), errs=True),
+    "send more than there is first": replace(_SEND, habit=("1", OTIENO, "9999"), errs=True),
     "send with a temporary PIN": replace(_SEND, habit=(), needs="temporary_pin"),
     "send and be asked": replace(_SEND, needs="suspected"),
     "send and be checked": replace(
         _SEND, done=("Your payment is being checked; the money is reserved. We will tell you.",), needs="held"
     ),
     "send and stop": replace(_SEND, habit=(), stops=True),
-    "pay again": Errand(("Pay again",), _SENT, {}, OTIENO, AMOUNT_SHOWN, ("13", "1"), "has_sent"),
+    "pay again": Errand(("Pay again",), _SENT, {}, OTIENO, AMOUNT_SHOWN, ("13", "1"), needs="has_sent"),
     "till": Errand(("Pay till",), _PAID, {"Enter till number": TILL}, TILL, habit=("2", TILL, AMOUNT), mpesa_inputs=6),
     "bill": replace(_BILL, habit=("3", PAYBILL, "ACC9", AMOUNT), mpesa_inputs=7),
     "bill as a till": replace(_BILL, habit=("2", PAYBILL, AMOUNT)),
@@ -139,7 +140,10 @@ ERRANDS = {
         ),
         {"Enter YOUR lost number, to lock its account": "{other}"}, needs="has_lost_phone",
     ),
-    "change PIN": Errand(("My account", "Change PIN"), _CHANGED, sets_pin=True, mpesa_inputs=5),
+    "change PIN": Errand(  # who is told that the new PIN is the old one has changed it before
+        ("My account", "Change PIN"), (*_CHANGED, "The new PIN must differ from the old one."), sets_pin=True,
+        mpesa_inputs=5,
+    ),
     "PIN forgotten": Errand(("My account", "PIN forgotten"), _CHANGED, _ID, needs="has_waited", sets_pin=True),
     "register": Errand(
         ("Agent", "Register a customer", "National ID"),

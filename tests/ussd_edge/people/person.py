@@ -75,7 +75,7 @@ class Person:
 
     async def _dial(self) -> Shown:
         await self._hesitate()
-        habit = self._errand.habit
+        habit = () if self._errand.errs and self._line.requests else self._errand.habit
         if not habit or self._is_warned or self._was_away or not self._does(self._temper.hurries):
             return await self._line.dial()
         self._has_hurried = True
