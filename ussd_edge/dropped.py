@@ -40,12 +40,12 @@ class DroppedSessions:
         if kept is None or kept.origin == origin:
             return None
         return Dropped(
-            kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.told), kept.told, kept.at_ms
+            kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.recap), kept.recap, kept.at_ms
         )
 
     def _kept(self, origin: Origin, screen: Screen) -> Kept | None:
-        if screen.told:  # an edge of an earlier release knows no `told`, and goes by the path
-            return Kept(origin, screen.path[:-1] if screen.ends else (), self._clock_ms(), told=screen.told)
+        if screen.recap:  # an edge of an earlier release knows no `recap`, and goes by the path
+            return Kept(origin, screen.path[:-1] if screen.ends else (), self._clock_ms(), recap=screen.recap)
         if screen.depth:
             return Kept(origin, screen.path, self._clock_ms())
         if screen.outcome == UNKNOWN and not stoppable_s(screen.path[:-1]):

@@ -53,14 +53,14 @@ class Origin:
 @dataclass(frozen=True, slots=True)
 class Dropped:
     """An unfinished session that the phone may resume. `tried_ms`: the time of a PIN whose outcome stayed unknown, 0 =
-    there was none. `looks`: the phone is offered to look the payment up again, not to resume. `told`: what the
+    there was none. `looks`: the phone is offered to look the payment up again, not to resume. `recap`: what the
     first screen says of it."""
 
     origin: Origin
     inputs: tuple[Input, ...]
     tried_ms: int = 0
     looks: bool = False
-    told: str = ""
+    recap: str = ""
     at_ms: int = 0  # of its last step; known only at the next dial
 
 
@@ -72,7 +72,7 @@ class Kept:
     offered: Dropped | None = None
     ended: bool = False
     tried: bool = False  # the session dropped at a PIN whose outcome is unknown
-    told: str = ""  # how its payment ended
+    recap: str = ""  # how its payment ended
     is_repeated: bool = False  # its screen was shown again, and an input left out
 
 
@@ -148,14 +148,14 @@ def _plain(kept: Kept) -> dict[str, Any]:
         plain["u"] = 1
     if kept.is_repeated:
         plain["r"] = 1
-    if kept.told:
-        plain["w"] = kept.told
+    if kept.recap:
+        plain["w"] = kept.recap
     if kept.offered is not None:
         dropped, origin = kept.offered, kept.offered.origin
         plain["d"] = [origin.gateway, origin.session_id, list(map(_encoded, dropped.inputs))]
         plain["d"] += [origin.begun_ms, dropped.tried_ms, dropped.looks]
-        if dropped.told:
-            plain["dw"] = dropped.told
+        if dropped.recap:
+            plain["dw"] = dropped.recap
     return plain
 
 
@@ -176,9 +176,9 @@ def _kept(plain: dict[str, Any]) -> Kept:
     )
 
 
-def _dropped(told: str, gateway: str, session_id: str, inputs: list[str], *newer: Any) -> Dropped:
+def _dropped(recap: str, gateway: str, session_id: str, inputs: list[str], *newer: Any) -> Dropped:
     begun_ms, tried_ms, looks = newer or (0, 0, False)
-    return Dropped(Origin(gateway, session_id, begun_ms), _path(inputs), tried_ms, looks, told)
+    return Dropped(Origin(gateway, session_id, begun_ms), _path(inputs), tried_ms, looks, recap)
 
 
 def _path(stored: list[str]) -> tuple[Input, ...]:

@@ -122,7 +122,7 @@ class Steps:
         screen = await self._screen(place, call)
         if place.is_unknown:
             place = self._begun_now(place) if _begins(screen) else replace(place, is_unknown=False)
-        if screen.ends or screen.told or screen.outcome == MAY_BE_STOPPED:
+        if screen.ends or screen.recap or screen.outcome == MAY_BE_STOPPED:
             fallback.screen = screen
         elif screen.language not in ("", language):
             await self._languages.choose(step.msisdn, screen.language)
@@ -211,20 +211,20 @@ class Steps:
         return replace(place, offered=dropped, is_unknown=False)
 
     async def _looked_up(self, dropped: Dropped, call: _Call) -> Dropped:
-        if dropped.told and not resuming.offers_key(dropped.told):
+        if dropped.recap and not resuming.offers_key(dropped.recap):
             return dropped
         tried_s = (self._clock_ms() - dropped.tried_ms) / 1_000 if dropped.tried_ms else None
         asking = resuming.look_up(dropped.inputs, tried_s, call.phone, only_looks=dropped.looks)
         left = await self._run(asking, dropped.origin, call)
-        return Dropped(dropped.origin, left.inputs, dropped.tried_ms if left.looks else 0, left.looks, left.told)
+        return Dropped(dropped.origin, left.inputs, dropped.tried_ms if left.looks else 0, left.looks, left.recap)
 
     async def _sent_lately(self, place: Place, call: _Call) -> Dropped | None:
         with contextlib.suppress(StoreDownError):
             if lost_ms := await self._lately.lost_ms():
                 soon = replace(call, until_s=min(call.until_s, asyncio.get_running_loop().time() + LATELY_DEADLINE_S))
                 asking = resuming.lately(lost_ms, self._words_of[call.phone.language])
-                if told := await self._run(asking, place.origin, soon):
-                    return Dropped(place.origin, (), looks=True, told=told)
+                if recap := await self._run(asking, place.origin, soon):
+                    return Dropped(place.origin, (), looks=True, recap=recap)
         return None
 
     async def _screen(self, place: Place, call: _Call) -> Screen:
@@ -233,7 +233,7 @@ class Steps:
             return await self._run(converse(place.inputs, call.phone, is_resumed=place.is_resumed), place.origin, call)
         if GO_ON in map(text_of, place.inputs):
             dropped = await self._looked_up(dropped, call)
-        return await self._run(resuming.first_screen(dropped.told, place.inputs, call.phone), place.origin, call)
+        return await self._run(resuming.first_screen(dropped.recap, place.inputs, call.phone), place.origin, call)
 
     async def _run(self, asking: Asking[Result], origin: Origin, call: _Call) -> Result:
         promises = Promises(self._store, self._sealer, origin, call.phone.number, self._clock_ms)

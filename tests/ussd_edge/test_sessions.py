@@ -31,7 +31,7 @@ def test_a_text_never_comes_back_as_a_mark(typed: str) -> None:
 
 def test_a_turn_comes_back_and_is_too_long_for_an_edge_that_would_misread_what_follows_it() -> None:
     path = (Turn(), Turn("Text", ("9", "5"), "permit", "digest"))
-    kept = Kept(ORIGIN, path, 5, Dropped(ORIGIN, path, told="Not paid yet."), told="Sent.")
+    kept = Kept(ORIGIN, path, 5, Dropped(ORIGIN, path, recap="Not paid yet."), recap="Sent.")
     assert SEALER.open(SEALER.seal(kept), now_ms=5, age_ms_max=0) == kept
     written = SEALER.open_plain(SEALER.seal(kept), now_ms=5, age_ms_max=0)
     assert written is not None

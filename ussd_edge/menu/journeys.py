@@ -175,13 +175,13 @@ class Place:
         return key if key in _KEYS[: len(self.node.items)] else None
 
     @property
-    def asked(self) -> tuple[Field, ...]:
+    def form(self) -> tuple[Field, ...]:
         return self.node.fields if isinstance(self.node, Journey) else ()
 
     @property
     def is_agreed(self) -> bool:
         """A question between the last field and the PIN was answered with yes."""
-        return len(self.given) > len(self.asked)
+        return len(self.given) > len(self.form)
 
     def order(self, who: Caller) -> Order | None:
         """None = nothing to pay, or not all of it is known yet."""

@@ -64,7 +64,7 @@ def _last_payment(at: Walk, answer: Answer) -> Choices:
 def _returnable(at: Walk, answer: Answer) -> Choices:
     for one in answer.waiting:
         amount, name = at.words.currency.plain(one.amount_minor), _name(at, one.name, one.other_number)
-        line = f"{amount} {name} {at.words.day(one.time_ns)}"
+        line = f"{amount} {name} {at.words.day(one.time_ns)}" if one.time_ns else f"{amount} {name}"
         if one.is_requested:
             line = at.words.say(N_("{name} asks {amount} back"), name=name, amount=amount)
         yield line, (*at.accepted, one.receipt or str(one.number))

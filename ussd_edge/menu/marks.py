@@ -43,7 +43,7 @@ class Turn:
     permit: str = ""  # a new PIN is chosen first; the ledger takes it with this
     digest: str = ""  # a keyed hash of the PIN just typed, by which it is known when it is typed again
     outcome: str = ""
-    told: str = ""  # whether money moved, for the next dial: the last screen may never arrive
+    recap: str = ""  # whether money moved, for the next dial: the last screen may never arrive
 
 
 Mark = WrongPin | StaleQuote | Challenged | Stoppable | Turn

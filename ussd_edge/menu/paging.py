@@ -36,7 +36,7 @@ class Screen:
     path: tuple[Input, ...] = field(default=(), compare=False)  # the inputs that led here, without PINs
     language: str = ""
     depth: int = 0  # how many of them would be lost if the session dropped
-    told: str = ""  # whether money moved, for the next dial
+    recap: str = ""  # whether money moved, for the next dial
 
     @property
     def fitted(self) -> str:

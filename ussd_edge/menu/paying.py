@@ -83,10 +83,10 @@ def stopped(at: Walk, answer: Answer) -> Turn:
         return at.end(texts.STOP_UNKNOWN, answer.status)
     if answer.status != "ok":
         text = refused(words, answer)
-        return Turn(text, outcome=answer.status, told=text if answer.status == "too_late_to_stop" else "")
-    told = payment_texts.stopped(words, answer)
+        return Turn(text, outcome=answer.status, recap=text if answer.status == "too_late_to_stop" else "")
+    recap = payment_texts.stopped(words, answer)
     balance = words.say(texts.BALANCE_AFTER, balance=words.currency.plain(answer.balance_minor))
-    return Turn(f"{told} {balance} {answer.receipt}", outcome="stopped", told=told)
+    return Turn(f"{recap} {balance} {answer.receipt}", outcome="stopped", recap=recap)
 
 
 def _choose(at: Walk, order: Order, accepted: tuple[str, ...]) -> None:
@@ -98,13 +98,13 @@ def _choose(at: Walk, order: Order, accepted: tuple[str, ...]) -> None:
 
 def _correct(at: Walk, index: int, text: str) -> None:
     """The other fields stay as they were typed."""
-    asked, place = at.place.asked[index], len(at.accepted) - len(at.place.given) + index
-    if asked is fields.AMOUNT and fields.PIN.accepts(text, at.words.currency) and int(text) % _ROUND_UNITS:
+    expected, place = at.place.form[index], len(at.accepted) - len(at.place.given) + index
+    if expected is fields.AMOUNT and fields.PIN.accepts(text, at.words.currency) and int(text) % _ROUND_UNITS:
         at.reject(texts.MAY_BE_THE_PIN)
-    elif asked.accepts(text, at.words.currency):
+    elif expected.accepts(text, at.words.currency):
         at.go((*at.accepted[:place], text, *at.filled_in[place + 1 :]))
     else:
-        at.reject(asked.complaint)
+        at.reject(expected.complaint)
 
 
 def _take_after_pin(at: Walk, order: Order, text: str) -> Asking[None]:
@@ -139,7 +139,7 @@ def _pay(at: Walk, order: Order, pin: str) -> Asking[Mark]:
 
 
 def _is_of_last_field(at: Walk, status: str) -> bool:
-    return status == "voucher_secret_wrong" or (status in quoting.OF_AMOUNT and at.place.asked[-1] is fields.AMOUNT)
+    return status == "voucher_secret_wrong" or (status in quoting.OF_AMOUNT and at.place.form[-1] is fields.AMOUNT)
 
 
 def _answer(at: Walk, order: Order, text: str) -> Asking[Mark]:
@@ -175,4 +175,4 @@ def _ending(at: Walk, order: Order, answer: Answer) -> Turn:
         text = payment_texts.asked_back(words, order, answer)
     else:
         text = not_paid(words, answer, order)
-    return Turn(text, outcome=status, told=payment_texts.told_later(words, order, answer))
+    return Turn(text, outcome=status, recap=payment_texts.recap_of(words, order, answer))

@@ -101,7 +101,7 @@ def asked_back(words: Words, order: Order, answer: Answer) -> str:
     return about(words, _ASKED_BACK, order, answer, name=answer.asked_name, day=words.day(answer.until_ns))
 
 
-def told_later(words: Words, order: Order, answer: Answer) -> str:
+def recap_of(words: Words, order: Order, answer: Answer) -> str:
     """An outcome that the phone may have missed. Whoever dials next has typed no PIN: no balance, no secret."""
     if answer.status == "voucher_waits":
         return about(words, _VOUCHER_MADE, order, answer)

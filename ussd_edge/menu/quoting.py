@@ -84,7 +84,7 @@ def _correcting(at: Walk, offer: Offer) -> View:
         return at.view(offer.text, at.words(N_("Or enter another number")), outcome=offer.refusal)
     is_rejected = at.screen < len(at.path) and at.notice
     above = f"{offer.text}\n{at.notice}" if is_rejected else offer.text  # a hasty thumb has not read the reason yet
-    return at.asking(at.place.asked[offer.field_index], above, offer.refusal)
+    return at.asking(at.place.form[offer.field_index], above, offer.refusal)
 
 
 def to_pay(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
@@ -99,22 +99,22 @@ def to_pay(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
         return offer
     for one in (yield AskReturnable()).waiting:
         if one.is_requested and one.until_ns and order.original in (one.receipt, str(one.number)):
-            said = payment_texts.about(words, _ASKED_BACK, order, quote, day=words.day(one.until_ns))
+            claim = payment_texts.about(words, _ASKED_BACK, order, quote, day=words.day(one.until_ns))
             give, keep = words(N_("Give it back")), words(N_("No, it is mine"))
-            text = f"{said}\n{INSTEAD} {give}\n{DISPUTE} {keep}"
+            text = f"{claim}\n{INSTEAD} {give}\n{DISPUTE} {keep}"
             return replace(offer, text=text, choices={INSTEAD: (*at.accepted, INSTEAD)}, disputable=one.receipt)
     return offer
 
 
 def to_correct(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
     """None = nothing that can be typed would help."""
-    status, asked = quote.status, at.place.asked
+    status, form = quote.status, at.place.form
     if status not in OF_AMOUNT and status not in _OF_FIRST_FIELD:
         return None
     offer = Offer(refused(at.words, quote, order), refusal=status)
-    if status in OF_AMOUNT and fields.AMOUNT in asked:
-        return replace(offer, field_index=asked.index(fields.AMOUNT))
-    if status not in _OF_FIRST_FIELD or asked[0] is fields.AMOUNT:
+    if status in OF_AMOUNT and fields.AMOUNT in form:
+        return replace(offer, field_index=form.index(fields.AMOUNT))
+    if status not in _OF_FIRST_FIELD or form[0] is fields.AMOUNT:
         return None
     if may_go_abroad(at, status):
         return Offer(goes_on=(*path_to(journeys.SEND_ABROAD), *at.place.given))
@@ -153,7 +153,7 @@ def _or_other_kind(at: Walk, offer: Offer, order: Order) -> Asking[Offer]:
 
 def _or_instead(at: Walk, offer: Offer, journey: Journey, payee: str, line: str = "") -> Offer:
     """The offer with a key into another journey, which takes along what was typed as far as it fits."""
-    given = at.place.given[: len(at.place.asked)]
+    given = at.place.given[: len(at.place.form)]
     amount = () if journey is journeys.PAY_BILL else given[-1:]
     rest = given[1:] if journey is at.place.node else amount
     text = f"{offer.text}\n{INSTEAD} {line or at.words(journey.item)}"

@@ -64,9 +64,9 @@ def register(at: Walk, typed: str) -> Asking[Mark]:
 
 def _back_to_field(at: Walk, answer: Answer) -> Turn | None:
     wrong = _FIELD_OF.get(answer.status)
-    if wrong not in at.place.asked:
+    if wrong not in at.place.form:
         return None
-    kept = len(at.accepted) - len(at.place.given) + at.place.asked.index(wrong)
+    kept = len(at.accepted) - len(at.place.given) + at.place.form.index(wrong)
     return Turn(refused(at.words, answer), at.accepted[:kept])
 
 

@@ -32,11 +32,11 @@ _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the next input goes on beh
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """A dropped session as the ledger knows it. `told` stands above the menu; `looks`: GO_ON looks the payment up again
-    instead of going on behind `inputs`."""
+    """A dropped session as the ledger knows it. `recap` stands above the menu; `looks`: GO_ON looks the payment up
+    again instead of going on behind `inputs`."""
 
     inputs: tuple[Input, ...]
-    told: str
+    recap: str
     looks: bool = False
 
 
@@ -47,35 +47,35 @@ def look_up(
     has been offered for looking again, and keeps that meaning."""
     at, words = (yield from fold(inputs, phone)), phone.words_of[phone.language]
     if at.ending is not None:
-        return Left(inputs, at.ending.told or words(texts.LOST), looks=True)
+        return Left(inputs, at.ending.recap or words(texts.LOST), looks=True)
     order = yield from quoting.shown_order(at)
     if order is None or at.permit:
-        told = yield from _unfinished(at, words, was_tried=tried_s is not None)
-        return Left(inputs, _with_key(words, told, _GO_ON))
+        recap = yield from _unfinished(at, words, was_tried=tried_s is not None)
+        return Left(inputs, _with_key(words, recap, _GO_ON))
     answer = yield AskLeft(order, at.paid_step if at.is_stoppable or at.question is not None else len(inputs))
     may_still_come = answer.status in (NOT_MADE, CHALLENGED) and tried_s is not None and tried_s < UNSURE_S_MAX
     if answer.status in (UNKNOWN, NOT_APPLIED) or (may_still_come and (answer.status == NOT_MADE or at.question)):
-        told = _about(words, STILL_NOT_KNOWN, texts.NOT_KNOWN, order, (yield from _quote(order)))
-        return Left(inputs, _with_key(words, told, _LOOK_AGAIN), looks=True)
+        recap = _about(words, STILL_NOT_KNOWN, texts.NOT_KNOWN, order, (yield from _quote(order)))
+        return Left(inputs, _with_key(words, recap, _LOOK_AGAIN), looks=True)
     if answer.status in _MARKS:
         inputs = (*inputs, _MARKS[answer.status](answer))
     elif answer.status != NOT_MADE:
-        return Left(inputs, payment_texts.told_later(words, order, answer), looks=True)
+        return Left(inputs, payment_texts.recap_of(words, order, answer), looks=True)
     if answer.status == STOPPABLE:
-        told, key = payment_texts.waits(words, order, answer), paying.STOP
+        recap, key = payment_texts.waits(words, order, answer), paying.STOP
     else:
         sentence = payment_texts.NOT_PAID_TO if only_looks else payment_texts.NOT_PAID_YET
-        told, key = (yield from _unpaid(words, sentence, order)), _GO_ON
-    return Left(inputs, told if only_looks else _with_key(words, told, key), only_looks)
+        recap, key = (yield from _unpaid(words, sentence, order)), _GO_ON
+    return Left(inputs, recap if only_looks else _with_key(words, recap, key), only_looks)
 
 
-def first_screen(told: str, inputs: Sequence[Input], phone: Phone) -> Asking[Screen]:
+def first_screen(recap: str, inputs: Sequence[Input], phone: Phone) -> Asking[Screen]:
     """`inputs` have only turned its pages or looked again."""
     if len(inputs) > INPUTS_MAX:
         return (yield from converse(inputs, phone))
     page = len(list(takewhile(lambda one: text_of(one) == NEXT, reversed(inputs))))
-    at = Walk(phone, phone.language, path=list(inputs), page=page, notice=told)
-    outcome = "resume_offered" if offers_key(told) else "continue"
+    at = Walk(phone, phone.language, path=list(inputs), page=page, notice=recap)
+    outcome = "resume_offered" if offers_key(recap) else "continue"
     return screen_of(at, replace((yield from menus.home(at)), outcome=outcome))
 
 
@@ -85,27 +85,27 @@ def lately(lost_ms: int, words: Words) -> Asking[str]:
     for one in (yield AskReturnable()).waiting:
         if from_ns < one.time_ns < until_ns and not one.is_requested:
             order = Order(Kind.SEND_MONEY, one.other_number, one.amount_minor)
-            return payment_texts.told_later(words, order, Answer("ok", one.name, time_ns=one.time_ns))
+            return payment_texts.recap_of(words, order, Answer("ok", one.name, time_ns=one.time_ns))
     return ""
 
 
-def offers_key(told: str) -> bool:
+def offers_key(recap: str) -> bool:
     """Without one, what is told is final."""
-    return f"\n{GO_ON} " in told
+    return f"\n{GO_ON} " in recap
 
 
-def _with_key(words: Words, told: str, key: str) -> str:
-    return f"{told}\n{GO_ON} {words(key)}"
+def _with_key(words: Words, recap: str, key: str) -> str:
+    return f"{recap}\n{GO_ON} {words(key)}"
 
 
 def _unfinished(at: Walk, words: Words, *, was_tried: bool) -> Asking[str]:
     node = at.place.node
     item = (journeys.AIRTIME if node in journeys.AIRTIME.items else node).item or journeys.OPEN_ACCOUNT.item
     sentence = N_("Not sure yet: {what}.") if was_tried else N_("Not finished: {what}.")
-    told = words.say(sentence, what=words(item).rstrip("?"))
+    recap = words.say(sentence, what=words(item).rstrip("?"))
     if not (isinstance(node, journeys.Journey) and node.order):
-        return told
-    return (yield from _with_last_payment(words, f"{told} {words(texts.NOT_PAID)}"))
+        return recap
+    return (yield from _with_last_payment(words, f"{recap} {words(texts.NOT_PAID)}"))
 
 
 def _unpaid(words: Words, sentence: str, order: Order) -> Asking[str]:
@@ -115,11 +115,11 @@ def _unpaid(words: Words, sentence: str, order: Order) -> Asking[str]:
     return (yield from _with_last_payment(words, _about(words, sentence, texts.NOT_PAID, order, quote)))
 
 
-def _with_last_payment(words: Words, told: str) -> Asking[str]:
+def _with_last_payment(words: Words, recap: str) -> Asking[str]:
     """The dropped session may have been a second try at a payment whose receipt never arrived. "Not paid" alone would
     be read as being about that one."""
     paid_ns = (yield AskProfile()).profile.paid_lately_ns
-    return f"{told} {words.say(_LAST_PAID, time=words.time(paid_ns))}" if paid_ns else told
+    return f"{recap} {words.say(_LAST_PAID, time=words.time(paid_ns))}" if paid_ns else recap
 
 
 def _quote(order: Order) -> Asking[Answer]:

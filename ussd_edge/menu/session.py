@@ -92,13 +92,13 @@ def screen_of(at: Walk, view: View) -> Screen:
         path=tuple(at.path),
         language=at.language,
         depth=0 if view.ends else _depth(at),
-        told=_told(at),
+        recap=_recap(at),
     )
 
 
-def _told(at: Walk) -> str:
+def _recap(at: Walk) -> str:
     if at.ending is not None:
-        return at.ending.told
+        return at.ending.recap
     return at.words(texts.NOT_PAID) if at.permit and at.order() else ""
 
 
@@ -140,7 +140,7 @@ def _back(at: Walk) -> None:
     if at.permit:
         at.go(at.accepted)
     elif at.question is not None:
-        at.follow(replace(at.end(texts.NOT_PAID, "not_paid"), told=at.words(texts.NOT_PAID)))
+        at.follow(replace(at.end(texts.NOT_PAID, "not_paid"), recap=at.words(texts.NOT_PAID)))
     elif at.is_stoppable or not at.accepted:
         at.follow(at.end(texts.GOODBYE, "exit"))
     else:
@@ -149,10 +149,10 @@ def _back(at: Walk) -> None:
 
 def _turns_page(at: Walk) -> Asking[bool]:
     """`98` may be an amount, an account number, or the number of a request."""
-    asked = at.place.asked[at.offer.field_index] if at.offer and at.offer.refusal else at.place.field
-    if asked is fields.REQUEST:
+    expected = at.place.form[at.offer.field_index] if at.offer and at.offer.refusal else at.place.field
+    if expected is fields.REQUEST:
         return all(one.number != int(NEXT) for one in (yield AskWaiting()).waiting)
-    return not asked.accepts(NEXT, at.words.currency)
+    return not expected.accepts(NEXT, at.words.currency)
 
 
 def _take(at: Walk, text: str) -> Asking[None]:
@@ -220,7 +220,7 @@ def _view(at: Walk) -> Asking[View]:
 
 def _payment_view(at: Walk, order: Order) -> Asking[View]:
     view = yield from paying.view(at, order)
-    if view.ends or (at.place.asked[0], view.outcome) not in _NOT_LISTED:
+    if view.ends or (at.place.form[0], view.outcome) not in _NOT_LISTED:
         return view
     # Nobody knows the right number without the list. A correction takes the ledger's numbers, and no keys.
     before = replace(at, place=place_of(at.filled_in[:-1]), notice=view.lines[0], is_list_lost=not order.request)

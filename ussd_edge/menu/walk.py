@@ -144,7 +144,7 @@ class Walk:
     def done(self, sentence: str, **values: object) -> Turn:
         """An ending that the next dial tells again, because who misses it would do the same once more."""
         text = self.words.say(sentence, **values)
-        return Turn(text, outcome="ok", told=text)
+        return Turn(text, outcome="ok", recap=text)
 
     def lost(self) -> Turn:
         """For an input that answers a screen of which nothing is known any more."""
@@ -164,9 +164,9 @@ class Walk:
     def view(self, *lines: str, prompt: str = "", outcome: str = "continue") -> View:
         return View((self.notice, *lines), self.words.back, prompt, outcome)
 
-    def asking(self, asked: Field, above: str, outcome: str = "continue") -> View:
-        takes_next = asked.accepts(NEXT, self.words.currency)
-        return View((above, self.words.say(asked.prompt)), self.words.back, outcome=outcome, takes_next=takes_next)
+    def asking(self, expected: Field, above: str, outcome: str = "continue") -> View:
+        takes_next = expected.accepts(NEXT, self.words.currency)
+        return View((above, self.words.say(expected.prompt)), self.words.back, outcome=outcome, takes_next=takes_next)
 
     def pages(self, view: View) -> list[str]:
         return pages(view, self.words(texts.MORE), self.phone.septets_max)

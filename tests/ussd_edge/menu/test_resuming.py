@@ -20,4 +20,4 @@ def test_it_can_be_resumed_only_when_it_surely_was_not_made(tried_s: float, look
 def test_a_silent_ledger_has_not_said_that_nothing_was_paid() -> None:
     """An edge that died between PIN and answer has left no note of the try."""
     asking = look_up(("1", "0712000002", "500"), None, Phone(OWN_NUMBER, {"en": ENGLISH}))
-    assert answered(asking, lambda _: Answer("unknown")).told.startswith("We still do not know")
+    assert answered(asking, lambda _: Answer("unknown")).recap.startswith("We still do not know")
