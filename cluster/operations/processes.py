@@ -170,10 +170,12 @@ def wait_ended(process: psutil.Process, timeout_s: float) -> bool:
     """True when it has ended; also reaps it when it is our own child, so that no zombie stays."""
     deadline_s = time.monotonic() + timeout_s
     while True:
-        with contextlib.suppress(ChildProcessError):  # somebody else's child: its parent reaps it
-            os.waitpid(process.pid, os.WNOHANG)
         try:
-            if not process.is_running() or _is_dead(process):
+            if not process.is_running():
+                return True
+            if _is_dead(process):
+                with contextlib.suppress(ChildProcessError):  # somebody else's child: its parent reaps it
+                    os.waitpid(process.pid, os.WNOHANG)
                 return True
         except psutil.NoSuchProcess:
             return True

@@ -140,3 +140,17 @@ def test_the_log_is_appended_to_and_its_end_is_shown(pid_file: Path, tmp_path: P
     tail = processes.log_tail(log, 3).splitlines()
     assert tail == ["line 98", "line 99", "up"]
     assert processes.log_tail(tmp_path / "none") == "(no log)"
+
+
+def test_a_child_that_ends_while_it_is_looked_at_leaves_no_zombie(pid_file: Path, monkeypatch) -> None:
+    start(pid_file, [sys.executable, "-c", "print('up', flush=True); import time; time.sleep(600)"])
+    process, is_dead = processes.find_process(pid_file), processes._is_dead
+
+    def ends_now(process) -> bool:
+        process.kill()
+        os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+        return is_dead(process)
+
+    monkeypatch.setattr(processes, "_is_dead", ends_now)
+    assert processes.wait_ended(process, 60)
+    assert not process.is_running()
