@@ -108,9 +108,9 @@ class DueBatcher(Generic[Ask, Answer]):
             self._send_due, weight_max=weight_max, in_flight_max=in_flight_max
         )
 
-    async def submit(self, ask: Ask, end_s: float) -> Answer:
+    async def submit(self, ask: Ask, end_s: float, weight: int = 1) -> Answer:
         """`end_s` is of time.monotonic()."""
-        return await self._batcher.submit((end_s, ask))
+        return await self._batcher.submit((end_s, ask), weight=weight)
 
     async def _send_due(self, batch: list[tuple[float, Ask]]) -> list[Answer]:
         left_s = min(end_s for end_s, _ in batch) - time.monotonic()

@@ -1,0 +1,1 @@
+"""What businesses ask through the HTTP APIs: operations, and the kinds of order that they carry out."""

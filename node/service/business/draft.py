@@ -1,0 +1,78 @@
+"""The documents that one round of operations is about to write. They go into one log entry, and the next round begins
+when that is applied. So whatever only rounds write is exact without locks: a round reads its own writes here, and all
+earlier ones in the ledger."""
+
+from __future__ import annotations
+
+import os
+
+from kibubu.raft.v1 import raft_pb2
+
+from node.storage.books.ledger_store import LedgerStore
+
+AUTHOR = "api"
+_COMMAND_BYTES = 160  # at most, beside the body
+_Name = tuple[str, str]  # kind and key
+_Version = tuple[int, bytes | None]
+
+
+class Draft:
+    def __init__(self, store: LedgerStore, now_ns: int) -> None:
+        self.now_ns = now_ns
+        self.size_bytes = 0
+        self._store = store
+        self._newest: dict[_Name, _Version] = {}
+        self._writes: list[tuple[_Name, _Version, int, bytes]] = []  # each with what it replaced
+        self._written: set[_Name] = set()
+        self._id_prefix = os.urandom(6)
+
+    def newest(self, kind: str, key: str) -> _Version:
+        """The version and the body of a document; (0, None) where there is none."""
+        found = self._newest.get((kind, key))
+        if found is None:
+            stored = self._store.document(kind, key)
+            found = self._newest[kind, key] = (stored.version, stored.body) if stored is not None else (0, None)
+        return found
+
+    def read(self, kind: str, key: str) -> bytes | None:
+        return self.newest(kind, key)[1]
+
+    def put(self, kind: str, key: str, body: bytes) -> None:
+        """Of several in one round only the last becomes a version."""
+        before = self.newest(kind, key)
+        self._write((kind, key), before, before[0] + ((kind, key) not in self._written), body)
+
+    def append(self, kind: str, key: str, body: bytes) -> None:
+        """Each becomes a version."""
+        before = self.newest(kind, key)
+        self._write((kind, key), before, before[0] + 1, body)
+
+    def _write(self, name: _Name, before: _Version, version: int, body: bytes) -> None:
+        self._writes.append((name, before, version, body))
+        self._written.add(name)
+        self._newest[name] = version, body
+        self.size_bytes += len(body) + _COMMAND_BYTES
+
+    def mark(self) -> int:
+        return len(self._writes)
+
+    def undo(self, mark: int) -> None:
+        """Forgets what was written since the mark."""
+        if len(self._writes) > mark:
+            for name, before, _, _ in reversed(self._writes[mark:]):
+                self._newest[name] = before
+            del self._writes[mark:]
+            self._written = {name for name, *_ in self._writes}
+
+    def commands(self) -> list[raft_pb2.Command]:
+        """A command is never sent twice: the version that it replaces guards it, and its id need only be new. Ids that
+        begin with the time lie together on disk."""
+        bodies = {(name, version): body for name, _, version, body in self._writes}
+        prefix = self.now_ns.to_bytes(8, "big") + self._id_prefix
+        commands = []
+        for number, (((kind, key), version), body) in enumerate(bodies.items()):
+            command = raft_pb2.Command(request_id=prefix + number.to_bytes(2, "big"))
+            put = command.put_document
+            put.kind, put.key, put.body, put.author, put.replaces_version = kind, key, body, AUTHOR, version - 1
+            commands.append(command)
+        return commands
