@@ -8,6 +8,8 @@ from kibubu.feed.v1 import feed_pb2
 
 from kibubu_client.books import LedgerCalls
 from kibubu_client.business import BusinessCalls
+from kibubu_client.business_accounts import BusinessAccountCalls
+from kibubu_client.consents import ConsentCalls
 from kibubu_client.customers import CustomerCalls
 from kibubu_client.feed import Feed
 from kibubu_client.habits import HabitCalls
@@ -16,7 +18,17 @@ from kibubu_client.payments import PaymentCalls
 from kibubu_client.transfers import TransferCalls
 
 
-class Client(TransferCalls, PaymentCalls, HabitCalls, PayRequestCalls, CustomerCalls, BusinessCalls, LedgerCalls):
+class Client(
+    TransferCalls,
+    PaymentCalls,
+    HabitCalls,
+    PayRequestCalls,
+    CustomerCalls,
+    ConsentCalls,
+    BusinessAccountCalls,
+    BusinessCalls,
+    LedgerCalls,
+):
     """Follows the leader, asks again with the same id, joins concurrent calls into batches.
 
     Needs a running event loop. Each method raises NotAppliedError, UnknownOutcomeError or InvalidRequestError; business

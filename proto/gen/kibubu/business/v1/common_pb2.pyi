@@ -3,8 +3,10 @@
 isort:skip_file
 """
 
+from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
+from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
 import sys
@@ -172,6 +174,7 @@ class Party(_message.Message):
     NUMBER_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
     ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    ALSO_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """msisdn, till, paybill, agent, walletid, or short_code: one of the key's accounts, else a till, paybill or agent.
     Without kind and number it is the key's first account in the currency.
@@ -180,6 +183,10 @@ class Party(_message.Message):
     """a phone number may have any form"""
     name: _builtins.str
     account_number: _builtins.int
+    @_builtins.property
+    def also(self) -> _containers.RepeatedCompositeFieldContainer[Global___Party]:
+        """more names of the same account; unless all agree, none is found"""
+
     def __init__(
         self,
         *,
@@ -187,10 +194,11 @@ class Party(_message.Message):
         number: _builtins.str = ...,
         name: _builtins.str = ...,
         account_number: _builtins.int = ...,
+        also: _abc.Iterable[Global___Party] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "kind", b"kind", "name", b"name", "number", b"number"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "also", b"also", "kind", b"kind", "name", b"name", "number", b"number"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

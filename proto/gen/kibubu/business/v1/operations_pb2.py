@@ -22,64 +22,65 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from kibubu.business.v1 import accounts_pb2 as kibubu_dot_business_dot_v1_dot_accounts__pb2
 from kibubu.business.v1 import common_pb2 as kibubu_dot_business_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#kibubu/business/v1/operations.proto\x12\x12kibubu.business.v1\x1a\x1fkibubu/business/v1/common.proto\"\xf3\x01\n\x05Order\x12&\n\x03pay\x18\x01 \x01(\x0b\x32\x17.kibubu.business.v1.PayH\x00\x12.\n\x07reverse\x18\x02 \x01(\x0b\x32\x1b.kibubu.business.v1.ReverseH\x00\x12,\n\tquotation\x18\x03 \x01(\x0b\x32\x17.kibubu.business.v1.PayH\x00\x12,\n\x06notice\x18\x04 \x01(\x0b\x32\x1a.kibubu.business.v1.NoticeH\x00\x12.\n\x07refused\x18\x05 \x01(\x0b\x32\x1b.kibubu.business.v1.RefusalH\x00\x42\x06\n\x04kind\"\xa4\x02\n\x03Pay\x12,\n\x07purpose\x18\x01 \x01(\x0e\x32\x1b.kibubu.business.v1.Purpose\x12(\n\x05payer\x18\x02 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12(\n\x05payee\x18\x03 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x11\n\treference\x18\x06 \x01(\t\x12\x10\n\x08\x65xpire_s\x18\x07 \x01(\r\x12\x16\n\x0epayee_currency\x18\x08 \x01(\t\x12\x14\n\x0cquotation_id\x18\t \x01(\x0c\x12\x12\n\nconsent_id\x18\n \x01(\t\x12\x0c\n\x04\x63ode\x18\x0b \x01(\t\"k\n\x07Reverse\x12\x14\n\x0coperation_id\x18\x01 \x01(\x0c\x12\x0f\n\x07receipt\x18\x02 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x03 \x01(\x03\x12\x10\n\x08\x63urrency\x18\x04 \x01(\t\x12\x11\n\tis_refund\x18\x05 \x01(\x08\"\x08\n\x06Notice\"\xa6\x05\n\tOperation\x12\x14\n\x0coperation_id\x18\x01 \x01(\x0c\x12\x10\n\x08\x62usiness\x18\x02 \x01(\t\x12\x0f\n\x07\x64ialect\x18\x03 \x01(\t\x12\x17\n\x0fidempotency_key\x18\x04 \x01(\t\x12(\n\x05order\x18\x05 \x01(\x0b\x32\x19.kibubu.business.v1.Order\x12\x14\n\x0c\x63\x61llback_url\x18\x06 \x01(\t\x12\x0f\n\x07\x63ontext\x18\x07 \x01(\x0c\x12(\n\x05state\x18\x08 \x01(\x0e\x32\x19.kibubu.business.v1.State\x12&\n\x04wait\x18\t \x01(\x0e\x32\x18.kibubu.business.v1.Wait\x12,\n\x07refusal\x18\n \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x34\n\x0btransaction\x18\x0b \x01(\x0b\x32\x1f.kibubu.business.v1.Transaction\x12\x16\n\x0e\x63reate_time_ns\x18\x0c \x01(\x03\x12\x16\n\x0e\x65xpire_time_ns\x18\r \x01(\x03\x12\x13\n\x0b\x65nd_time_ns\x18\x0e \x01(\x03\x12\x15\n\rended_at_once\x18\x0f \x01(\x08\x12\x0e\n\x06key_id\x18\x10 \x01(\t\x12\r\n\x05maker\x18\x11 \x01(\t\x12\x0f\n\x07\x63hecker\x18\x12 \x01(\t\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x13 \x01(\x04\x12.\n\x08spending\x18\x14 \x01(\x0b\x32\x1c.kibubu.business.v1.Spending\x12\x14\n\x0c\x63ontent_hash\x18\x15 \x01(\x0c\x12\x0e\n\x06\x66ormat\x18\x16 \x01(\r\x12\x16\n\x0erequest_number\x18\x17 \x01(\r\x12.\n\x08\x64\x65\x63ision\x18\x18 \x01(\x0e\x32\x1c.kibubu.business.v1.Decision\"\xfd\x03\n\x0bTransaction\x12\x0c\n\x04kind\x18\x01 \x01(\r\x12(\n\x05payer\x18\x02 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12(\n\x05payee\x18\x03 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x11\n\treference\x18\x06 \x01(\t\x12\x0f\n\x07receipt\x18\x07 \x01(\t\x12\x12\n\npayment_id\x18\x08 \x01(\x0c\x12\x13\n\x0bpay_time_ns\x18\t \x01(\x03\x12\x11\n\tfee_minor\x18\n \x01(\x03\x12\x17\n\x0fpayee_fee_minor\x18\x0b \x01(\x03\x12\x1a\n\rbalance_minor\x18\x0c \x01(\x03H\x00\x88\x01\x01\x12\x1a\n\x12payee_amount_minor\x18\r \x01(\x03\x12\x16\n\x0epayee_currency\x18\x0e \x01(\t\x12\x0c\n\x04rate\x18\x0f \x01(\t\x12\r\n\x05quote\x18\x10 \x01(\x0c\x12\x1b\n\x13original_payment_id\x18\x11 \x01(\x0c\x12\x18\n\x10original_receipt\x18\x12 \x01(\t\x12\x1d\n\x15original_operation_id\x18\x13 \x01(\x0c\x12\x16\n\x0ereturned_minor\x18\x14 \x01(\x03\x42\x10\n\x0e_balance_minor\"J\n\x08Spending\x12\x14\n\x0c\x61mount_minor\x18\x01 \x01(\x03\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x16\n\x0eis_of_customer\x18\x03 \x01(\x08\"\xe4\x01\n\nSubmission\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x0f\n\x07\x64ialect\x18\x02 \x01(\t\x12\x17\n\x0fidempotency_key\x18\x03 \x01(\t\x12(\n\x05order\x18\x04 \x01(\x0b\x32\x19.kibubu.business.v1.Order\x12\x14\n\x0c\x63\x61llback_url\x18\x05 \x01(\t\x12\x0f\n\x07\x63ontext\x18\x06 \x01(\x0c\x12\x0f\n\x07\x63ontent\x18\x07 \x01(\x0c\x12\x16\n\x0ekeeps_refusals\x18\x08 \x01(\x08\"{\n\x06\x41nswer\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x30\n\toperation\x18\x02 \x01(\x0b\x32\x1d.kibubu.business.v1.Operation\x12\x11\n\tduplicate\x18\x03 \x01(\x08\"N\n\x17SubmitOperationsRequest\x12\x33\n\x0bsubmissions\x18\x01 \x03(\x0b\x32\x1e.kibubu.business.v1.Submission\"G\n\x18SubmitOperationsResponse\x12+\n\x07\x61nswers\x18\x01 \x03(\x0b\x32\x1a.kibubu.business.v1.Answer\"\x99\x01\n\x06Lookup\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x0f\n\x07\x64ialect\x18\x02 \x01(\t\x12\x16\n\x0coperation_id\x18\x03 \x01(\x0cH\x00\x12\x19\n\x0fidempotency_key\x18\x04 \x01(\tH\x00\x12\x11\n\x07receipt\x18\x05 \x01(\tH\x00\x42\x04\n\x02\x62y\"C\n\x14GetOperationsRequest\x12+\n\x07lookups\x18\x01 \x03(\x0b\x32\x1a.kibubu.business.v1.Lookup\"D\n\x15GetOperationsResponse\x12+\n\x07\x61nswers\x18\x01 \x03(\x0b\x32\x1a.kibubu.business.v1.Answer\"\x84\x02\n\x15ListOperationsRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x10\n\x08\x62usiness\x18\x02 \x01(\t\x12*\n\x07\x61\x63\x63ount\x18\x03 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12\x10\n\x08\x63urrency\x18\x04 \x01(\t\x12\x14\n\x0c\x66rom_time_ns\x18\x05 \x01(\x03\x12\x12\n\nto_time_ns\x18\x06 \x01(\x03\x12\x0e\n\x06offset\x18\x07 \x01(\x04\x12\r\n\x05\x63ount\x18\x08 \x01(\r\x12\x1e\n\x16only_awaiting_approval\x18\t \x01(\x08\"\x88\x01\n\x16ListOperationsResponse\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x31\n\noperations\x18\x02 \x03(\x0b\x32\x1d.kibubu.business.v1.Operation\x12\r\n\x05total\x18\x03 \x01(\x04\"\x92\x01\n\x16\x44\x65\x63ideOperationRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x14\n\x0coperation_id\x18\x02 \x01(\x0c\x12.\n\x08\x64\x65\x63ision\x18\x03 \x01(\x0e\x32\x1c.kibubu.business.v1.Decision\"E\n\x17\x44\x65\x63ideOperationResponse\x12*\n\x06\x61nswer\x18\x01 \x01(\x0b\x32\x1a.kibubu.business.v1.Answer\"R\n\x12OpenOperationsPage\x12\x12\n\nopened_ids\x18\x01 \x03(\x0c\x12\x11\n\tended_ids\x18\x02 \x03(\x0c\x12\x15\n\rfirst_version\x18\x03 \x01(\x04\"W\n\x15\x41\x63\x63ountOperationsPage\x12\x15\n\roperation_ids\x18\x01 \x03(\x0c\x12\x0f\n\x07\x65\x61rlier\x18\x02 \x01(\x04\x12\x16\n\x0e\x63reate_time_ns\x18\x03 \x01(\x03*\x9d\x01\n\x07Purpose\x12\x17\n\x13PURPOSE_UNSPECIFIED\x10\x00\x12\x1c\n\x18PURPOSE_MERCHANT_PAYMENT\x10\x01\x12\x13\n\x0fPURPOSE_PAY_OUT\x10\x02\x12\x13\n\x0fPURPOSE_DEPOSIT\x10\x03\x12\x16\n\x12PURPOSE_WITHDRAWAL\x10\x04\x12\x19\n\x15PURPOSE_INTERNATIONAL\x10\x05*X\n\x05State\x12\x15\n\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n\rSTATE_PENDING\x10\x01\x12\x13\n\x0fSTATE_COMPLETED\x10\x02\x12\x10\n\x0cSTATE_FAILED\x10\x03*U\n\x04Wait\x12\x14\n\x10WAIT_UNSPECIFIED\x10\x00\x12\x11\n\rWAIT_CUSTOMER\x10\x01\x12\x11\n\rWAIT_APPROVAL\x10\x02\x12\x11\n\rWAIT_RESERVED\x10\x03*d\n\x08\x44\x65\x63ision\x12\x18\n\x14\x44\x45\x43ISION_UNSPECIFIED\x10\x00\x12\x14\n\x10\x44\x45\x43ISION_APPROVE\x10\x01\x12\x13\n\x0f\x44\x45\x43ISION_REJECT\x10\x02\x12\x13\n\x0f\x44\x45\x43ISION_CANCEL\x10\x03\x32\xbd\x03\n\x11OperationsService\x12m\n\x10SubmitOperations\x12+.kibubu.business.v1.SubmitOperationsRequest\x1a,.kibubu.business.v1.SubmitOperationsResponse\x12\x64\n\rGetOperations\x12(.kibubu.business.v1.GetOperationsRequest\x1a).kibubu.business.v1.GetOperationsResponse\x12g\n\x0eListOperations\x12).kibubu.business.v1.ListOperationsRequest\x1a*.kibubu.business.v1.ListOperationsResponse\x12j\n\x0f\x44\x65\x63ideOperation\x12*.kibubu.business.v1.DecideOperationRequest\x1a+.kibubu.business.v1.DecideOperationResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#kibubu/business/v1/operations.proto\x12\x12kibubu.business.v1\x1a!kibubu/business/v1/accounts.proto\x1a\x1fkibubu/business/v1/common.proto\"\x92\x05\n\x05Order\x12&\n\x03pay\x18\x01 \x01(\x0b\x32\x17.kibubu.business.v1.PayH\x00\x12.\n\x07reverse\x18\x02 \x01(\x0b\x32\x1b.kibubu.business.v1.ReverseH\x00\x12,\n\tquotation\x18\x03 \x01(\x0b\x32\x17.kibubu.business.v1.PayH\x00\x12,\n\x06notice\x18\x04 \x01(\x0b\x32\x1a.kibubu.business.v1.NoticeH\x00\x12.\n\x07refused\x18\x05 \x01(\x0b\x32\x1b.kibubu.business.v1.RefusalH\x00\x12\x41\n\x11register_customer\x18\x14 \x01(\x0b\x32$.kibubu.business.v1.RegisterCustomerH\x00\x12;\n\x0e\x63hange_account\x18\x15 \x01(\x0b\x32!.kibubu.business.v1.ChangeAccountH\x00\x12\x35\n\x0b\x61sk_consent\x18\x16 \x01(\x0b\x32\x1e.kibubu.business.v1.AskConsentH\x00\x12;\n\x0e\x63hange_consent\x18\x17 \x01(\x0b\x32!.kibubu.business.v1.ChangeConsentH\x00\x12\x37\n\x0cpresent_bill\x18\x18 \x01(\x0b\x32\x1f.kibubu.business.v1.PresentBillH\x00\x12\x37\n\x0csubmit_batch\x18\x19 \x01(\x0b\x32\x1f.kibubu.business.v1.SubmitBatchH\x00\x12\x37\n\x0c\x64\x65\x63ide_batch\x18\x1a \x01(\x0b\x32\x1f.kibubu.business.v1.DecideBatchH\x00\x42\x06\n\x04kind\"\xa4\x02\n\x03Pay\x12,\n\x07purpose\x18\x01 \x01(\x0e\x32\x1b.kibubu.business.v1.Purpose\x12(\n\x05payer\x18\x02 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12(\n\x05payee\x18\x03 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x11\n\treference\x18\x06 \x01(\t\x12\x10\n\x08\x65xpire_s\x18\x07 \x01(\r\x12\x16\n\x0epayee_currency\x18\x08 \x01(\t\x12\x14\n\x0cquotation_id\x18\t \x01(\x0c\x12\x12\n\nconsent_id\x18\n \x01(\t\x12\x0c\n\x04\x63ode\x18\x0b \x01(\t\"k\n\x07Reverse\x12\x14\n\x0coperation_id\x18\x01 \x01(\x0c\x12\x0f\n\x07receipt\x18\x02 \x01(\t\x12\x14\n\x0c\x61mount_minor\x18\x03 \x01(\x03\x12\x10\n\x08\x63urrency\x18\x04 \x01(\t\x12\x11\n\tis_refund\x18\x05 \x01(\x08\"\x08\n\x06Notice\"\xda\x06\n\tOperation\x12\x14\n\x0coperation_id\x18\x01 \x01(\x0c\x12\x10\n\x08\x62usiness\x18\x02 \x01(\t\x12\x0f\n\x07\x64ialect\x18\x03 \x01(\t\x12\x17\n\x0fidempotency_key\x18\x04 \x01(\t\x12(\n\x05order\x18\x05 \x01(\x0b\x32\x19.kibubu.business.v1.Order\x12\x14\n\x0c\x63\x61llback_url\x18\x06 \x01(\t\x12\x0f\n\x07\x63ontext\x18\x07 \x01(\x0c\x12(\n\x05state\x18\x08 \x01(\x0e\x32\x19.kibubu.business.v1.State\x12&\n\x04wait\x18\t \x01(\x0e\x32\x18.kibubu.business.v1.Wait\x12,\n\x07refusal\x18\n \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x34\n\x0btransaction\x18\x0b \x01(\x0b\x32\x1f.kibubu.business.v1.Transaction\x12\x16\n\x0e\x63reate_time_ns\x18\x0c \x01(\x03\x12\x16\n\x0e\x65xpire_time_ns\x18\r \x01(\x03\x12\x13\n\x0b\x65nd_time_ns\x18\x0e \x01(\x03\x12\x15\n\rended_at_once\x18\x0f \x01(\x08\x12\x0e\n\x06key_id\x18\x10 \x01(\t\x12\r\n\x05maker\x18\x11 \x01(\t\x12\x0f\n\x07\x63hecker\x18\x12 \x01(\t\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x13 \x01(\x04\x12.\n\x08spending\x18\x14 \x01(\x0b\x32\x1c.kibubu.business.v1.Spending\x12\x14\n\x0c\x63ontent_hash\x18\x15 \x01(\x0c\x12\x0e\n\x06\x66ormat\x18\x16 \x01(\r\x12\x16\n\x0erequest_number\x18\x17 \x01(\r\x12.\n\x08\x64\x65\x63ision\x18\x18 \x01(\x0e\x32\x1c.kibubu.business.v1.Decision\x12,\n\x07\x61\x63\x63ount\x18( \x01(\x0b\x32\x1b.kibubu.business.v1.Account\x12,\n\x07\x63onsent\x18) \x01(\x0b\x32\x1b.kibubu.business.v1.Consent\x12&\n\x04\x62ill\x18* \x01(\x0b\x32\x18.kibubu.business.v1.Bill\x12.\n\x05\x62\x61tch\x18+ \x01(\x0b\x32\x1f.kibubu.business.v1.PayoutBatch\"\xfd\x03\n\x0bTransaction\x12\x0c\n\x04kind\x18\x01 \x01(\r\x12(\n\x05payer\x18\x02 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12(\n\x05payee\x18\x03 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12\x14\n\x0c\x61mount_minor\x18\x04 \x01(\x03\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x11\n\treference\x18\x06 \x01(\t\x12\x0f\n\x07receipt\x18\x07 \x01(\t\x12\x12\n\npayment_id\x18\x08 \x01(\x0c\x12\x13\n\x0bpay_time_ns\x18\t \x01(\x03\x12\x11\n\tfee_minor\x18\n \x01(\x03\x12\x17\n\x0fpayee_fee_minor\x18\x0b \x01(\x03\x12\x1a\n\rbalance_minor\x18\x0c \x01(\x03H\x00\x88\x01\x01\x12\x1a\n\x12payee_amount_minor\x18\r \x01(\x03\x12\x16\n\x0epayee_currency\x18\x0e \x01(\t\x12\x0c\n\x04rate\x18\x0f \x01(\t\x12\r\n\x05quote\x18\x10 \x01(\x0c\x12\x1b\n\x13original_payment_id\x18\x11 \x01(\x0c\x12\x18\n\x10original_receipt\x18\x12 \x01(\t\x12\x1d\n\x15original_operation_id\x18\x13 \x01(\x0c\x12\x16\n\x0ereturned_minor\x18\x14 \x01(\x03\x42\x10\n\x0e_balance_minor\"J\n\x08Spending\x12\x14\n\x0c\x61mount_minor\x18\x01 \x01(\x03\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x16\n\x0eis_of_customer\x18\x03 \x01(\x08\"\xe4\x01\n\nSubmission\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x0f\n\x07\x64ialect\x18\x02 \x01(\t\x12\x17\n\x0fidempotency_key\x18\x03 \x01(\t\x12(\n\x05order\x18\x04 \x01(\x0b\x32\x19.kibubu.business.v1.Order\x12\x14\n\x0c\x63\x61llback_url\x18\x05 \x01(\t\x12\x0f\n\x07\x63ontext\x18\x06 \x01(\x0c\x12\x0f\n\x07\x63ontent\x18\x07 \x01(\x0c\x12\x16\n\x0ekeeps_refusals\x18\x08 \x01(\x08\"{\n\x06\x41nswer\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x30\n\toperation\x18\x02 \x01(\x0b\x32\x1d.kibubu.business.v1.Operation\x12\x11\n\tduplicate\x18\x03 \x01(\x08\"N\n\x17SubmitOperationsRequest\x12\x33\n\x0bsubmissions\x18\x01 \x03(\x0b\x32\x1e.kibubu.business.v1.Submission\"G\n\x18SubmitOperationsResponse\x12+\n\x07\x61nswers\x18\x01 \x03(\x0b\x32\x1a.kibubu.business.v1.Answer\"\x99\x01\n\x06Lookup\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x0f\n\x07\x64ialect\x18\x02 \x01(\t\x12\x16\n\x0coperation_id\x18\x03 \x01(\x0cH\x00\x12\x19\n\x0fidempotency_key\x18\x04 \x01(\tH\x00\x12\x11\n\x07receipt\x18\x05 \x01(\tH\x00\x42\x04\n\x02\x62y\"C\n\x14GetOperationsRequest\x12+\n\x07lookups\x18\x01 \x03(\x0b\x32\x1a.kibubu.business.v1.Lookup\"D\n\x15GetOperationsResponse\x12+\n\x07\x61nswers\x18\x01 \x03(\x0b\x32\x1a.kibubu.business.v1.Answer\"\x84\x02\n\x15ListOperationsRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x10\n\x08\x62usiness\x18\x02 \x01(\t\x12*\n\x07\x61\x63\x63ount\x18\x03 \x01(\x0b\x32\x19.kibubu.business.v1.Party\x12\x10\n\x08\x63urrency\x18\x04 \x01(\t\x12\x14\n\x0c\x66rom_time_ns\x18\x05 \x01(\x03\x12\x12\n\nto_time_ns\x18\x06 \x01(\x03\x12\x0e\n\x06offset\x18\x07 \x01(\x04\x12\r\n\x05\x63ount\x18\x08 \x01(\r\x12\x1e\n\x16only_awaiting_approval\x18\t \x01(\x08\"\x88\x01\n\x16ListOperationsResponse\x12,\n\x07refusal\x18\x01 \x01(\x0b\x32\x1b.kibubu.business.v1.Refusal\x12\x31\n\noperations\x18\x02 \x03(\x0b\x32\x1d.kibubu.business.v1.Operation\x12\r\n\x05total\x18\x03 \x01(\x04\"\x92\x01\n\x16\x44\x65\x63ideOperationRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x14\n\x0coperation_id\x18\x02 \x01(\x0c\x12.\n\x08\x64\x65\x63ision\x18\x03 \x01(\x0e\x32\x1c.kibubu.business.v1.Decision\"E\n\x17\x44\x65\x63ideOperationResponse\x12*\n\x06\x61nswer\x18\x01 \x01(\x0b\x32\x1a.kibubu.business.v1.Answer\"R\n\x12OpenOperationsPage\x12\x12\n\nopened_ids\x18\x01 \x03(\x0c\x12\x11\n\tended_ids\x18\x02 \x03(\x0c\x12\x15\n\rfirst_version\x18\x03 \x01(\x04\"W\n\x15\x41\x63\x63ountOperationsPage\x12\x15\n\roperation_ids\x18\x01 \x03(\x0c\x12\x0f\n\x07\x65\x61rlier\x18\x02 \x01(\x04\x12\x16\n\x0e\x63reate_time_ns\x18\x03 \x01(\x03*\x9d\x01\n\x07Purpose\x12\x17\n\x13PURPOSE_UNSPECIFIED\x10\x00\x12\x1c\n\x18PURPOSE_MERCHANT_PAYMENT\x10\x01\x12\x13\n\x0fPURPOSE_PAY_OUT\x10\x02\x12\x13\n\x0fPURPOSE_DEPOSIT\x10\x03\x12\x16\n\x12PURPOSE_WITHDRAWAL\x10\x04\x12\x19\n\x15PURPOSE_INTERNATIONAL\x10\x05*X\n\x05State\x12\x15\n\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n\rSTATE_PENDING\x10\x01\x12\x13\n\x0fSTATE_COMPLETED\x10\x02\x12\x10\n\x0cSTATE_FAILED\x10\x03*U\n\x04Wait\x12\x14\n\x10WAIT_UNSPECIFIED\x10\x00\x12\x11\n\rWAIT_CUSTOMER\x10\x01\x12\x11\n\rWAIT_APPROVAL\x10\x02\x12\x11\n\rWAIT_RESERVED\x10\x03*d\n\x08\x44\x65\x63ision\x12\x18\n\x14\x44\x45\x43ISION_UNSPECIFIED\x10\x00\x12\x14\n\x10\x44\x45\x43ISION_APPROVE\x10\x01\x12\x13\n\x0f\x44\x45\x43ISION_REJECT\x10\x02\x12\x13\n\x0f\x44\x45\x43ISION_CANCEL\x10\x03\x32\xbd\x03\n\x11OperationsService\x12m\n\x10SubmitOperations\x12+.kibubu.business.v1.SubmitOperationsRequest\x1a,.kibubu.business.v1.SubmitOperationsResponse\x12\x64\n\rGetOperations\x12(.kibubu.business.v1.GetOperationsRequest\x1a).kibubu.business.v1.GetOperationsResponse\x12g\n\x0eListOperations\x12).kibubu.business.v1.ListOperationsRequest\x1a*.kibubu.business.v1.ListOperationsResponse\x12j\n\x0f\x44\x65\x63ideOperation\x12*.kibubu.business.v1.DecideOperationRequest\x1a+.kibubu.business.v1.DecideOperationResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.business.v1.operations_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_PURPOSE']._serialized_start=3621
-  _globals['_PURPOSE']._serialized_end=3778
-  _globals['_STATE']._serialized_start=3780
-  _globals['_STATE']._serialized_end=3868
-  _globals['_WAIT']._serialized_start=3870
-  _globals['_WAIT']._serialized_end=3955
-  _globals['_DECISION']._serialized_start=3957
-  _globals['_DECISION']._serialized_end=4057
-  _globals['_ORDER']._serialized_start=93
-  _globals['_ORDER']._serialized_end=336
-  _globals['_PAY']._serialized_start=339
-  _globals['_PAY']._serialized_end=631
-  _globals['_REVERSE']._serialized_start=633
-  _globals['_REVERSE']._serialized_end=740
-  _globals['_NOTICE']._serialized_start=742
-  _globals['_NOTICE']._serialized_end=750
-  _globals['_OPERATION']._serialized_start=753
-  _globals['_OPERATION']._serialized_end=1431
-  _globals['_TRANSACTION']._serialized_start=1434
-  _globals['_TRANSACTION']._serialized_end=1943
-  _globals['_SPENDING']._serialized_start=1945
-  _globals['_SPENDING']._serialized_end=2019
-  _globals['_SUBMISSION']._serialized_start=2022
-  _globals['_SUBMISSION']._serialized_end=2250
-  _globals['_ANSWER']._serialized_start=2252
-  _globals['_ANSWER']._serialized_end=2375
-  _globals['_SUBMITOPERATIONSREQUEST']._serialized_start=2377
-  _globals['_SUBMITOPERATIONSREQUEST']._serialized_end=2455
-  _globals['_SUBMITOPERATIONSRESPONSE']._serialized_start=2457
-  _globals['_SUBMITOPERATIONSRESPONSE']._serialized_end=2528
-  _globals['_LOOKUP']._serialized_start=2531
-  _globals['_LOOKUP']._serialized_end=2684
-  _globals['_GETOPERATIONSREQUEST']._serialized_start=2686
-  _globals['_GETOPERATIONSREQUEST']._serialized_end=2753
-  _globals['_GETOPERATIONSRESPONSE']._serialized_start=2755
-  _globals['_GETOPERATIONSRESPONSE']._serialized_end=2823
-  _globals['_LISTOPERATIONSREQUEST']._serialized_start=2826
-  _globals['_LISTOPERATIONSREQUEST']._serialized_end=3086
-  _globals['_LISTOPERATIONSRESPONSE']._serialized_start=3089
-  _globals['_LISTOPERATIONSRESPONSE']._serialized_end=3225
-  _globals['_DECIDEOPERATIONREQUEST']._serialized_start=3228
-  _globals['_DECIDEOPERATIONREQUEST']._serialized_end=3374
-  _globals['_DECIDEOPERATIONRESPONSE']._serialized_start=3376
-  _globals['_DECIDEOPERATIONRESPONSE']._serialized_end=3445
-  _globals['_OPENOPERATIONSPAGE']._serialized_start=3447
-  _globals['_OPENOPERATIONSPAGE']._serialized_end=3529
-  _globals['_ACCOUNTOPERATIONSPAGE']._serialized_start=3531
-  _globals['_ACCOUNTOPERATIONSPAGE']._serialized_end=3618
-  _globals['_OPERATIONSSERVICE']._serialized_start=4060
-  _globals['_OPERATIONSSERVICE']._serialized_end=4505
+  _globals['_PURPOSE']._serialized_start=4251
+  _globals['_PURPOSE']._serialized_end=4408
+  _globals['_STATE']._serialized_start=4410
+  _globals['_STATE']._serialized_end=4498
+  _globals['_WAIT']._serialized_start=4500
+  _globals['_WAIT']._serialized_end=4585
+  _globals['_DECISION']._serialized_start=4587
+  _globals['_DECISION']._serialized_end=4687
+  _globals['_ORDER']._serialized_start=128
+  _globals['_ORDER']._serialized_end=786
+  _globals['_PAY']._serialized_start=789
+  _globals['_PAY']._serialized_end=1081
+  _globals['_REVERSE']._serialized_start=1083
+  _globals['_REVERSE']._serialized_end=1190
+  _globals['_NOTICE']._serialized_start=1192
+  _globals['_NOTICE']._serialized_end=1200
+  _globals['_OPERATION']._serialized_start=1203
+  _globals['_OPERATION']._serialized_end=2061
+  _globals['_TRANSACTION']._serialized_start=2064
+  _globals['_TRANSACTION']._serialized_end=2573
+  _globals['_SPENDING']._serialized_start=2575
+  _globals['_SPENDING']._serialized_end=2649
+  _globals['_SUBMISSION']._serialized_start=2652
+  _globals['_SUBMISSION']._serialized_end=2880
+  _globals['_ANSWER']._serialized_start=2882
+  _globals['_ANSWER']._serialized_end=3005
+  _globals['_SUBMITOPERATIONSREQUEST']._serialized_start=3007
+  _globals['_SUBMITOPERATIONSREQUEST']._serialized_end=3085
+  _globals['_SUBMITOPERATIONSRESPONSE']._serialized_start=3087
+  _globals['_SUBMITOPERATIONSRESPONSE']._serialized_end=3158
+  _globals['_LOOKUP']._serialized_start=3161
+  _globals['_LOOKUP']._serialized_end=3314
+  _globals['_GETOPERATIONSREQUEST']._serialized_start=3316
+  _globals['_GETOPERATIONSREQUEST']._serialized_end=3383
+  _globals['_GETOPERATIONSRESPONSE']._serialized_start=3385
+  _globals['_GETOPERATIONSRESPONSE']._serialized_end=3453
+  _globals['_LISTOPERATIONSREQUEST']._serialized_start=3456
+  _globals['_LISTOPERATIONSREQUEST']._serialized_end=3716
+  _globals['_LISTOPERATIONSRESPONSE']._serialized_start=3719
+  _globals['_LISTOPERATIONSRESPONSE']._serialized_end=3855
+  _globals['_DECIDEOPERATIONREQUEST']._serialized_start=3858
+  _globals['_DECIDEOPERATIONREQUEST']._serialized_end=4004
+  _globals['_DECIDEOPERATIONRESPONSE']._serialized_start=4006
+  _globals['_DECIDEOPERATIONRESPONSE']._serialized_end=4075
+  _globals['_OPENOPERATIONSPAGE']._serialized_start=4077
+  _globals['_OPENOPERATIONSPAGE']._serialized_end=4159
+  _globals['_ACCOUNTOPERATIONSPAGE']._serialized_start=4161
+  _globals['_ACCOUNTOPERATIONSPAGE']._serialized_end=4248
+  _globals['_OPERATIONSSERVICE']._serialized_start=4690
+  _globals['_OPERATIONSSERVICE']._serialized_end=5135
 # @@protoc_insertion_point(module_scope)

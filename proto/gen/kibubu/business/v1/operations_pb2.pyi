@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from kibubu.business.v1 import accounts_pb2 as _accounts_pb2
 from kibubu.business.v1 import common_pb2 as _common_pb2
 import builtins as _builtins
 import sys
@@ -128,6 +129,13 @@ class Order(_message.Message):
     QUOTATION_FIELD_NUMBER: _builtins.int
     NOTICE_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
+    REGISTER_CUSTOMER_FIELD_NUMBER: _builtins.int
+    CHANGE_ACCOUNT_FIELD_NUMBER: _builtins.int
+    ASK_CONSENT_FIELD_NUMBER: _builtins.int
+    CHANGE_CONSENT_FIELD_NUMBER: _builtins.int
+    PRESENT_BILL_FIELD_NUMBER: _builtins.int
+    SUBMIT_BATCH_FIELD_NUMBER: _builtins.int
+    DECIDE_BATCH_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def pay(self) -> Global___Pay: ...
     @_builtins.property
@@ -142,6 +150,20 @@ class Order(_message.Message):
     def refused(self) -> _common_pb2.Refusal:
         """the edge has refused it, and its dialect tells so by a failed operation"""
 
+    @_builtins.property
+    def register_customer(self) -> _accounts_pb2.RegisterCustomer: ...
+    @_builtins.property
+    def change_account(self) -> _accounts_pb2.ChangeAccount: ...
+    @_builtins.property
+    def ask_consent(self) -> _accounts_pb2.AskConsent: ...
+    @_builtins.property
+    def change_consent(self) -> _accounts_pb2.ChangeConsent: ...
+    @_builtins.property
+    def present_bill(self) -> _accounts_pb2.PresentBill: ...
+    @_builtins.property
+    def submit_batch(self) -> _accounts_pb2.SubmitBatch: ...
+    @_builtins.property
+    def decide_batch(self) -> _accounts_pb2.DecideBatch: ...
     def __init__(
         self,
         *,
@@ -150,12 +172,19 @@ class Order(_message.Message):
         quotation: Global___Pay | None = ...,
         notice: Global___Notice | None = ...,
         refused: _common_pb2.Refusal | None = ...,
+        register_customer: _accounts_pb2.RegisterCustomer | None = ...,
+        change_account: _accounts_pb2.ChangeAccount | None = ...,
+        ask_consent: _accounts_pb2.AskConsent | None = ...,
+        change_consent: _accounts_pb2.ChangeConsent | None = ...,
+        present_bill: _accounts_pb2.PresentBill | None = ...,
+        submit_batch: _accounts_pb2.SubmitBatch | None = ...,
+        decide_batch: _accounts_pb2.DecideBatch | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "notice", b"notice", "pay", b"pay", "quotation", b"quotation", "refused", b"refused", "reverse", b"reverse"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["ask_consent", b"ask_consent", "change_account", b"change_account", "change_consent", b"change_consent", "decide_batch", b"decide_batch", "kind", b"kind", "notice", b"notice", "pay", b"pay", "present_bill", b"present_bill", "quotation", b"quotation", "refused", b"refused", "register_customer", b"register_customer", "reverse", b"reverse", "submit_batch", b"submit_batch"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "notice", b"notice", "pay", b"pay", "quotation", b"quotation", "refused", b"refused", "reverse", b"reverse"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ask_consent", b"ask_consent", "change_account", b"change_account", "change_consent", b"change_consent", "decide_batch", b"decide_batch", "kind", b"kind", "notice", b"notice", "pay", b"pay", "present_bill", b"present_bill", "quotation", b"quotation", "refused", b"refused", "register_customer", b"register_customer", "reverse", b"reverse", "submit_batch", b"submit_batch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["pay", "reverse", "quotation", "notice", "refused"]  # noqa: Y015
+    _WhichOneofReturnType_kind: _TypeAlias = _typing.Literal["pay", "reverse", "quotation", "notice", "refused", "register_customer", "change_account", "ask_consent", "change_consent", "present_bill", "submit_batch", "decide_batch"]  # noqa: Y015
     _WhichOneofArgType_kind: _TypeAlias = _typing.Literal["kind", b"kind"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_kind) -> _WhichOneofReturnType_kind | None: ...
 
@@ -308,6 +337,10 @@ class Operation(_message.Message):
     FORMAT_FIELD_NUMBER: _builtins.int
     REQUEST_NUMBER_FIELD_NUMBER: _builtins.int
     DECISION_FIELD_NUMBER: _builtins.int
+    ACCOUNT_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
+    BILL_FIELD_NUMBER: _builtins.int
+    BATCH_FIELD_NUMBER: _builtins.int
     operation_id: _builtins.bytes
     """16 bytes; empty = a payment that was made without the API, found by its receipt"""
     business: _builtins.str
@@ -350,6 +383,16 @@ class Operation(_message.Message):
 
     @_builtins.property
     def spending(self) -> Global___Spending: ...
+    @_builtins.property
+    def account(self) -> _accounts_pb2.Account:
+        """What the orders of accounts.proto made or changed, as it was when the operation last changed."""
+
+    @_builtins.property
+    def consent(self) -> _accounts_pb2.Consent: ...
+    @_builtins.property
+    def bill(self) -> _accounts_pb2.Bill: ...
+    @_builtins.property
+    def batch(self) -> _accounts_pb2.PayoutBatch: ...
     def __init__(
         self,
         *,
@@ -377,10 +420,14 @@ class Operation(_message.Message):
         format: _builtins.int = ...,
         request_number: _builtins.int = ...,
         decision: Global___Decision.ValueType = ...,
+        account: _accounts_pb2.Account | None = ...,
+        consent: _accounts_pb2.Consent | None = ...,
+        bill: _accounts_pb2.Bill | None = ...,
+        batch: _accounts_pb2.PayoutBatch | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["order", b"order", "refusal", b"refusal", "spending", b"spending", "transaction", b"transaction"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "batch", b"batch", "bill", b"bill", "consent", b"consent", "order", b"order", "refusal", b"refusal", "spending", b"spending", "transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "business", b"business", "callback_url", b"callback_url", "checker", b"checker", "content_hash", b"content_hash", "context", b"context", "create_time_ns", b"create_time_ns", "decision", b"decision", "dialect", b"dialect", "end_time_ns", b"end_time_ns", "ended_at_once", b"ended_at_once", "expire_time_ns", b"expire_time_ns", "format", b"format", "idempotency_key", b"idempotency_key", "key_id", b"key_id", "maker", b"maker", "operation_id", b"operation_id", "order", b"order", "refusal", b"refusal", "request_number", b"request_number", "spending", b"spending", "state", b"state", "transaction", b"transaction", "wait", b"wait"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "account_number", b"account_number", "batch", b"batch", "bill", b"bill", "business", b"business", "callback_url", b"callback_url", "checker", b"checker", "consent", b"consent", "content_hash", b"content_hash", "context", b"context", "create_time_ns", b"create_time_ns", "decision", b"decision", "dialect", b"dialect", "end_time_ns", b"end_time_ns", "ended_at_once", b"ended_at_once", "expire_time_ns", b"expire_time_ns", "format", b"format", "idempotency_key", b"idempotency_key", "key_id", b"key_id", "maker", b"maker", "operation_id", b"operation_id", "order", b"order", "refusal", b"refusal", "request_number", b"request_number", "spending", b"spending", "state", b"state", "transaction", b"transaction", "wait", b"wait"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

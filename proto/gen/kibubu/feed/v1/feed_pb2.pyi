@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from kibubu.consents.v1 import consents_pb2 as _consents_pb2
 from kibubu.ledger.v1 import ledger_pb2 as _ledger_pb2
 from kibubu.payments.v1 import payments_pb2 as _payments_pb2
 import builtins as _builtins
@@ -183,6 +184,7 @@ class Event(_message.Message):
     ACCOUNT_FIELD_NUMBER: _builtins.int
     CUSTOMER_FIELD_NUMBER: _builtins.int
     DISPUTE_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     offset: _builtins.int
     """within the position: payments first, then transfers, ended reservations, notices"""
@@ -209,6 +211,10 @@ class Event(_message.Message):
     def dispute(self) -> Global___PaymentEvent:
         """a notice: the payer of this reserved reversal has said "No, it is mine" """
 
+    @_builtins.property
+    def consent(self) -> Global___ConsentEvent:
+        """a notice: a mandate, link or code was asked for, approved or cancelled"""
+
     def __init__(
         self,
         *,
@@ -221,12 +227,13 @@ class Event(_message.Message):
         account: Global___AccountEvent | None = ...,
         customer: Global___AccountEvent | None = ...,
         dispute: Global___PaymentEvent | None = ...,
+        consent: Global___ConsentEvent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "customer", b"customer", "dispute", b"dispute", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "customer", b"customer", "dispute", b"dispute", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "customer", b"customer", "dispute", b"dispute", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "customer", b"customer", "dispute", b"dispute", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute", "consent"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -269,6 +276,33 @@ class AccountEvent(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AccountEvent: _TypeAlias = AccountEvent  # noqa: Y015
+
+@_typing.final
+class ConsentEvent(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONSENT_FIELD_NUMBER: _builtins.int
+    MSISDN_FIELD_NUMBER: _builtins.int
+    LANGUAGE_FIELD_NUMBER: _builtins.int
+    msisdn: _builtins.str
+    """that its account has now; empty = none"""
+    language: _builtins.str
+    @_builtins.property
+    def consent(self) -> _consents_pb2.PhoneConsent: ...
+    def __init__(
+        self,
+        *,
+        consent: _consents_pb2.PhoneConsent | None = ...,
+        msisdn: _builtins.str = ...,
+        language: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent", "language", b"language", "msisdn", b"msisdn"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConsentEvent: _TypeAlias = ConsentEvent  # noqa: Y015
 
 @_typing.final
 class PayRequestEvent(_message.Message):
