@@ -9,6 +9,7 @@ from kibubu.feed.v1 import feed_pb2
 from kibubu_client.books import LedgerCalls
 from kibubu_client.business import BusinessCalls
 from kibubu_client.business_accounts import BusinessAccountCalls
+from kibubu_client.callbacks import CallbackCalls
 from kibubu_client.consents import ConsentCalls
 from kibubu_client.customers import CustomerCalls
 from kibubu_client.feed import Feed
@@ -24,6 +25,7 @@ class Client(
     HabitCalls,
     PayRequestCalls,
     CustomerCalls,
+    CallbackCalls,
     ConsentCalls,
     BusinessAccountCalls,
     BusinessCalls,

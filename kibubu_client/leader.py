@@ -55,14 +55,17 @@ class LeaderCaller:
             self._methods.clear()
         return self._channels
 
-    async def call(self, stub: type[Any], method: str, request: Any, deadline_s: float) -> Any:
-        """The response. Raises NotAppliedError or UnknownOutcomeError at the deadline, InvalidRequestError at once."""
+    async def call(self, stub: type[Any], method: str, request: Any, deadline_s: float, *, waits: bool = False) -> Any:
+        """The response. Raises NotAppliedError or UnknownOutcomeError at the deadline, InvalidRequestError at once.
+        `waits`: the leader holds such a call until it has news, so its silence is no reason to ask another node."""
         attempts = Attempts(self._route, time.monotonic() + deadline_s)
         while True:
             address, timeout_s = self._route.address, attempts.timeout_s(time.monotonic())
             channels = self._channels
             call = self._method(address, stub, method)(request, timeout=timeout_s)
             rescue = self._rescue(call, address, stub, method, request, timeout_s)
+            if waits:
+                rescue.end()
             try:
                 return await call
             except asyncio.CancelledError:

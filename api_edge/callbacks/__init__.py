@@ -1,0 +1,1 @@
+"""Carries out the callbacks that the leader says are due."""

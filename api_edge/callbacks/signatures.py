@@ -1,0 +1,14 @@
+"""The headers of the Standard Webhooks convention."""
+
+from __future__ import annotations
+
+import hmac
+from base64 import b64encode
+from collections.abc import Iterable
+
+
+def signed_headers(keys: Iterable[bytes], event_id: str, time_s: int, body: bytes) -> dict[str, str]:
+    """One signature for each key: a receiver needs to know only one of them."""
+    content = f"{event_id}.{time_s}.".encode() + body
+    signatures = " ".join("v1," + b64encode(hmac.digest(key, content, "sha256")).decode() for key in keys)
+    return {"webhook-id": event_id, "webhook-timestamp": str(time_s), "webhook-signature": signatures}
