@@ -14,6 +14,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 REQUEST_S = 10.0  # from a connection's beginning, or a request's, until the request is whole
 HEAD_BYTES_MAX = 64 * 1_024  # of a request's first line and headers; uvicorn has no limit with this parser
 KEEP_ALIVE_S = 30.0  # between an answer and the next request; nor may a caller take longer to read an answer
+STOP_S = 3.0  # for the requests that are under way at SIGTERM
 CLIENT_CERTIFICATE = "client_certificate"  # in a request's `state`: DER, as the TLS handshake verified it
 
 
@@ -24,6 +25,7 @@ def serve(
     connections_max: int,
     request_s: float = REQUEST_S,
     keep_alive_s: float = KEEP_ALIVE_S,
+    stop_s: float = STOP_S,
     tls: ssl.SSLContext | None = None,
 ) -> None:
     """Until SIGTERM. Requests hold PINs and tokens, so that none is logged. A caller's address is the connection's own:
@@ -32,7 +34,7 @@ def serve(
     uvicorn.run(
         app, host=address[0], port=address[1], loop="uvloop", http=protocol, ws="none", lifespan="on",
         access_log=False, log_config=None, server_header=False, proxy_headers=False, limit_concurrency=connections_max,
-        timeout_keep_alive=keep_alive_s, timeout_graceful_shutdown=3,  # type: ignore[arg-type]
+        timeout_keep_alive=keep_alive_s, timeout_graceful_shutdown=stop_s,  # type: ignore[arg-type]
         ssl_context_factory=None if tls is None else lambda config, default: tls,
     )  # fmt: skip
 

@@ -6,6 +6,7 @@ import logging
 import time
 from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,8 @@ from prometheus_client import CollectorRegistry, Counter, Histogram
 from kibubu_client import Client
 from kibubu_client.currencies import currency_of
 from kibubu_process.addresses import Network, caller_address
+from kibubu_process.rates import RateLimit
+from kibubu_process.readiness import Readiness
 from ussd_edge import browser
 from ussd_edge.activity import is_active, note_activity
 from ussd_edge.asgi import Receive, Send, http_call, read_body, respond
@@ -32,8 +35,7 @@ from ussd_edge.limits import (
 )
 from ussd_edge.menu import texts
 from ussd_edge.menu.paging import Screen
-from ussd_edge.rates import RateLimit
-from ussd_edge.readiness import Readiness
+from ussd_edge.readiness import probe
 from ussd_edge.sessions import Sealer
 from ussd_edge.steps import Steps
 from ussd_edge.store import SessionStore
@@ -127,7 +129,7 @@ class UssdApp:
                     clock_ms=self._clock_ms,
                 )  # fmt: skip
                 self._open = client, store, steps
-                self._readiness = Readiness(client)
+                self._readiness = Readiness(partial(probe, client))
                 await send({"type": "lifespan.startup.complete"})
             else:
                 if self._open is not None:

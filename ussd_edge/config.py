@@ -15,6 +15,7 @@ from kibubu_client import TlsFiles
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.https import Https, server_context
 from kibubu_process.settings import (
     Address,
     CustomerCare,
@@ -32,7 +33,7 @@ from ussd_edge.app import EdgeSettings
 from ussd_edge.gateway_config import GatewayTable, Rate, gateway_settings, unmet_without_proxy
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.guard import Access
-from ussd_edge.https import server_context
+from ussd_edge.https import ask_for_certificates
 from ussd_edge.limits import HANDSET_STEPS_PER_MINUTE_MAX
 from ussd_edge.menu.journeys import NUMBERINGS
 from ussd_edge.menu.texts import LANGUAGES
@@ -60,11 +61,6 @@ class Sessions(Table, frozen=True):
     redis_cluster: Annotated[
         tuple[Address, ...], Meta(title="a list of host:port"), "nodes of the Redis Cluster of which `redis_url` is one"
     ] = ()
-
-
-class Https(Table, frozen=True, forbid_unknown_fields=True):
-    cert: Annotated[OptionalPath, "the certificate that gateways see, followed by its chain"] = None
-    key: Annotated[OptionalPath, "its private key"] = None
 
 
 class Development(Table, frozen=True):
@@ -169,19 +165,16 @@ def _settings(file: EdgeFile) -> EdgeSettings:
 
 def _https(table: Https, settings: EdgeSettings) -> ssl.SSLContext | None:
     clients = {name: one.access.client for name, one in settings.gateways.items() if one.access.client is not None}
-    if table == Https():
+    context = server_context(table)
+    if context is None:
         if clients:
             raise ConfigError(
                 f"gateways.{min(clients)}.client_ca_file: the edge sees a certificate only where TLS ends at it; name "
                 "https.cert and https.key, or let your proxy check the certificate and add the secret of secret_file"
             )
         return None
-    if table.cert is None or table.key is None:
-        raise ConfigError("https: needs both cert and key")
-    try:
-        return server_context(table.cert, table.key, clients.values())
-    except OSError as error:
-        raise ConfigError(f"https: cert and key must be a pair in PEM, without a password: {error.strerror}") from error
+    ask_for_certificates(context, clients.values())
+    return context
 
 
 def _unmet_guards(settings: EdgeSettings, host: str, *, ends_tls: bool) -> tuple[str, ...]:

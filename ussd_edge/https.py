@@ -26,16 +26,13 @@ def issuers_in(file: Path) -> tuple[x509.Certificate, ...]:
     return tuple(x509.load_pem_x509_certificates(file.read_bytes()))
 
 
-def server_context(cert: Path, key: Path, clients: Iterable[ClientIdentity]) -> ssl.SSLContext:
-    """A certificate is optional in the handshake, because all gateways share the port. Raises OSError."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(cert, key, password="")  # never ask on the terminal
+def ask_for_certificates(context: ssl.SSLContext, clients: Iterable[ClientIdentity]) -> None:
+    """A certificate is optional in the handshake, because all gateways share the port."""
     issuers = b"".join(issuer.public_bytes(Encoding.DER) for client in clients for issuer in client.issuers)
     if issuers:
         context.load_verify_locations(cadata=issuers)
         context.verify_mode = ssl.CERT_OPTIONAL
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an issuer need not be a root
-    return context
 
 
 @functools.lru_cache

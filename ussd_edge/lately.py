@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from kibubu_process.rates import RateLimit
 from ussd_edge.limits import LATELY_PER_SECOND_MAX, RESUME_S_MAX
-from ussd_edge.rates import RateLimit
 from ussd_edge.store import SessionStore
 
 _SINCE, _SINCE_S_MAX = "kibubu:ussd:since", 400 * 24 * 3_600

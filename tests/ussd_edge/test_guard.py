@@ -9,12 +9,12 @@ import httpx
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
+from kibubu_process.rates import RateLimit
 from tests.ussd_edge.edge import OPEN, PIN, Node, counted, running_edge
 from tests.ussd_edge.wires import WIRES, AfricasTalking, Airtel, Arkesel, Mtn, Safaricom, Wire
 from ussd_edge.app import GatewaySettings
 from ussd_edge.gateways.seam import HttpCall
 from ussd_edge.guard import Access, signature
-from ussd_edge.rates import RateLimit
 
 
 async def status(client: httpx.AsyncClient, wire: Wire, **headers: str) -> int:

@@ -1,5 +1,5 @@
-"""How often a gateway or a handset may ask: a bucket that fills at a steady rate, kept as the one moment when it would
-be full again (GCRA)."""
+"""How often a caller may ask: a bucket that fills at a steady rate, kept as the one moment when it would be full again
+(GCRA)."""
 
 from __future__ import annotations
 
@@ -20,8 +20,19 @@ class RateLimit:
         full_at_s = max(self._full_at_s.get(key, now_s), now_s) + self._step_s
         if full_at_s - now_s > self._period_s + self._step_s / 2:  # half a step: floats
             return False
+        self._keep(key, full_at_s)
+        return True
+
+    def wait_s(self, key: str, now_s: float) -> float:
+        """Until one more is allowed; 0 = now. It counts nothing."""
+        return max(0.0, self._full_at_s.get(key, now_s) - now_s + self._step_s / 2 - self._period_s)
+
+    def charge(self, key: str, now_s: float) -> None:
+        """Counts one that has happened already. Beyond the limit it is a debt, which makes the wait longer."""
+        self._keep(key, max(self._full_at_s.get(key, now_s), now_s) + self._step_s)
+
+    def _keep(self, key: str, full_at_s: float) -> None:
         self._full_at_s[key] = full_at_s
         self._full_at_s.move_to_end(key)
         if len(self._full_at_s) > self._keys_max:
             self._full_at_s.popitem(last=False)
-        return True

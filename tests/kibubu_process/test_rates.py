@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kibubu_process.rates import RateLimit
 from ussd_edge.limits import GATEWAY_STEPS_PER_SECOND_MAX, HANDSET_STEPS_PER_MINUTE_MAX
-from ussd_edge.rates import RateLimit
 
 
 @given(st.integers(1, 50), st.lists(st.integers(0, 400), max_size=200))
