@@ -75,13 +75,23 @@ class Ending(Enum):
 
     INVALID = auto()  # the request is wrong, or not for this role
     DENIED = auto()  # the certificate is refused for now
+    OLDER_RELEASE = auto()  # no node that knows the call leads
     DEADLINE = auto()
 
 
 class Attempts:
     """The attempts of one call. Pauses double from the first of `pauses_s` to the second."""
 
-    def __init__(self, route: Route, end_s: float, pauses_s: tuple[float, float] = (PAUSE_S_MIN, PAUSE_S_MAX)) -> None:
+    def __init__(
+        self,
+        route: Route,
+        end_s: float,
+        pauses_s: tuple[float, float] = (PAUSE_S_MIN, PAUSE_S_MAX),
+        *,
+        older_nodes_max: int = 0,
+    ) -> None:
+        """`older_nodes_max`: so many answers that the call is unknown end it; 0 = the first makes it invalid."""
+        self._older_nodes_left = older_nodes_max
         self.maybe_happened = False
         self._route = route
         self._end_s = end_s
@@ -93,6 +103,9 @@ class Attempts:
 
     def failed(self, failure: Failure, now_s: float, *, retries_denied: bool = False) -> Ending | None:
         """Records a failed attempt. None = try again."""
+        if failure.code is grpc.StatusCode.UNIMPLEMENTED and self._older_nodes_left:
+            self._older_nodes_left -= 1
+            return None if self._older_nodes_left else Ending.OLDER_RELEASE
         if not failure.not_applied and failure.code not in MAYBE_HAPPENED:
             return Ending.INVALID
         self.maybe_happened |= not failure.not_applied

@@ -21,6 +21,11 @@ class Calls:
         self._deadline_s = deadline_s
         self._batchers: list[Batcher[Any, Any] | DueBatcher[Any, Any]] = []  # to be closed
 
+    def skip_older_nodes(self) -> None:
+        """From now on a node that does not know a call is passed over, since it may follow a leader that does. If
+        none does, the call raises OlderReleaseError."""
+        self._leader.skip_older_nodes()
+
     async def close(self) -> None:
         await asyncio.gather(*(batcher.close() for batcher in self._batchers))
         await self._leader.close()

@@ -11,6 +11,7 @@ from kibubu_client.business import BusinessCalls
 from kibubu_client.business_accounts import BusinessAccountCalls
 from kibubu_client.callbacks import CallbackCalls
 from kibubu_client.consents import ConsentCalls
+from kibubu_client.credentials import CredentialCalls
 from kibubu_client.customers import CustomerCalls
 from kibubu_client.feed import Feed
 from kibubu_client.habits import HabitCalls
@@ -25,6 +26,7 @@ class Client(
     HabitCalls,
     PayRequestCalls,
     CustomerCalls,
+    CredentialCalls,
     CallbackCalls,
     ConsentCalls,
     BusinessAccountCalls,

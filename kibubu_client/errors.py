@@ -11,6 +11,10 @@ class NotAppliedError(KibubuError):
     """Surely nothing happened: no attempt reached a leader that took it."""
 
 
+class OlderReleaseError(NotAppliedError):
+    """The leader runs a release that does not know the call."""
+
+
 class UnknownOutcomeError(KibubuError):
     """It may have happened. Ask again with the same id: it happens at most once."""
 

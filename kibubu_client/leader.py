@@ -11,7 +11,13 @@ import grpc
 
 from kibubu_client.attempts import Attempts, Ending, Route, failure_of
 from kibubu_client.channels import TO_NODE, Shown, TlsFiles
-from kibubu_client.errors import InvalidRequestError, KibubuError, NotAppliedError, UnknownOutcomeError
+from kibubu_client.errors import (
+    InvalidRequestError,
+    KibubuError,
+    NotAppliedError,
+    OlderReleaseError,
+    UnknownOutcomeError,
+)
 from kibubu_client.rescue import Rescue
 
 # A node ends the connection, or refuses the call, when the caller's certificate has expired or was withdrawn.
@@ -29,6 +35,10 @@ class LeaderCaller:
         self._replaced: list[grpc.aio.Channel] = []  # kept open for calls in flight
         self._methods: dict[tuple[str, type[Any], str], Any] = {}
         self._route = Route(self._addresses)
+        self._older_nodes_max = 0
+
+    def skip_older_nodes(self) -> None:
+        self._older_nodes_max = len(self._addresses)
 
     @property
     def leader(self) -> str:
@@ -58,7 +68,7 @@ class LeaderCaller:
     async def call(self, stub: type[Any], method: str, request: Any, deadline_s: float, *, waits: bool = False) -> Any:
         """The response. Raises NotAppliedError or UnknownOutcomeError at the deadline, InvalidRequestError at once.
         `waits`: the leader holds such a call until it has news, so its silence is no reason to ask another node."""
-        attempts = Attempts(self._route, time.monotonic() + deadline_s)
+        attempts = Attempts(self._route, time.monotonic() + deadline_s, older_nodes_max=self._older_nodes_max)
         while True:
             address, timeout_s = self._route.address, attempts.timeout_s(time.monotonic())
             channels = self._channels
@@ -117,6 +127,8 @@ class _Channels(Sequence[grpc.aio.Channel]):
 def _error_of(ending: Ending, error: grpc.aio.AioRpcError, attempts: Attempts, deadline_s: float) -> KibubuError:
     if ending is Ending.INVALID:
         return InvalidRequestError(f"{error.code().name.lower()}: {error.details()}")
+    if ending is Ending.OLDER_RELEASE and not attempts.maybe_happened:
+        return OlderReleaseError("the leader runs an older release, which does not know this call")
     why = "refused for now" if ending is Ending.DENIED else f"no answer within {deadline_s:g} s"
     kind = UnknownOutcomeError if attempts.maybe_happened else NotAppliedError
     return kind(f"{why}: {error.details()}")

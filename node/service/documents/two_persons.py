@@ -93,6 +93,11 @@ class TwoPersonRules:
             return False
         return thresholds_from(put.body).two_person_above_minor > self._thresholds().two_person_above_minor
 
+    def of_api_key(self) -> bool:
+        """A key moves a business's money, so it needs two wherever anything does. It has no name in the document,
+        which nodes of an older release would refuse to read."""
+        return self._in_force() != TwoPersons()
+
     def of_new_account(self, new: ledger_pb2.NewAccount) -> bool:
         may_owe = new.overdraft_limit_minor > 0 or not new.flags & _BOUNDED
         return may_owe and OVERDRAFT in self._in_force().accounts

@@ -1,0 +1,19 @@
+"""Which key of a business a credential proves, and tokens for it."""
+
+from __future__ import annotations
+
+from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
+from kibubu.business.v1.common_pb2 import Credential
+
+from kibubu_client.calls import Calls
+
+
+class CredentialCalls(Calls):
+    async def check_credential(
+        self, credential: Credential, *, issue_token: bool = False
+    ) -> keys_pb2.CheckCredentialResponse:
+        request = keys_pb2.CheckCredentialRequest(credential=credential, issue_token=issue_token)
+        response: keys_pb2.CheckCredentialResponse = await self._leader.call(
+            keys_pb2_grpc.CredentialsServiceStub, "CheckCredential", request, self._deadline_s
+        )
+        return response

@@ -1,0 +1,15 @@
+"""The forms and maxima of keys."""
+
+import re
+
+KEY_ID_FORM = re.compile(r"[0-9A-Za-z_-]{8,64}")
+BUSINESS_FORM = re.compile(r"[a-z0-9][a-z0-9-]{1,31}")
+SECRET_FORM = re.compile(r"[!-~]{16,128}")
+HOLDER_BYTES_MAX = 64
+KEY_ACCOUNTS_MAX = 100
+REQUESTS_PER_S_DEFAULT = 100
+REQUESTS_PER_S_MAX = 1_000_000
+FORMER_SECRET_LIFETIME_S_MAX = 30 * 86_400
+TOKEN_LIFETIME_S = 3_600
+KEYS_PAGE = 100
+CREDENTIALS_REMEMBERED_MAX = 10_000

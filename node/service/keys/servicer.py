@@ -1,0 +1,140 @@
+"""CredentialsService for API edges, and KeysService for operators."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.statuses import CommandStatus
+from node.service.calls.admission import Admission
+from node.service.calls.auth import person_of
+from node.service.calls.errors import InvalidRequestError
+from node.service.calls.guard import Guard
+from node.service.calls.reads import ReadBarrier
+from node.service.customers.records import decoded, read
+from node.service.documents.proposals import Proposals
+from node.service.documents.two_persons import TwoPersonRules
+from node.service.keys import changes
+from node.service.keys.keys import Keys
+from node.service.keys.limits import KEY_ID_FORM, KEYS_PAGE, TOKEN_LIFETIME_S
+from node.service.keys.records import BusinessAccount, SecretOwner, StoredKey, putting
+from node.storage.books.ledger_store import LedgerStore
+
+_CHANGED_MEANWHILE = "version: somebody else has changed it meanwhile; look again"
+
+
+class CredentialsServicer(keys_pb2_grpc.CredentialsServiceServicer):
+    def __init__(self, keys: Keys, barrier: ReadBarrier, guard: Guard) -> None:
+        self._keys, self._barrier, self._guard = keys, barrier, guard
+
+    async def CheckCredential(  # noqa: N802
+        self, request: keys_pb2.CheckCredentialRequest, context: Any
+    ) -> keys_pb2.CheckCredentialResponse:
+        async with self._guard.call("CheckCredential", context):
+            await self._barrier()
+            key = self._keys.check(request.credential)
+            if key is None or not request.issue_token:
+                return keys_pb2.CheckCredentialResponse(key=key)
+            if request.credential.token:
+                return keys_pb2.CheckCredentialResponse()
+            token = self._keys.new_token(key.key_id, request.credential.secret)
+            return keys_pb2.CheckCredentialResponse(key=key, token=token, token_lifetime_s=TOKEN_LIFETIME_S)
+
+
+class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
+    def __init__(
+        self, keys: Keys, store: LedgerStore, admission: Admission, barrier: ReadBarrier, guard: Guard,
+        time_ns: Callable[[], int],
+    ) -> None:  # fmt: skip
+        self._keys, self._store, self._admission = keys, store, admission
+        self._barrier, self._guard = barrier, guard
+        self._two_persons = TwoPersonRules(store)
+        self._proposals = Proposals(store, admission, time_ns)
+
+    async def PutKey(self, request: keys_pb2.PutKeyRequest, context: Any) -> keys_pb2.PutKeyResponse:  # noqa: N802
+        async with self._guard.call("PutKey", context, leader_only=True):
+            await self._barrier()
+            key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
+            document = self._keys.document(key_id)
+            before, version = (decoded(document.body, StoredKey), document.version) if document else (None, 0)
+            after = changes.key_after(self._store, request, before)
+            if after != before:
+                if request.key.version != version:
+                    raise InvalidRequestError(_CHANGED_MEANWHILE if request.key.version else "key_id: it exists")
+                if not after.withdrawn:
+                    await self._write(list(self._claims(key_id, after, author)))
+                command = putting(key_id, after, author, version)
+                proposal_id = await self._write_or_propose(command, widens=changes.widens_key(before, after))
+            return keys_pb2.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
+
+    async def GetKey(self, request: keys_pb2.GetKeyRequest, context: Any) -> keys_pb2.GetKeyResponse:  # noqa: N802
+        async with self._guard.call("GetKey", context):
+            await self._barrier()
+            return keys_pb2.GetKeyResponse(key=self._described(request.key_id))
+
+    async def ListKeys(  # noqa: N802
+        self, request: keys_pb2.ListKeysRequest, context: Any
+    ) -> keys_pb2.ListKeysResponse:
+        async with self._guard.call("ListKeys", context):
+            if request.page_token and not KEY_ID_FORM.fullmatch(request.page_token):
+                raise InvalidRequestError("page_token: not one that this service gave")
+            await self._barrier()
+            page = self._store.documents(StoredKey.KIND, request.page_token, KEYS_PAGE)
+            wanted = (one for one in page if request.business in ("", decoded(one.body, StoredKey).business))
+            return keys_pb2.ListKeysResponse(
+                keys=map(self._keys.described, wanted), next_page_token=page[-1].key if len(page) == KEYS_PAGE else ""
+            )
+
+    async def PutBusinessAccount(  # noqa: N802
+        self, request: keys_pb2.PutBusinessAccountRequest, context: Any
+    ) -> keys_pb2.PutBusinessAccountResponse:
+        async with self._guard.call("PutBusinessAccount", context, leader_only=True):
+            await self._barrier()
+            account = changes.bound_account(self._store, request.account)
+            document = self._store.document(BusinessAccount.KIND, str(account.account_number))
+            before, version = (decoded(document.body, BusinessAccount), document.version) if document else (None, 0)
+            after, proposal_id = changes.account_after(account, request, before), ""
+            if after != before:
+                command = putting(account.account_number, after, person_of(context.auth_context()), version)
+                proposal_id = await self._write_or_propose(command, widens=changes.widens_account(before, after))
+            return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
+
+    def _described(self, key_id: str) -> keys_pb2.Key | None:
+        document = self._keys.document(key_id)
+        return self._keys.described(document) if document is not None else None
+
+    def _claims(self, key_id: str, key: StoredKey, author: str) -> Iterator[raft_pb2.Command]:
+        """Reserves the secret for the key and the accounts for its business. Neither allows anything without the key,
+        so they need no second person. Raises InvalidRequestError."""
+        owner = read(self._store, SecretOwner, key.secret_hash)
+        if owner is None:
+            yield putting(key.secret_hash, SecretOwner(key_id), author, 0)
+        elif owner.key_id != key_id:
+            raise InvalidRequestError("secret: must be one that no other key has had")
+        for account in key.accounts:
+            business = self._keys.business_of(account.account_number)
+            if not business:
+                yield putting(account.account_number, BusinessAccount(account, key.business), author, 0)
+            elif business != key.business:
+                raise InvalidRequestError(f"account: {account.kind} {account.number} belongs to {business}")
+
+    async def _write_or_propose(self, command: raft_pb2.Command, *, widens: bool) -> str:
+        """The id of the proposal, if it waits for another operator."""
+        proposal_id = ""
+        if widens and self._two_persons.of_api_key():
+            proposal_id, command = self._proposals.proposing(command.put_document.author, [command])
+            earlier = self._proposals.find(proposal_id)
+            if earlier is not None and earlier.decision is not None:
+                raise InvalidRequestError(f"{earlier.decision.author} has decided about this: proposal {proposal_id}")
+        await self._write([command])
+        return proposal_id
+
+    async def _write(self, commands: Sequence[raft_pb2.Command]) -> None:
+        for outcome in (await self._admission.submit(commands=commands)).commands if commands else ():
+            if outcome.status == CommandStatus.DOCUMENT_VERSION_DIFFERS:
+                raise InvalidRequestError(_CHANGED_MEANWHILE)
+            if outcome.status != CommandStatus.OK:
+                raise InvalidRequestError(f"the ledger refuses it: {CommandStatus(outcome.status).name.lower()}")
