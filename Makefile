@@ -53,7 +53,7 @@ test-long: setup packages kernels  ## the rest: many seeds, chaos, browsers, tra
 check: setup  ## format, lint, types, import directions, stubs fresh
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
-	$(VENV)/bin/mypy node kibubu_client kibubu_process kibubu_tables ussd_edge fraud cluster
+	$(VENV)/bin/mypy node kibubu_client kibubu_process kibubu_tables ussd_edge api_edge fraud cluster
 	$(VENV)/bin/lint-imports
 	$(PY) -m pytest -q tests/architecture
 

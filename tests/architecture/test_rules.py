@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PACKAGES = ("node", "kibubu_client", "kibubu_process", "kibubu_tables", "ussd_edge", "fraud", "cluster")
+PACKAGES = ("node", "kibubu_client", "kibubu_process", "kibubu_tables", "ussd_edge", "api_edge", "fraud", "cluster")
 FORBIDDEN_MODULES = {"pickle", "marshal", "shelve", "dill", "cloudpickle", "jsonpickle"}
 FORBIDDEN_CALLS = {"eval", "exec", "compile", "__import__"}
 

@@ -1,0 +1,30 @@
+"""`python -m api_edge --config FILE`: the HTTP APIs for businesses, served by uvicorn (uvloop, httptools)."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+
+from api_edge.config import load_config
+from api_edge.limits import CONNECTIONS_MAX, LEDGER_DEADLINE_S, STOP_S
+from api_edge.wiring import build_app
+from kibubu_client import Client
+from kibubu_process import http
+from kibubu_process.small_calls import rest_collector
+from kibubu_process.start import begin, refuse
+
+
+def main() -> int:
+    config, registry = begin("api", "python -m api_edge", __doc__, load_config, lambda config: config.tls)
+    make_client = partial(Client, config.nodes, config.tls, deadline_s=LEDGER_DEADLINE_S)
+    try:
+        app = build_app(make_client, config.settings, registry)
+    except ValueError as error:
+        refuse("api", error)
+    rest_collector()
+    http.serve(app.asgi, config.http_address, connections_max=CONNECTIONS_MAX, stop_s=STOP_S, tls=config.https)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,93 @@
+"""The ASGI application: the dialects, the pages that describe them, health, and the work that runs beside them."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import traceback
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any
+
+import falcon.asgi
+from kibubu.business.v1.common_pb2 import Credential
+from prometheus_client import CollectorRegistry
+
+from api_edge.callers import Callers
+from api_edge.frame import Frame
+from api_edge.metrics import EdgeMetrics
+from api_edge.pages import add_pages
+from api_edge.request import Edge
+from api_edge.routing import add_routes, write
+from api_edge.seam import Dialect, Response
+from api_edge.settings import EdgeSettings
+from kibubu_client import Client
+from kibubu_client.errors import InvalidRequestError, KibubuError, OlderReleaseError
+from kibubu_process.readiness import NO_LEADER, Readiness
+
+Worker = Callable[[Edge], Coroutine[Any, Any, None]]  # it runs until it is cancelled
+_log = logging.getLogger("kibubu.api")
+
+
+class ApiApp:
+    """`asgi` is what a server runs. `make_client` is called once, when the event loop runs. Raises ValueError where
+    two routes have one path."""
+
+    def __init__(
+        self, make_client: Callable[[], Client], dialects: Sequence[Dialect], settings: EdgeSettings,
+        registry: CollectorRegistry, workers: Sequence[Worker] = (),
+    ) -> None:  # fmt: skip
+        self._make_client, self._settings, self._workers = make_client, settings, workers
+        self._tasks: list[asyncio.Task[None]] = []
+        self._fault = ""
+        self.frame = Frame(EdgeMetrics(registry))
+        self.asgi = falcon.asgi.App(middleware=[self], sink_before_static_route=False)
+        self.asgi.req_options.strip_url_path_trailing_slash = True
+        self.asgi.add_route("/livez", self, suffix="live")
+        self.asgi.add_route("/healthz", self, suffix="ready")
+        add_pages(self.asgi, dialects, settings.prefixes)
+        add_routes(self.asgi, self.frame, dialects, settings.prefixes)
+
+    async def process_startup(self, scope: object = None, event: object = None) -> None:
+        client = self._make_client()
+        client.skip_older_nodes()
+        self.frame.edge = Edge(client, Callers(client), self._settings)
+        self._readiness = Readiness(partial(_probe, client))
+        self._tasks = [asyncio.create_task(self._work(worker)) for worker in self._workers]
+
+    async def process_shutdown(self, scope: object = None, event: object = None) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self.frame.edge.callers.close()
+        await self.frame.edge.client.close()
+
+    async def on_get_live(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
+        write(_health(self._fault), response)
+
+    async def on_get_ready(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
+        write(_health(self._fault or await self._readiness.reason()), response)
+
+    async def _work(self, worker: Worker) -> None:
+        """An edge that takes requests and sends no callbacks must not look well."""
+        try:
+            await worker(self.frame.edge)
+        except Exception as error:
+            self._fault = f"work in the background has failed with {type(error).__name__}: restart this edge"
+            _log.error("%s\n%s", self._fault, "".join(traceback.format_tb(error.__traceback__)))
+
+
+def _health(reason: str) -> Response:
+    return Response(503 if reason else 200, (reason or "ok").encode(), content_type="text/plain; charset=utf-8")
+
+
+async def _probe(client: Client) -> str:
+    try:
+        await client.check_credential(Credential())
+    except OlderReleaseError as error:
+        return str(error)
+    except InvalidRequestError as error:
+        return f"the nodes refuse this edge: {error}"
+    except KibubuError:
+        return NO_LEADER
+    return ""

@@ -1,0 +1,129 @@
+"""Who calls: what the nodes have said of a credential, remembered for a few seconds; how often a key may ask, and how
+often an address may guess. The nodes check the credential again with every call, so nothing here can move money."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import time
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import TypeVar
+
+from kibubu.business.v1.common_pb2 import Credential
+from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key
+
+from api_edge import limits
+from api_edge.refusals import rate_limited, unauthenticated
+from kibubu_client import Client, NotAppliedError, UnknownOutcomeError
+from kibubu_process.rates import RateLimit
+
+Value = TypeVar("Value")
+
+
+class Callers:
+    """`address` is a function, because most requests never need it. Methods raise RefusedError and NotAppliedError."""
+
+    def __init__(self, client: Client, clock_s: Callable[[], float] = time.monotonic) -> None:
+        self._client, self._clock_s = client, clock_s
+        # Right and wrong credentials are kept apart, so that guesses cannot push a business out.
+        self._right: OrderedDict[bytes, tuple[Key, float]] = OrderedDict()  # with the time of the check
+        self._wrong: OrderedDict[bytes, float] = OrderedDict()
+        self._checks: dict[bytes, asyncio.Task[CheckCredentialResponse]] = {}
+        self._rates: dict[int, RateLimit] = {}  # by requests a second
+        self._guesses = RateLimit(limits.GUESSES_PER_MINUTE_MAX, 60.0, keys_max=limits.ADDRESSES_MAX)
+
+    async def admit(self, credential: Credential, address: Callable[[], str]) -> Key:
+        """The caller's key, with this request counted against its rate."""
+        shown, now_s = credential.SerializeToString(), self._clock_s()
+        key, check_time_s = self._right.get(shown, (None, 0.0))
+        if key is None or now_s - check_time_s >= limits.KEY_STALE_S:
+            if key is None:
+                self._slow_guessing(shown, address(), now_s)
+            key = _proven(await asyncio.shield(self._shared_check(shown, credential, address))).key
+            now_s = self._clock_s()
+        elif now_s - check_time_s >= limits.KEY_FRESH_S:
+            self._shared_check(shown, credential, address)
+        self._count(key, now_s)
+        return key
+
+    async def token(self, credential: Credential, address: Callable[[], str]) -> CheckCredentialResponse:
+        if credential.token:
+            raise unauthenticated("must hold the key's id and secret: a token gets no other token")
+        await self.admit(credential, address)
+        now_s = self._clock_s()
+        grant = _proven(await self._ask(credential, issue_token=True))
+        _remember(self._right, Credential(token=grant.token).SerializeToString(), (grant.key, now_s))
+        return grant
+
+    async def close(self) -> None:
+        for check in self._checks.values():
+            check.cancel()
+        await asyncio.gather(*self._checks.values(), return_exceptions=True)
+
+    def _count(self, key: Key, now_s: float) -> None:
+        per_s = key.requests_per_s_max
+        rate = self._rates.get(per_s)
+        if rate is None:
+            rate = self._rates[per_s] = RateLimit(per_s, 1.0, keys_max=limits.CREDENTIALS_MAX)
+        if not rate.allows(key.key_id, now_s):
+            raise rate_limited(f"This key may make {per_s} requests a second.", rate.wait_s(key.key_id, now_s))
+
+    def _slow_guessing(self, shown: bytes, address: str, now_s: float) -> None:
+        """The same wrong credential again is no guess, but a program with an old secret or an ended token."""
+        if shown in self._wrong and now_s - self._wrong[shown] < limits.KEY_FRESH_S:
+            raise unauthenticated()
+        if wait_s := self._guesses.wait_s(_network_of(address), now_s):
+            raise rate_limited("Too many wrong credentials came from this address.", wait_s)
+
+    def _shared_check(
+        self, shown: bytes, credential: Credential, address: Callable[[], str]
+    ) -> asyncio.Task[CheckCredentialResponse]:
+        def finished(task: asyncio.Task[CheckCredentialResponse]) -> None:
+            del self._checks[shown]
+            if not task.cancelled():
+                task.exception()  # a check in the background may fail with nobody waiting for it
+
+        if shown not in self._checks:
+            self._checks[shown] = asyncio.create_task(self._check(shown, credential, address()))
+            self._checks[shown].add_done_callback(finished)
+        return self._checks[shown]
+
+    async def _check(self, shown: bytes, credential: Credential, address: str) -> CheckCredentialResponse:
+        response = await self._ask(credential)
+        now_s = self._clock_s()
+        if response.HasField("key"):
+            _remember(self._right, shown, (response.key, now_s))
+            return response
+        if self._right.pop(shown, None) is None and shown not in self._wrong:
+            self._guesses.charge(_network_of(address), now_s)
+        _remember(self._wrong, shown, now_s)
+        return response
+
+    async def _ask(self, credential: Credential, *, issue_token: bool = False) -> CheckCredentialResponse:
+        try:
+            return await self._client.check_credential(credential, issue_token=issue_token)
+        except UnknownOutcomeError as error:
+            raise NotAppliedError(str(error)) from error  # a check changes nothing
+
+
+def _proven(response: CheckCredentialResponse) -> CheckCredentialResponse:
+    if not response.HasField("key"):
+        raise unauthenticated()
+    return response
+
+
+def _remember(cache: OrderedDict[bytes, Value], shown: bytes, value: Value) -> None:
+    cache[shown] = value
+    cache.move_to_end(shown)
+    if len(cache) > limits.CREDENTIALS_MAX:
+        cache.popitem(last=False)
+
+
+def _network_of(address: str) -> str:
+    """Whoever has one IPv6 address has the whole /64."""
+    try:
+        found = ipaddress.IPv6Address(address)
+    except ValueError:
+        return address
+    return str(found.ipv4_mapped or found.packed[:8].hex())

@@ -1,0 +1,101 @@
+"""The edge's configuration: what its file may hold, and what the process makes of it."""
+
+from __future__ import annotations
+
+import ssl
+from dataclasses import dataclass
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Annotated
+
+from msgspec import Meta, field
+
+from api_edge.callbacks.addresses import AddressRules
+from api_edge.dialects import discover
+from api_edge.settings import EdgeSettings
+from kibubu_client import TlsFiles
+from kibubu_process.addresses import is_loopback
+from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.https import Https, server_context
+from kibubu_process.settings import Address, Listen, Networks, Nodes, Text, TlsPaths, host_and_port
+
+_Prefix = Annotated[str, Meta(pattern=r"\A(/[0-9A-Za-z_.-]+)+\Z", title="a path such as /v1.2/mm")]
+
+
+class ApiListen(Listen, frozen=True):
+    http: Annotated[Address, "for businesses"]
+
+
+class Callbacks(Table, frozen=True, forbid_unknown_fields=True):
+    only_hosts: Annotated[tuple[Text, ...], Meta(title="a list of hosts"), "with it, no other host is called"] = ()
+
+
+class Development(Table, frozen=True, forbid_unknown_fields=True):
+    sandbox: Annotated[bool, "serve what the providers have only in their sandboxes"] = False
+    loopback_callbacks: Annotated[bool, "callbacks may go to this machine, and there by http"] = False
+
+
+class ApiFile(Table, frozen=True, forbid_unknown_fields=True):
+    nodes: Nodes
+    listen: ApiListen
+    tls: TlsPaths
+    trusted_proxies: Annotated[Networks, "whose X-Forwarded-For says where a request comes from"] = ()
+    behind_tls: Annotated[bool, "a TLS proxy carries what businesses send, secrets included"] = False
+    https: Annotated[Https, "with it, `listen.http` speaks TLS itself"] = Https()
+    prefixes: Annotated[
+        dict[str, Annotated[tuple[_Prefix, ...], Meta(title="a list of paths")]],
+        Meta(title="a list of paths for each dialect"),
+        "under which a dialect is served beside its usual ones",
+    ] = field(default_factory=dict)
+    callbacks: Callbacks = Callbacks()
+    development: Annotated[Development, "never where the money is real"] = Development()
+
+
+@dataclass(frozen=True, slots=True)
+class ApiConfig:
+    http_address: tuple[str, int]
+    metrics_address: tuple[str, int]
+    tls: TlsFiles
+    nodes: tuple[str, ...]
+    https: ssl.SSLContext | None
+    settings: EdgeSettings
+
+
+def load_config(path: Path) -> ApiConfig:
+    """Raises ConfigError."""
+    with reading(path, ApiFile) as file:
+        https = server_context(file.https)
+        _check_exposure(file, ends_tls=https is not None)
+        return ApiConfig(
+            http_address=host_and_port(file.listen.http),
+            metrics_address=host_and_port(file.listen.metrics),
+            tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
+            nodes=file.nodes,
+            https=https,
+            settings=_settings(file),
+        )
+
+
+def _check_exposure(file: ApiFile, *, ends_tls: bool) -> None:
+    is_local = is_loopback(host_and_port(file.listen.http)[0])
+    if not (is_local or ends_tls or file.behind_tls):
+        raise ConfigError(
+            "listen.http: secrets would cross the network in the clear; name https.cert and https.key, or put a TLS "
+            "proxy in front and say behind_tls = true"
+        )
+    if file.development.loopback_callbacks and (file.behind_tls or file.trusted_proxies or not is_local):
+        raise ConfigError(
+            "development.loopback_callbacks: whoever has a key could call this machine's own services; leave it out, "
+            "or let listen.http be a loopback address without a proxy"
+        )
+
+
+def _settings(file: ApiFile) -> EdgeSettings:
+    if unknown := file.prefixes.keys() - discover().keys():
+        raise ConfigError(f"prefixes.{min(unknown)}: unknown; there are {', '.join(discover())}")
+    return EdgeSettings(
+        callbacks=AddressRules(file.development.loopback_callbacks, file.callbacks.only_hosts),
+        is_sandbox=file.development.sandbox,
+        trusted_proxies=tuple(map(ip_network, file.trusted_proxies)),
+        prefixes=file.prefixes,
+    )

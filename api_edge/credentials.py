@@ -1,0 +1,41 @@
+"""Reads the credential that a request shows. Whether it proves anything, the nodes say."""
+
+from __future__ import annotations
+
+import base64
+from typing import Protocol
+
+from kibubu.business.v1.common_pb2 import Credential
+
+from api_edge.limits import CREDENTIAL_CHARACTERS_MAX
+
+
+class Headers(Protocol):
+    def header(self, name: str) -> str: ...
+
+
+def usual_credential(request: Headers) -> Credential | None:
+    """A Bearer token, or Basic with the key's id and secret. Without either, X-API-Key holds the secret alone."""
+    authorization = request.header("authorization")
+    if not authorization:
+        return secret_credential(request.header("x-api-key"))
+    if len(authorization) > CREDENTIAL_CHARACTERS_MAX:
+        return None
+    scheme, _, value = authorization.partition(" ")
+    scheme, value = scheme.lower(), value.strip()
+    if scheme == "bearer" and value:
+        return Credential(token=value)
+    return _basic(value) if scheme == "basic" else None
+
+
+def secret_credential(secret: str, key_id: str = "") -> Credential | None:
+    is_possible = secret and len(secret) + len(key_id) <= CREDENTIAL_CHARACTERS_MAX
+    return Credential(key_id=key_id, secret=secret) if is_possible else None
+
+
+def _basic(value: str) -> Credential | None:
+    try:
+        key_id, _, secret = base64.b64decode(value + "==").decode().partition(":")
+    except ValueError:
+        return None
+    return secret_credential(secret, key_id)

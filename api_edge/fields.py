@@ -1,0 +1,132 @@
+"""The members of a JSON object, a form or a query, each read by its rule. A refusal names the member by its whole
+path, as `payer.partyId` or `rows[3].amount`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from api_edge.amounts import amount_minor
+from api_edge.limits import LIST_ITEMS_MAX, TEXT_CHARACTERS_MAX
+from api_edge.refusals import RefusedError, invalid, missing
+from kibubu_client.currencies import CURRENCIES
+from kibubu_client.phones import MsisdnError, read_phone
+
+_INTEGER = re.compile(r"-?[0-9]{1,19}")
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_YEARS = range(1970, 2262)  # what 64 bits of nanoseconds hold
+
+
+class Fields:
+    """A member without a default is required. Null and the empty text count as absent, and unknown members are
+    ignored. Every method raises RefusedError."""
+
+    __slots__ = ("_prefix", "values")
+
+    def __init__(self, value: Any, path: str = "") -> None:
+        if not isinstance(value, dict):
+            raise invalid(path or "body", "must be a JSON object")
+        self.values: Mapping[str, Any] = value
+        self._prefix = f"{path}." if path else ""
+
+    def __contains__(self, name: str) -> bool:
+        return self.values.get(name) not in (None, "")
+
+    def path(self, name: str) -> str:
+        return self._prefix + name
+
+    def invalid(self, name: str, rule: str) -> RefusedError:
+        return invalid(self._prefix + name, rule)
+
+    def value(self, name: str, default: Any = None) -> Any:
+        value = self.values.get(name)
+        if value is not None and value != "":
+            return value
+        if default is None:
+            raise missing(self._prefix + name)
+        return default
+
+    def text(
+        self, name: str, default: str | None = None, *, length_max: int = TEXT_CHARACTERS_MAX, or_number: bool = False
+    ) -> str:
+        """`or_number`: a whole number stands for its digits, as clients write short codes."""
+        value = self.value(name, default)
+        if or_number and type(value) is int:
+            value = str(value)
+        if not isinstance(value, str):
+            raise self.invalid(name, "must be a text")
+        if len(value) > length_max:
+            raise self.invalid(name, f"must have at most {length_max} characters")
+        return value
+
+    def choice(self, name: str, choices: Collection[str], default: str | None = None) -> str:
+        value = self.text(name, default, or_number=True)
+        if value not in choices and value != default:
+            raise self.invalid(name, f"must be one of {', '.join(choices)}")
+        return value
+
+    def integer(self, name: str, low: int, high: int, default: int | None = None) -> int:
+        """As a number or as its digits."""
+        if default is not None and name not in self:
+            return default
+        value = self.value(name)
+        if isinstance(value, str) and _INTEGER.fullmatch(value):
+            value = int(value)
+        if type(value) is not int or not low <= value <= high:
+            raise self.invalid(name, f"must be a whole number from {low} to {high}")
+        return value
+
+    def boolean(self, name: str, default: bool | None = None) -> bool:
+        value = self.value(name, default)
+        if not isinstance(value, bool):
+            raise self.invalid(name, "must be true or false")
+        return value
+
+    def currency(self, name: str, default: str | None = None) -> str:
+        return self.choice(name, CURRENCIES, default)
+
+    def amount_minor(self, name: str, currency: str, default: int | None = None) -> int:
+        if default is not None and name not in self:
+            return default
+        return amount_minor(self.value(name), currency, self._prefix + name)
+
+    def phone(self, name: str, currency: str) -> str:
+        """E.164 digits, from any form that is usual in the currency's country."""
+        try:
+            return read_phone(self.text(name, or_number=True), currency)
+        except MsisdnError:
+            raise self.invalid(name, "must be a mobile number, as 254712345678") from None
+
+    def time_ns(self, name: str, default: int | None = None) -> int:
+        """ISO 8601; without an offset it is UTC."""
+        if default is not None and name not in self:
+            return default
+        try:
+            moment = datetime.fromisoformat(self.text(name))
+        except ValueError:
+            raise self.invalid(name, "must be a time such as 2027-01-31T09:30:00Z") from None
+        if moment.year not in _YEARS:
+            raise self.invalid(name, f"must be in the years {_YEARS[0]} to {_YEARS[-1]}")
+        return (moment.replace(tzinfo=moment.tzinfo or UTC) - _EPOCH) // timedelta(microseconds=1) * 1_000
+
+    def object(self, name: str, *, is_optional: bool = False) -> Fields:
+        return Fields(self.value(name, {} if is_optional else None), self._prefix + name)
+
+    def objects(self, name: str, *, count_max: int = LIST_ITEMS_MAX, is_optional: bool = False) -> list[Fields]:
+        value = self.value(name, [] if is_optional else None)
+        return [] if is_optional and value == [] else objects_in(value, self._prefix + name, count_max)
+
+
+def objects_in(value: Any, path: str = "body", count_max: int = LIST_ITEMS_MAX) -> list[Fields]:
+    """Of a list that is not empty. Raises RefusedError."""
+    if not isinstance(value, list) or not 0 < len(value) <= count_max:
+        raise invalid(path, f"must be a list of 1 to {count_max} objects")
+    return [Fields(item, f"{path}[{index}]") for index, item in enumerate(value)]
+
+
+def time_text(time_ns: int) -> str:
+    """As `Fields.time_ns` reads it, to the millisecond."""
+    moment = _EPOCH + timedelta(microseconds=time_ns // 1_000)
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -1,0 +1,133 @@
+"""What every request goes through, whatever its dialect: the caller, the limits, the handler, and an answer in the
+dialect's shape that says whether anything happened."""
+
+from __future__ import annotations
+
+import logging
+import time
+import traceback
+from collections.abc import Mapping, Sequence
+
+import falcon.asgi
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.common_pb2 import Refusal
+
+from api_edge import limits
+from api_edge.metrics import EdgeMetrics
+from api_edge.refusals import (
+    RefusedError,
+    invalid,
+    not_found,
+    reason_name,
+    refused,
+    unauthenticated,
+    unavailable,
+    unknown_outcome,
+)
+from api_edge.request import Edge, Request
+from api_edge.seam import Dialect, Response, Route
+from kibubu_client.errors import InvalidRequestError, NotAppliedError, OlderReleaseError, UnknownOutcomeError
+
+APPLIED_HEADER = "Kibubu-Applied"  # of a refusal: "no" or "unknown"
+NO_OPERATION = "none"
+_INVALID_ARGUMENT = "invalid_argument: "
+_log = logging.getLogger("kibubu.api")
+
+
+class Frame:
+    edge: Edge  # set when the event loop runs
+
+    def __init__(self, metrics: EdgeMetrics) -> None:
+        self._metrics = metrics
+        self._under_way = 0
+
+    async def answer(
+        self, http: falcon.asgi.Request, dialect: Dialect, route: Route, params: Mapping[str, str]
+    ) -> Response:
+        started_s = time.perf_counter()
+        request = Request(http, self.edge, dialect.name, params)
+        self._under_way += 1
+        try:
+            await self._admit(http, request, dialect, route)
+            response = await route.handler(request)
+            outcome = "ok" if response.status < 400 else f"http_{response.status}"
+        except Exception as error:
+            refusal, outcome = _refusal_for(error, request, route)
+            response = _refuse(dialect, refusal, request, {})
+        finally:
+            self._under_way -= 1
+        self._metrics.count(dialect.name, route.operation, outcome, time.perf_counter() - started_s)
+        return response
+
+    def without_route(self, http: falcon.asgi.Request, dialect: Dialect, methods: Sequence[str] = ()) -> Response:
+        """`methods`: those that the path has."""
+        refusal, headers = not_found("path", "there is no such operation; see /docs").refusal, {}
+        if methods:
+            refusal = refused(common.REASON_METHOD_NOT_ALLOWED, "method", f"must be {' or '.join(methods)}").refusal
+            headers["Allow"] = ", ".join(methods)
+        self._metrics.count(dialect.name, NO_OPERATION, reason_name(refusal), 0.0)
+        return _refuse(dialect, refusal, Request(http, self.edge, dialect.name, {}), headers)
+
+    async def _admit(self, http: falcon.asgi.Request, request: Request, dialect: Dialect, route: Route) -> None:
+        """The body comes last, so that no stranger's is read."""
+        if len(http.path) + len(http.query_string) > limits.TARGET_CHARACTERS_MAX:
+            raise invalid("path", f"must have at most {limits.TARGET_CHARACTERS_MAX} characters with its query")
+        if self._under_way > limits.REQUESTS_AT_ONCE_MAX:
+            raise RefusedError(unavailable("This server has all the requests that it can take."))
+        if not route.is_public:
+            credential = dialect.credential(request)
+            if credential is None:
+                raise unauthenticated("must be a Bearer token, or Basic with the key's id and secret")
+            request.credential, request.key = credential, await self.edge.callers.admit(credential, request.address)
+        if route.method == "GET":
+            return
+        self._under_way -= 1  # a slow sender holds its connection, but no place of those who wait for the nodes
+        try:
+            request.body, request.json_values_max = await _body(http, route.body_bytes_max), route.json_values_max
+        finally:
+            self._under_way += 1
+
+
+async def _body(http: falcon.asgi.Request, bytes_max: int) -> bytes:
+    announced = http.content_length or 0
+    body = await http.stream.read(bytes_max + 1) if announced <= bytes_max else b""
+    if max(announced, len(body)) > bytes_max:
+        raise refused(common.REASON_TOO_LARGE, "body", f"must have at most {bytes_max} bytes")
+    if len(body) < announced:
+        raise invalid("body", "must be as long as Content-Length says")
+    return body
+
+
+def _refusal_for(error: Exception, request: Request, route: Route) -> tuple[Refusal, str]:
+    """With its outcome for the metrics."""
+    if isinstance(error, RefusedError):
+        return error.refusal, reason_name(error.refusal)
+    if isinstance(error, InvalidRequestError) and str(error).startswith(_INVALID_ARGUMENT):
+        field, _, rule = str(error).removeprefix(_INVALID_ARGUMENT).partition(": ")
+        return (invalid(field, rule) if rule else invalid("", field)).refusal, "invalid"
+    why, outcome = "The ledger gave no answer in time.", ""
+    if isinstance(error, OlderReleaseError):
+        why, outcome = "The ledger still runs an older release, which lacks this operation.", "older_release"
+    elif isinstance(error, InvalidRequestError):
+        why = "The ledger refuses this server."
+    elif not isinstance(error, NotAppliedError | UnknownOutcomeError):
+        # Where it happened, never what the error says: that may quote the request.
+        where = "".join(traceback.format_tb(error.__traceback__))
+        _log.error("%s %s failed: %s\n%s", request.dialect, route.operation, type(error).__name__, where)
+        why, outcome = "This server has a fault.", "fault"
+    did_nothing = route.method == "GET" or isinstance(error, NotAppliedError | InvalidRequestError)
+    refusal = unavailable(why) if did_nothing and not request.has_submitted else unknown_outcome(why)
+    return refusal, outcome or reason_name(refusal)
+
+
+def _refuse(dialect: Dialect, refusal: Refusal, request: Request, headers: dict[str, str]) -> Response:
+    response = dialect.refuse(refusal, request)
+    if refusal.reason == common.REASON_UNKNOWN_OUTCOME:
+        headers[APPLIED_HEADER] = "unknown"
+    elif not request.has_submitted:
+        headers[APPLIED_HEADER] = "no"
+    if refusal.retry_after_s:
+        headers["Retry-After"] = str(refusal.retry_after_s)
+    if response.status == 401:
+        headers["WWW-Authenticate"] = 'Bearer realm="kibubu"'
+    return Response(response.status, response.body, {**headers, **(response.headers or {})}, response.content_type)

@@ -1,0 +1,28 @@
+"""What the edge counts. Every label comes from the code, never from a request, so none can be personal."""
+
+from __future__ import annotations
+
+from prometheus_client import CollectorRegistry, Counter, Histogram
+
+_SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
+
+
+class EdgeMetrics:
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._requests = Counter(
+            "kibubu_api_requests", "Requests of businesses, by ok or the reason of the refusal",
+            ["dialect", "operation", "outcome"], registry=registry,
+        )  # fmt: skip
+        self._seconds = Histogram(
+            "kibubu_api_request_seconds", "Time to answer a request", ["dialect", "operation"], buckets=_SECONDS,
+            registry=registry,
+        )  # fmt: skip
+        self._series: dict[tuple[str, str, str], tuple[Counter, Histogram]] = {}  # finding costs more than counting
+
+    def count(self, dialect: str, operation: str, outcome: str, seconds: float) -> None:
+        labels = (dialect, operation, outcome)
+        series = self._series.get(labels)
+        if series is None:
+            series = self._series[labels] = self._requests.labels(*labels), self._seconds.labels(dialect, operation)
+        series[0].inc()
+        series[1].observe(seconds)

@@ -1,0 +1,37 @@
+"""Kibubu's own routes, under /kibubu/v1: what a business needs and no dialect has. A file of this folder that has
+routes exports them as ENDPOINTS (described.py)."""
+
+from __future__ import annotations
+
+import importlib
+import pkgutil
+from functools import partial
+
+from kibubu.business.v1.common_pb2 import Refusal
+
+from api_edge.own.described import PREFIX, document_of
+from api_edge.refusals import reason_name, status_of
+from api_edge.request import Request
+from api_edge.seam import Dialect, Response, json_response
+
+
+def own_dialect() -> Dialect:
+    modules = (importlib.import_module(f"{__name__}.{module.name}") for module in pkgutil.iter_modules(__path__))
+    endpoints = [endpoint for module in modules for endpoint in getattr(module, "ENDPOINTS", ())]
+    routes = [endpoint.route for endpoint in endpoints]
+    return Dialect("kibubu", "Kibubu's own", routes, _refuse, partial(document_of, endpoints), prefixes=(PREFIX,))
+
+
+def _refuse(refusal: Refusal, request: Request) -> Response:
+    """The shape of OAuth 2.0 (RFC 6749, 5.2), with the field beside it."""
+    error = {"error": reason_name(refusal), "error_description": refusal.sentence, "field": refusal.field}
+    if request.path == f"{PREFIX}/token":
+        error["error"] = _oauth_error(error["error"], refusal.field)
+    return json_response(status_of(refusal), error)
+
+
+def _oauth_error(reason: str, field: str) -> str:
+    if (reason, field) == ("invalid", "grant_type"):
+        return "unsupported_grant_type"
+    codes = {"unauthenticated": "invalid_client", "invalid": "invalid_request", "missing": "invalid_request"}
+    return codes.get(reason, reason)

@@ -1,0 +1,127 @@
+"""A business's second person sees what waits, whichever dialect has asked for it, and decides."""
+
+from __future__ import annotations
+
+import uuid
+from functools import partial
+from typing import Any
+
+from kibubu.business.v1 import operations_pb2 as operations
+from kibubu.business.v1.common_pb2 import Party
+
+from api_edge.amounts import amount_text
+from api_edge.fields import time_text
+from api_edge.own.described import Endpoint
+from api_edge.refusals import invalid, reason_name
+from api_edge.request import Request, raise_refusal
+from api_edge.seam import Response, Route, json_response
+
+PAGE_DEFAULT, PAGE_MAX, OFFSET_MAX = 50, 100, 2**31 - 1
+_STATES = {number: name.removeprefix("STATE_").lower() for name, number in operations.State.items()}
+_WAITS = {number: name.removeprefix("WAIT_").lower() for name, number in operations.Wait.items() if number}
+
+
+async def list_approvals(request: Request) -> Response:
+    query = request.query()
+    page = await request.client.list_operations(
+        operations.ListOperationsRequest(
+            credential=request.credential,
+            only_awaiting_approval=True,
+            offset=query.integer("offset", 0, OFFSET_MAX, 0),
+            count=query.integer("limit", 1, PAGE_MAX, PAGE_DEFAULT),
+        )
+    )
+    raise_refusal(page)
+    return json_response(200, {"operations": [_described(one) for one in page.operations], "total": page.total})
+
+
+async def get_operation(request: Request) -> Response:
+    return json_response(200, _described(await request.operation(operation_id=_operation_id(request))))
+
+
+async def decide(decision: operations.Decision.ValueType, request: Request) -> Response:
+    answer = await request.client.decide_operation(
+        operations.DecideOperationRequest(
+            credential=request.credential, operation_id=_operation_id(request), decision=decision
+        )
+    )
+    raise_refusal(answer)
+    return json_response(200, _described(answer.operation))
+
+
+def _operation_id(request: Request) -> bytes:
+    try:
+        return uuid.UUID(request.params["id"]).bytes
+    except ValueError:
+        raise invalid("id", "must be the id of an operation, a UUID") from None
+
+
+def _described(operation: operations.Operation) -> dict[str, Any]:
+    """What it does not have is left out."""
+    payment = operation.transaction
+    money = payment if payment.currency else operation.spending
+    described = {
+        "id": str(uuid.UUID(bytes=operation.operation_id)),
+        "dialect": operation.dialect,
+        "idempotency_key": operation.idempotency_key,
+        "order": operation.order.WhichOneof("kind"),
+        "state": _STATES.get(operation.state),
+        "waits_for": _WAITS.get(operation.wait),
+        "amount": money.currency and amount_text(money.amount_minor, money.currency),
+        "currency": money.currency,
+        "payer": _party(payment.payer),
+        "payee": _party(payment.payee),
+        "reference": payment.reference,
+        "receipt": payment.receipt,
+        "maker": operation.maker,
+        "checker": operation.checker,
+        "create_time": time_text(operation.create_time_ns),
+        "expire_time": operation.wait and operation.expire_time_ns and time_text(operation.expire_time_ns),
+        "error": operation.HasField("refusal") and reason_name(operation.refusal),
+        "error_description": operation.refusal.sentence,
+    }
+    return {name: value for name, value in described.items() if value}
+
+
+def _party(party: Party) -> dict[str, str]:
+    return {"kind": party.kind, "number": party.number, "name": party.name} if party.number else {}
+
+
+_TAG = "Second person"
+_EXAMPLE = {
+    "id": "7d1c0c52-8f0e-41b7-a2c4-6b1e9a0d5f33",
+    "idempotency_key": "invoice-2027-0142",
+    "order": "pay",
+    "state": "pending",
+    "waits_for": "approval",
+    "amount": "75000.00",
+    "currency": "KES",
+    "payer": {"kind": "till", "number": "123456", "name": "Mama Mboga"},
+    "payee": {"kind": "msisdn", "number": "254712000002", "name": "Otieno"},
+    "maker": "Amina",
+    "create_time": "2027-01-31T09:30:00.000Z",
+}
+_DECISIONS = (
+    ("approve", operations.DECISION_APPROVE, "Let it go ahead; the key must be another person's, with that right"),
+    ("reject", operations.DECISION_REJECT, "Say no, as the second person"),
+    ("cancel", operations.DECISION_CANCEL, "Take back what still waits for a second person or a customer"),
+)
+ENDPOINTS = (
+    Endpoint(
+        Route("GET", "/approvals", "listApprovals", list_approvals),
+        _TAG,
+        "What waits for a second person, newest first",
+        answer={"operations": [_EXAMPLE], "total": 1},
+        query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; {PAGE_DEFAULT} without it."},
+    ),
+    Endpoint(Route("GET", "/operations/{id}", "getOperation", get_operation), _TAG, "How it stands", _EXAMPLE),
+    *(
+        Endpoint(
+            Route("POST", f"/operations/{{id}}/{verb}", f"{verb}Operation", partial(decide, decision)),
+            _TAG,
+            summary,
+            _EXAMPLE,
+        )
+        for verb, decision, summary in _DECISIONS
+    ),
+)

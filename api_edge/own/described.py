@@ -1,0 +1,83 @@
+"""Each of Kibubu's own routes with its description, from which the OpenAPI document is made."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from api_edge.seam import JSON, Route
+
+PREFIX = "/kibubu/v1"
+_ERROR = {"error": "invalid", "error_description": "limit: must be a whole number from 1 to 100", "field": "limit"}
+_TYPES = {str: "string", int: "integer", bool: "boolean"}
+_SECURITY = {
+    "basic": {"type": "http", "scheme": "basic", "description": "The key's id and its secret."},
+    "oauth": {"type": "oauth2", "flows": {"clientCredentials": {"tokenUrl": f"{PREFIX}/token", "scopes": {}}}},
+    "apiKey": {"type": "apiKey", "in": "header", "name": "X-API-Key", "description": "The secret alone."},
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """`answer` and `body` are examples, and their schemas follow from them."""
+
+    route: Route
+    tag: str
+    summary: str
+    answer: object
+    body: object = None
+    query: Mapping[str, str] = field(default_factory=dict)  # the meaning of each parameter
+    headers: Mapping[str, str] = field(default_factory=dict)  # likewise
+    status: int = 200
+    body_type: str = JSON
+
+
+def document_of(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
+    paths: dict[str, dict[str, Any]] = {}
+    for endpoint in endpoints:
+        paths.setdefault(endpoint.route.path, {})[endpoint.route.method.lower()] = _operation(endpoint)
+    about = "What a business needs beside its dialect. Payments are made in a dialect: choose one above."
+    return {
+        "openapi": "3.0.3",
+        "info": {"title": "Kibubu's own routes", "version": "1", "description": about},
+        "security": [{name: []} for name in _SECURITY],
+        "paths": paths,
+        "components": {"securitySchemes": _SECURITY},
+    }
+
+
+def _operation(endpoint: Endpoint) -> dict[str, Any]:
+    in_path = dict.fromkeys(re.findall(r"{(\w+)}", endpoint.route.path), "")
+    operation: dict[str, Any] = {
+        "operationId": endpoint.route.operation,
+        "tags": [endpoint.tag],
+        "summary": endpoint.summary,
+        "parameters": [
+            {"name": name, "in": place, "required": place == "path", "description": meaning, "schema": _schema("")}
+            for place, meanings in (("path", in_path), ("query", endpoint.query), ("header", endpoint.headers))
+            for name, meaning in meanings.items()
+        ],
+        "responses": {
+            str(endpoint.status): {"description": "Done.", "content": _content(endpoint.answer)},
+            "default": {"description": "Refused.", "content": _content(_ERROR)},
+        },
+    }
+    if endpoint.body is not None:
+        operation["requestBody"] = {"required": True, "content": _content(endpoint.body, endpoint.body_type)}
+    return operation
+
+
+def _content(example: object, content_type: str = JSON) -> dict[str, Any]:
+    return {} if example is None else {content_type: {"schema": _schema(example), "example": example}}
+
+
+def _schema(example: object) -> dict[str, Any]:
+    if isinstance(example, dict):
+        return {"type": "object", "properties": {name: _schema(value) for name, value in example.items()}}
+    if isinstance(example, list):
+        return {"type": "array", "items": _schema(example[0]) if example else {}}
+    if example is None:
+        return {}
+    return {"type": _TYPES[type(example)]} | ({"example": example} if example else {})

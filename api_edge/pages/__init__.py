@@ -1,0 +1,61 @@
+"""/docs, where a developer reads and tries every dialect, and /openapi/NAME.json. Swagger UI comes from an installed
+package, and the page's policy lets it load nothing from another host."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache, partial
+from pathlib import Path
+from typing import Any
+
+import falcon.asgi
+from swagger_ui_bundle import swagger_ui_path
+
+from api_edge.routing import prefixes_of, write
+from api_edge.seam import JSON, Dialect, Response, json_bytes
+
+_HERE = Path(__file__).parent
+_TYPES = {".html": "text/html", ".js": "text/javascript", ".css": "text/css"}
+_FILES = {
+    "/": _HERE / "docs.html",
+    "/docs": _HERE / "docs.html",
+    "/docs/docs.js": _HERE / "docs.js",
+    "/docs/docs.css": _HERE / "docs.css",
+    "/docs/swagger-ui-bundle.js": swagger_ui_path / "swagger-ui-bundle.js",
+    "/docs/swagger-ui.css": swagger_ui_path / "swagger-ui.css",
+}
+_HEADERS = {
+    "Content-Security-Policy": "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'; base-uri 'none'",
+    "X-Content-Type-Options": "nosniff",
+    "Cache-Control": "max-age=300",
+}
+
+
+class _Page:
+    """It is made when it is first asked for."""
+
+    def __init__(self, make: Callable[[], bytes], content_type: str = JSON) -> None:
+        self._make, self._content_type = cache(make), content_type
+
+    async def on_get(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
+        write(Response(200, self._make(), _HEADERS, self._content_type), response)
+
+
+def add_pages(app: falcon.asgi.App, dialects: Sequence[Dialect], configured: Mapping[str, Sequence[str]]) -> None:
+    for path, file in _FILES.items():
+        app.add_route(path, _Page(file.read_bytes, f"{_TYPES[file.suffix]}; charset=utf-8"))
+    index = [{"name": one.name, "title": one.title, "url": f"/openapi/{one.name}.json"} for one in dialects]
+    app.add_route("/openapi", _Page(partial(json_bytes, index)))
+    for dialect, entry in zip(dialects, index, strict=True):
+        app.add_route(entry["url"], _Page(partial(_document, dialect, prefixes_of(dialect, configured))))
+
+
+def _document(dialect: Dialect, prefixes: Sequence[str]) -> bytes:
+    """Servers are relative, so that the document is right behind any proxy."""
+    document: dict[str, Any] = {**dialect.openapi(), "servers": [{"url": prefix or "/"} for prefix in prefixes]}
+    at_root = {route.path for route in dialect.routes if route.is_at_root}
+    document["paths"] = {
+        path: {**item, "servers": [{"url": "/"}]} if path in at_root else item
+        for path, item in document["paths"].items()
+    }
+    return json_bytes(document)

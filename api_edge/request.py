@@ -1,0 +1,131 @@
+"""A request as a dialect's handler sees it, with its way to the nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import parse_qsl
+
+import falcon.asgi
+from kibubu.business.v1.common_pb2 import Credential
+from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key
+from kibubu.business.v1.operations_pb2 import Answer, Lookup, Operation, Order, Submission
+
+from api_edge.callers import Callers
+from api_edge.credentials import usual_credential
+from api_edge.fields import Fields
+from api_edge.json_body import read_json
+from api_edge.limits import JSON_VALUES_MAX
+from api_edge.refusals import RefusedError, invalid, unauthenticated
+from api_edge.settings import EdgeSettings
+from kibubu_client import Client
+from kibubu_process.addresses import caller_address
+
+_NO_CREDENTIAL, _NO_KEY = Credential(), Key()
+
+
+@dataclass(frozen=True, slots=True)
+class Edge:
+    """What lives as long as the edge serves."""
+
+    client: Client
+    callers: Callers
+    settings: EdgeSettings
+
+
+class Request:
+    """Its methods raise RefusedError, and those that ask the nodes also the client's errors."""
+
+    def __init__(self, http: falcon.asgi.Request, edge: Edge, dialect: str, params: Mapping[str, str]) -> None:
+        self._http = http
+        self.edge = edge
+        self.dialect = dialect
+        self.params = params  # of the path, decoded
+        self.body = b""
+        self.credential, self.key = _NO_CREDENTIAL, _NO_KEY  # they stay empty on a public route
+        self.json_values_max = JSON_VALUES_MAX
+        self.has_submitted = False  # from then on, no failure may say that nothing happened
+
+    @property
+    def client(self) -> Client:
+        return self.edge.client
+
+    @property
+    def is_sandbox(self) -> bool:
+        return self.edge.settings.is_sandbox
+
+    @property
+    def method(self) -> str:
+        return self._http.method
+
+    @property
+    def path(self) -> str:
+        """With its prefix."""
+        return self._http.path
+
+    def address(self) -> str:
+        return caller_address(self._http.scope, self.edge.settings.trusted_proxies)
+
+    def header(self, name: str) -> str:
+        """Empty if it is absent."""
+        return self._http.get_header(name) or ""
+
+    def query(self) -> Fields:
+        """A parameter that is given twice is a list, which every reader refuses."""
+        return Fields(self._http.params)
+
+    def json(self) -> Any:
+        return read_json(self.body, self.json_values_max)
+
+    def fields(self) -> Fields:
+        return Fields(read_json(self.body, self.json_values_max))
+
+    def form(self) -> Fields:
+        try:
+            return Fields(dict(parse_qsl(self.body.decode(), max_num_fields=self.json_values_max)))
+        except ValueError:
+            raise invalid("body", f"must be a form in UTF-8 of at most {self.json_values_max} fields") from None
+
+    def checked_url(self, url: str, field: str) -> str:
+        """An address that this edge may call back; the empty one passes."""
+        if url and (rule := self.edge.settings.callbacks.problem(url)):
+            raise invalid(field, rule)
+        return url
+
+    async def token(self, credential: Credential | None = None) -> CheckCredentialResponse:
+        """A new token for the key's id and secret, by default those of Basic authentication."""
+        credential = credential or usual_credential(self)
+        if credential is None:
+            raise unauthenticated("must be Basic, with the key's id and secret")
+        return await self.edge.callers.token(credential, self.address)
+
+    async def submit(
+        self, order: Order, idempotency_key: str, *, callback_url: str = "", callback_field: str = "callback_url",
+        context: bytes = b"", content: bytes = b"", keeps_refusals: bool = False,
+    ) -> Answer:  # fmt: skip
+        """Returns once the operation is in the log. `callback_field`: the dialect's name for the address."""
+        submission = Submission(
+            credential=self.credential, dialect=self.dialect, idempotency_key=idempotency_key, order=order,
+            callback_url=self.checked_url(callback_url, callback_field), context=context, content=content,
+            keeps_refusals=keeps_refusals,
+        )  # fmt: skip
+        answer = await self.edge.client.submit_operation(submission)
+        raise_refusal(answer)
+        self.has_submitted = True
+        return answer
+
+    async def operation(
+        self, *, operation_id: bytes | None = None, idempotency_key: str | None = None, receipt: str | None = None
+    ) -> Operation:
+        """By one of the three."""
+        by: dict[str, Any] = {"operation_id": operation_id, "idempotency_key": idempotency_key, "receipt": receipt}
+        answer = await self.edge.client.get_operation(Lookup(credential=self.credential, dialect=self.dialect, **by))
+        raise_refusal(answer)
+        return answer.operation
+
+
+def raise_refusal(response: Any) -> None:
+    """Of any response of the nodes that has the field `refusal`."""
+    if response.HasField("refusal"):
+        raise RefusedError(response.refusal)

@@ -1,0 +1,79 @@
+"""Gives the dialects' routes to Falcon's router, and says whose a path without a route is."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import falcon
+import falcon.asgi
+
+from api_edge.frame import Frame
+from api_edge.seam import Dialect, Response, Route
+
+
+def prefixes_of(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> list[str]:
+    return list(dict.fromkeys((*configured.get(dialect.name, ()), *dialect.prefixes)))
+
+
+def write(response: Response, http: falcon.asgi.Response) -> None:
+    http.status, http.data, http.content_type = response.status, response.body, response.content_type
+    http.set_header("cache-control", "no-store")  # answers hold tokens, names and balances
+    if response.headers:
+        http.set_headers(response.headers)
+
+
+class _Path:
+    """A resource of Falcon that takes every method, so that a wrong one is refused in the dialect's shape."""
+
+    def __init__(self, frame: Frame, dialect: Dialect) -> None:
+        self._frame, self.dialect = frame, dialect
+        self.routes: dict[str, tuple[Route, dict[str, str]]] = {}  # by method, with the names of its parameters
+        for method in falcon.COMBINED_METHODS:
+            setattr(self, f"on_{method.lower()}", self._respond)
+
+    async def _respond(self, request: falcon.asgi.Request, response: falcon.asgi.Response, **values: str) -> None:
+        if request.method not in self.routes:
+            write(self._frame.without_route(request, self.dialect, sorted(self.routes)), response)
+            return
+        route, names = self.routes[request.method]
+        params = {names[place]: value for place, value in values.items()}
+        write(await self._frame.answer(request, self.dialect, route, params), response)
+
+
+def add_routes(
+    app: falcon.asgi.App, frame: Frame, dialects: Sequence[Dialect], configured: Mapping[str, Sequence[str]]
+) -> None:
+    """The first dialect answers for paths that are nobody's. Raises ValueError where two routes have one path."""
+    paths: dict[str, _Path] = {}
+    owners: dict[str, Dialect] = {}  # by the beginning of a path
+    for dialect in dialects:
+        for prefix, route in _mounted(dialect, configured):
+            template, names = _by_place(prefix + route.path)
+            path = paths.setdefault(template, _Path(frame, dialect))
+            if path.dialect is not dialect or route.method in path.routes:
+                raise ValueError(f"{prefix}{route.path} of {dialect.name} is a route of {path.dialect.name} already")
+            path.routes[route.method] = route, names
+            owners.setdefault(f"{prefix}/" if prefix else f"/{route.path.split('/')[1]}/", dialect)
+    for number, (template, path) in enumerate(paths.items(), 1):
+        app.add_route(template, path, compile=number == len(paths))
+
+    async def without_route(request: falcon.asgi.Request, response: falcon.asgi.Response, **_: object) -> None:
+        beginning = max(filter(f"{request.path}/".startswith, owners), key=len, default="")
+        write(frame.without_route(request, owners.get(beginning, dialects[0])), response)
+
+    app.add_sink(without_route)
+
+
+def _mounted(dialect: Dialect, configured: Mapping[str, Sequence[str]]) -> Iterator[tuple[str, Route]]:
+    for route in dialect.routes:
+        for prefix in [""] if route.is_at_root else prefixes_of(dialect, configured):
+            yield prefix, route
+
+
+def _by_place(path: str) -> tuple[str, dict[str, str]]:
+    """Falcon wants one name for all parameters at the same place of a path; the field's APIs have several."""
+    segments, names = path.rstrip("/").split("/"), {}
+    for place, segment in enumerate(segments):
+        if segment.startswith("{"):
+            names[f"p{place}"], segments[place] = segment[1:-1], f"{{p{place}}}"
+    return "/".join(segments) or "/", names

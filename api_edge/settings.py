@@ -1,0 +1,17 @@
+"""What the requests of one edge share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from api_edge.callbacks.addresses import AddressRules
+from kibubu_process.addresses import Network
+
+
+@dataclass(frozen=True, slots=True)
+class EdgeSettings:
+    callbacks: AddressRules = field(default_factory=AddressRules)
+    is_sandbox: bool = False
+    trusted_proxies: tuple[Network, ...] = ()
+    prefixes: Mapping[str, Sequence[str]] = field(default_factory=dict)  # by dialect, beside its own
