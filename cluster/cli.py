@@ -13,6 +13,7 @@ from rich.console import Console
 
 from cluster.calls import Caller, CallError, operator_caller
 from cluster.commands.account import account
+from cluster.commands.api import api
 from cluster.commands.backup import backup, restore
 from cluster.commands.bench import bench
 from cluster.commands.books import balance, feed, receipt, statement, trial_balance
@@ -254,6 +255,7 @@ def verify() -> None:
 account.add_command(import_accounts)
 fraud.add_command(import_labels)
 main.add_command(account)
+main.add_command(api)
 main.add_command(backup)
 main.add_command(balance)
 main.add_command(document)

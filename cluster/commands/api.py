@@ -1,0 +1,16 @@
+"""`kibubu api`: the commands about businesses that connect by HTTP."""
+
+from __future__ import annotations
+
+import click
+
+from cluster.commands.api_keys import business_account, keys
+
+
+@click.group()
+def api() -> None:
+    """Businesses that connect by HTTP: their keys, approvals and callbacks."""
+
+
+api.add_command(keys)
+api.add_command(business_account)

@@ -1,0 +1,187 @@
+"""`kibubu api key` and `kibubu api account`: who may do what through the HTTP APIs."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import click
+from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutKeyResponse
+
+from cluster.calls import Caller, UnknownOutcomeError
+from cluster.commands.person import AS, IN_CURRENCY, caller_as
+from cluster.money import AmountError, parse_amount_minor
+from cluster.operations import api_keys, proposals
+from cluster.setup.config_files import OPERATOR
+from node.ledger.currencies import CURRENCIES
+
+_KEY_ID = click.argument("key_id")
+_Command = Callable[..., None]
+
+
+def _terms(*, are_required: bool) -> Callable[[_Command], _Command]:
+    options = (
+        click.option("--holder", required=are_required, help="The person of the business who answers for it."),
+        click.option(
+            "--account", "accounts", multiple=True, required=are_required,
+            help="till:123456, paybill:888880 or agent:20001, abroad as till:123456/UGX; once for each.",
+        ),
+        click.option(
+            "--right", "rights", multiple=True, required=are_required, type=click.Choice(list(api_keys.RIGHTS)),
+            help="Once for each.",
+        ),
+        click.option("--daily-max", metavar="AMOUNT|none", help="What it may move in a day, in --currency."),
+        click.option("--rate", type=click.IntRange(1, 1_000_000), help="Requests a second at each edge; at first 100."),
+        IN_CURRENCY,
+        AS,
+    )  # fmt: skip
+
+    def decorated(command: _Command) -> _Command:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return decorated
+
+
+@click.group("key")
+def keys() -> None:
+    """A business's credentials: an id and a secret, for OAuth 2.0, Basic authentication or X-API-Key."""
+
+
+@keys.command()
+@click.argument("business")
+@_terms(are_required=True)
+def create(business: str, person: str, **terms: Any) -> None:
+    """A new key of BUSINESS (a short name, as mama-mboga). Its secret is shown this once."""
+    key = Key(key_id=str(uuid.uuid4()), business=business)
+    _set_terms(key, **terms)
+    with caller_as(person) as caller:
+        _put_with_new_secret(caller, key)
+
+
+@keys.command("list")
+@click.argument("business", default="")
+@click.option("--withdrawn", is_flag=True, help="Also those that were withdrawn.")
+def list_keys(business: str, *, withdrawn: bool) -> None:
+    """The keys of all businesses, or of one."""
+    with caller_as(OPERATOR) as caller:
+        found = [key for key in api_keys.all_keys(caller, business) if withdrawn or not key.withdrawn]
+    found.sort(key=lambda key: (key.business, key.holder))
+    click.echo("\n".join(map(api_keys.key_text, found)) or "no keys")
+
+
+@keys.command()
+@_KEY_ID
+@_terms(are_required=False)
+def change(key_id: str, person: str, **terms: Any) -> None:
+    """What is named is replaced (all accounts, all rights); the rest stays."""
+    with caller_as(person) as caller:
+        key = _key_in_use(caller, key_id)
+        _set_terms(key, **terms)
+        _report(key_id, api_keys.put_key(caller, key))
+
+
+@keys.command()
+@_KEY_ID
+@click.option(
+    "--overlap-hours", type=click.IntRange(0, 720), default=24, show_default=True,
+    help="For so long the old secret still works; 0 if it has leaked.",
+)  # fmt: skip
+@AS
+def rotate(key_id: str, overlap_hours: int, person: str) -> None:
+    """A new secret for the same key."""
+    with caller_as(person) as caller:
+        _put_with_new_secret(caller, _key_in_use(caller, key_id), overlap_hours * 3_600)
+    when = f"{overlap_hours} h after" if overlap_hours else "when"
+    click.echo(f"the old secret and its tokens end {when} the new one is in force")
+
+
+@keys.command()
+@_KEY_ID
+@AS
+def withdraw(key_id: str, person: str) -> None:
+    """Ends the key and its tokens, at once and for ever. It never needs a second operator."""
+    with caller_as(person) as caller:
+        key = api_keys.existing_key(caller, key_id)
+        key.withdrawn = True
+        _report(key_id, api_keys.put_key(caller, key))
+
+
+@click.command("account")
+@click.argument("name")
+@click.option("--approval-above", metavar="AMOUNT|none", required=True, help="Larger payments out of it wait; 0 = all.")
+@click.option("--business", default="", help="Gives it to this business; the keys of the former one lose it.")
+@IN_CURRENCY
+@AS
+def business_account(name: str, approval_above: str, business: str, currency: str, person: str) -> None:
+    """Which payments of a till, paybill or agent (NAME as till:123456) wait for the business's second person."""
+    account = _account(name, currency)
+    if (minor := _limit_minor(approval_above, account.currency, "--approval-above")) is not None:
+        account.approval_above_minor = minor
+    with caller_as(person) as caller:
+        response = api_keys.put_account(caller, account, business)
+    text = f"{response.business}: {api_keys.account_text(account)}"
+    click.echo(proposals.waits(text, response.proposal_id) if response.proposal_id else text)
+
+
+def _set_terms(
+    key: Key, *, holder: str | None, accounts: Sequence[str], rights: Sequence[str], daily_max: str | None,
+    rate: int | None, currency: str,
+) -> None:  # fmt: skip
+    key.holder = key.holder if holder is None else holder
+    key.requests_per_s_max = rate or key.requests_per_s_max
+    if accounts:
+        del key.accounts[:]
+        key.accounts.extend([_account(name, currency) for name in accounts])
+    if rights:
+        key.rights[:] = [api_keys.RIGHTS[name] for name in rights]
+    if daily_max is None:
+        return
+    if (minor := _limit_minor(daily_max, currency, "--daily-max")) is None:
+        key.daily_max_minor.pop(currency, None)
+    elif any(account.currency == currency for account in key.accounts):
+        key.daily_max_minor[currency] = minor
+    else:
+        raise click.BadParameter(f"the key has no account in {currency}; name --currency", param_hint="--daily-max")
+
+
+def _account(name: str, currency: str) -> KeyAccount:
+    handle, _, own_currency = name.partition("/")
+    kind, _, number = handle.partition(":")
+    currency = own_currency.upper() or currency
+    if not number or currency not in CURRENCIES:
+        raise click.UsageError(f"{name}: write an account as till:123456, or with its currency as till:123456/UGX")
+    return KeyAccount(kind=kind.strip().lower(), number=number.strip(), currency=currency)
+
+
+def _limit_minor(text: str, currency: str, option: str) -> int | None:
+    if text in ("none", "0"):
+        return None if text == "none" else 0
+    try:
+        return parse_amount_minor(text, CURRENCIES[currency])
+    except AmountError as error:
+        raise click.BadParameter(str(error), param_hint=option) from error
+
+
+def _key_in_use(caller: Caller, key_id: str) -> Key:
+    key = api_keys.existing_key(caller, key_id)
+    if key.withdrawn:
+        raise click.ClickException(f"key {key_id} is withdrawn for ever; `kibubu api key create` makes another")
+    return key
+
+
+def _put_with_new_secret(caller: Caller, key: Key, former_secret_lifetime_s: int = 0) -> None:
+    secret = api_keys.new_secret()
+    try:
+        _report(key.key_id, api_keys.put_key(caller, key, secret, former_secret_lifetime_s))
+    except UnknownOutcomeError:
+        click.echo(f"if `kibubu api key list` shows version {key.version + 1} of {key.key_id}, its secret is {secret}")
+        raise
+    click.echo(f"  secret    {secret}   (shown only now)")
+
+
+def _report(key_id: str, response: PutKeyResponse) -> None:
+    waits = response.proposal_id
+    click.echo(proposals.waits(f"key {key_id}", waits) if waits else api_keys.key_text(response.key))
