@@ -96,7 +96,7 @@ class Draft:
             self._enqueue(outbox, delivery, delivery.failures + 1)
 
     def withhold(self, item: Item) -> None:
-        """Its address is switched off."""
+        """It is not sent: its address is switched off, or it has ended or been queued anew meanwhile."""
         outbox = item.queue.receiver.outbox
         delivery = self._delivery(outbox, item.number)
         if waits_for(delivery, item.turn):

@@ -31,8 +31,9 @@ class Schedule:
         """From any thread."""
         return sum(outbox.pending for outbox in list(self._outboxes.values()))
 
-    def may_have_due(self, *, with_slow: bool = True) -> bool:
-        return bool(self._quick or (with_slow and self._slow))
+    @property
+    def may_have_due(self) -> bool:
+        return bool(self._quick or self._slow)
 
     def outbox(self, business: str) -> Outbox:
         outbox = self._outboxes.get(business)

@@ -508,13 +508,15 @@ class ResendDeliveriesRequest(_message.Message):
         since_time_ns: _builtins.int = ...,
         after_number: _builtins.int = ...,
         state: Global___DeliveryState.ValueType = ...,
-        number: _builtins.int = ...,
+        number: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_number", b"_number", "credential", b"credential", "number", b"number"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_number", b"after_number", "business", b"business", "credential", b"credential", "number", b"number", "since_time_ns", b"since_time_ns", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_number", b"_number", "after_number", b"after_number", "business", b"business", "credential", b"credential", "number", b"number", "since_time_ns", b"since_time_ns", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__number: _TypeAlias = _typing.Literal["number"]  # noqa: Y015
+    _WhichOneofArgType__number: _TypeAlias = _typing.Literal["_number", b"_number"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__number) -> _WhichOneofReturnType__number | None: ...
 
 Global___ResendDeliveriesRequest: _TypeAlias = ResendDeliveriesRequest  # noqa: Y015
 

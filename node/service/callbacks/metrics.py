@@ -1,0 +1,29 @@
+"""What the leader counts of callbacks. No business and no address is named."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kibubu.business.v1.callbacks_pb2 import DELIVERY_STATE_PENDING, DeliveryState
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+
+class CallbackMetrics:
+    def __init__(self, registry: CollectorRegistry) -> None:
+        ended = Counter("kibubu_callbacks_ended", "Deliveries by how they ended", ["state"], registry=registry)
+        self._ended = {
+            state: ended.labels(name.removeprefix("DELIVERY_STATE_").lower())
+            for name, state in DeliveryState.items()
+            if state > DELIVERY_STATE_PENDING
+        }
+        self.pending = Gauge("kibubu_callbacks_pending", "Deliveries that have not ended", registry=registry)
+        self.claims = Counter("kibubu_callback_claims", "Times that an edge asked for callbacks", registry=registry)
+        self.validations = Counter(
+            "kibubu_validations", "Payments that their payee was to be asked about", ["outcome"], registry=registry
+        )
+        for outcome in ("accepted", "refused", "no_verdict", "no_edge"):
+            self.validations.labels(outcome)
+
+    def count_ended(self, counts: Mapping[DeliveryState.ValueType, int]) -> None:
+        for state, count in counts.items():
+            self._ended[state].inc(count)

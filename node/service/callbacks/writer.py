@@ -1,0 +1,81 @@
+"""The one writer of deliveries and queues, for one term. Memory runs ahead of the log by one entry; when that entry
+may be lost, so is the lead, and the next leader begins from what is stored."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.history import BrokenHistoryError
+from node.service.callbacks.draft import Draft
+from node.service.callbacks.limits import UNWRITTEN_CHANGES_MAX
+from node.service.calls.admission import Admission, Applied
+from node.service.calls.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
+from node.service.payments.view import LedgerView
+
+FULL_PAUSE_S = 0.2
+Change = Callable[[Draft], None]
+
+
+class Writer:
+    def __init__(
+        self, view: LedgerView, admission: Admission, leads: Callable[[], bool], on_written: Callable[[Draft], None]
+    ) -> None:
+        self._view, self._admission, self._leads, self._on_written = view, admission, leads, on_written
+        self._changes: deque[Change] = deque()
+        self._written = self._added = 0
+        self._has_changes, self._has_progressed = asyncio.Event(), asyncio.Event()
+        self._has_ended = False
+
+    @property
+    def is_behind(self) -> bool:
+        return len(self._changes) >= UNWRITTEN_CHANGES_MAX
+
+    def add(self, change: Change) -> None:
+        self._changes.append(change)
+        self._added += 1
+        self._has_changes.set()
+
+    async def flush(self) -> None:
+        """Returns when all that was added so far is in the log."""
+        added = self._added
+        while self._written < added:
+            if self._has_ended:
+                raise UnknownOutcomeError("leadership was lost; ask again")
+            self._has_progressed.clear()
+            await self._has_progressed.wait()
+
+    async def run(self) -> None:
+        """Ends with a ServiceError when the lead is lost."""
+        try:
+            while await self._has_changes.wait():
+                self._has_changes.clear()
+                while self._changes:
+                    await self._write()
+        finally:
+            self._has_ended = True
+            self._has_progressed.set()
+
+    async def _write(self) -> None:
+        draft, count = Draft(self._view.store, self._view.time_ns()), 0
+        while self._changes and not draft.is_full:
+            self._changes.popleft()(draft)
+            count += 1
+        if commands := list(draft.close()):
+            applied = await self._submit(commands)
+            if any(outcome.status for outcome in applied.commands):
+                raise BrokenHistoryError(f"the ledger refused a document of callbacks at {applied.position}")
+        self._written += count
+        self._on_written(draft)
+        self._has_progressed.set()
+
+    async def _submit(self, commands: list[raft_pb2.Command]) -> Applied:
+        while self._leads():
+            try:
+                return await self._admission.submit(commands=commands, wait_s=None)
+            except QueueFullError:
+                await asyncio.sleep(FULL_PAUSE_S)
+        raise NotAppliedError("this node is not the leader; nothing was applied")
