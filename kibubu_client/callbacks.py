@@ -13,6 +13,8 @@ from kibubu.business.v1.common_pb2 import Credential
 from kibubu_client.calls import Calls
 
 COURIER_DEADLINE_S = 10.0
+STATES = {name.removeprefix("DELIVERY_STATE_").lower(): state for name, state in pb.DeliveryState.items() if state}
+STATE_NAMES = {state: name for name, state in STATES.items()}
 
 
 class CallbackCalls(Calls):

@@ -82,7 +82,7 @@ class Sender:
             auto_decompress=False, timeout=aiohttp.ClientTimeout(), read_bufsize=ANSWER_BYTES_MAX,
         )  # fmt: skip
 
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         await self._session.close()
         await self._resolver.close()
 

@@ -21,7 +21,7 @@ BATCH_BUCKETS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 4_000, 8_190)
 CALL_BUCKETS_S = (0.0005, 0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.05, 0.1)
 QUEUES = ("transfers", "commands", "scoring", "payments", "feed", "log", "storage", "reports")
 """Where all callers are refused once it is full."""
-QUEUES_OF_ONE_CUSTOMER = ("pin", "same_payment", "pay_requests")
+QUEUES_OF_ONE_CUSTOMER = ("pin", "same_payment", "pay_requests", "validations", "resends")
 
 
 class NodeMetrics:

@@ -10,6 +10,7 @@ from functools import cache, partial
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.operations_pb2 import Operation
 
+from node.service.business import stored as operations
 from node.service.callbacks import records
 from node.service.callbacks.causes import Causes
 from node.service.callbacks.draft import Draft, is_skipped, is_success, waits_for
@@ -37,7 +38,7 @@ class Surroundings:
     admission: Admission
     applied: AppliedSignal
     causes: Causes
-    operation: Callable[[bytes], Operation]  # by id, as its business is shown it
+    show: Callable[[Operation], object]  # fills in what is not stored
     metrics: CallbackMetrics
     has_news: asyncio.Event  # wakes the claims that wait
 
@@ -103,8 +104,9 @@ class Dispatch:
                 continue
             ticket, keys = self.schedule.lease(item, now_ns), keys_of(business)
             parcel = pb.Parcel(ticket=ticket, event=delivery.event, signing_keys=keys, timeout_ms=ATTEMPT_S * 1_000)
-            if parcel.event.HasField("operation"):
-                parcel.event.operation.CopyFrom(self._around.operation(parcel.event.operation.operation_id))
+            if operation := operations.read(self._store, delivery.event.operation.operation_id):
+                self._around.show(operation)
+                parcel.event.operation.CopyFrom(operation)
             parcels.append(parcel)
             if (size := size + parcel.ByteSize()) >= CLAIM_BYTES_MAX:
                 break
@@ -132,8 +134,8 @@ class Dispatch:
         if item is not None:
             draft.settle(item)
 
-    def resend(self, business: str, number: int) -> None:
-        self.writer.add(partial(Draft.resend, outbox=self.schedule.outbox(business), number=number))
+    def resend(self, business: str, number: int, url: str) -> None:
+        self.writer.add(partial(Draft.resend, outbox=self.schedule.outbox(business), number=number, url=url))
 
     def keep(self, business: str, delivery: pb.Delivery) -> None:
         self.writer.add(partial(Draft.add, outbox=self.schedule.outbox(business), delivery=delivery))

@@ -65,9 +65,10 @@ class Draft:
             self._enqueue(outbox, delivery, failures=0)
         self._keep(outbox, delivery)
 
-    def resend(self, outbox: Outbox, number: int) -> None:
+    def resend(self, outbox: Outbox, number: int, url: str) -> None:
         delivery = self._delivery(outbox, number)
-        if delivery.state != pb.DELIVERY_STATE_PENDING or delivery.failures:
+        if delivery.state != pb.DELIVERY_STATE_PENDING or delivery.failures or url != delivery.event.url:
+            delivery.event.url = url
             self._enqueue(outbox, delivery, failures=0)
             self._keep(outbox, delivery)
 
@@ -88,7 +89,7 @@ class Draft:
             self._end(outbox, delivery, pb.DELIVERY_STATE_DELIVERED)
         elif attempt.status == HTTPStatus.GONE:
             self._end(outbox, delivery, pb.DELIVERY_STATE_SWITCHED_OFF)
-            key = records.address_key(outbox.business, attempt.url or delivery.event.url)
+            key = records.address_key(outbox.business, attempt.url)
             self._commands.append(records.SWITCH.put(key, pb.AddressSwitch(is_off=True)))
         elif delivery.failures >= len(limits.PAUSES_S):
             self._end(outbox, delivery, pb.DELIVERY_STATE_FAILED)

@@ -72,7 +72,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
                 deliveries, response.next_after_number = self._history(caller).page(request, limits.LIST_WALK_MAX)
             for delivery in deliveries:
                 if not self._obstacle(caller, delivery):
-                    dispatch.resend(caller.business, delivery.number)
+                    dispatch.resend(caller.business, delivery.number, self._url_now(caller, delivery))
                     response.count += 1
             await dispatch.writer.flush()
         return response
@@ -167,9 +167,17 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         """Why it cannot be sent again, "" = it can."""
         if delivery.event.HasField("validation"):
             return "a validation is not sent again: its payment is decided"
-        if records.is_switched_off(self._store, caller.business, delivery.event.url):
+        if records.is_switched_off(self._store, caller.business, self._url_now(caller, delivery)):
             return "its address has answered 410: switch it on first"
         return ""
+
+    def _url_now(self, caller: _Caller, delivery: pb.Delivery) -> str:
+        """A confirmation follows its business to the address that is registered now."""
+        event = delivery.event
+        now = self._registrations.of(delivery.account_number) if event.HasField("confirmation") else None
+        if now is None or (now.business, now.dialect) != (caller.business, event.dialect):
+            return event.url
+        return now.confirmation_url or event.url
 
     def _switching_on(self, caller: _Caller, url: str) -> list[raft_pb2.Command]:
         if not records.is_switched_off(self._store, caller.business, url):

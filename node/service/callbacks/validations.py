@@ -8,6 +8,7 @@ import hashlib
 import os
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
 
@@ -20,6 +21,7 @@ from node.service.callbacks.dispatch import Dispatch, Surroundings
 from node.service.callbacks.draft import shortened
 from node.service.callbacks.registrations import MERCHANTS, RETURNS, Registrations, incoming_between
 from node.service.callbacks.signing import signing_keys
+from node.service.calls.errors import NotAppliedError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.payments.order import Order
@@ -50,9 +52,9 @@ class Validations:
 
     def is_needed(self, order: Order) -> bool:
         """A payment that answers a question of the fraud check was validated before that question."""
-        if self._view.store.columns.item(order.payee_account, _KIND) not in MERCHANTS:
+        if self._view.store.columns.item(_payee(order), _KIND) not in MERCHANTS:
             return False
-        registration = self._registrations.of(order.payee_account)
+        registration = self._registrations.of(_payee(order))
         if registration is None or not registration.validation_url:
             return False
         return order.terms.kind not in _NOT_VALIDATED and not order.signing.answer
@@ -60,12 +62,12 @@ class Validations:
     async def accepts(self, order: Order) -> bool:
         """Raises a ServiceError."""
         await self._barrier()  # the question shows that the PIN was right, which a deposed leader must not reveal
-        registration = self._registrations.of(order.payee_account)
+        registration = self._registrations.of(_payee(order))
         if registration is None or not registration.validation_url:
             return True
         event = self._event(order, registration)
         report = await self._ask(registration.business, event)
-        self._keep(registration.business, pb.Delivery(event=event, account_number=order.payee_account), report)
+        self._keep(registration.business, pb.Delivery(event=event, account_number=_payee(order)), report)
         if not report.HasField("verdict"):
             return registration.accepts_by_default
         if report.verdict.accepted and report.verdict.payee_reference:
@@ -74,9 +76,12 @@ class Validations:
         return report.verdict.accepted
 
     def _event(self, order: Order, registration: pb.Registration) -> pb.Event:
-        incoming = incoming_between(self._view, order.payer_account, order.payee_account)
+        incoming = incoming_between(self._view, order.payer_account, _payee(order))
         incoming.payment_id, incoming.time_ns = order.payment_id.to_bytes(16, "big"), self._view.time_ns()
-        incoming.amount_minor, incoming.reference = order.amount_minor, order.reference.decode(errors="ignore")
+        if order.promise.quote is not None:
+            incoming.amount_minor = order.promise.quote.payee_amount_minor
+        else:
+            incoming.amount_minor, incoming.reference = order.amount_minor, order.reference.decode(errors="ignore")
         return pb.Event(
             id=f"validation_{hashlib.blake2b(incoming.payment_id, digest_size=16).hexdigest()}",
             dialect=registration.dialect, url=registration.validation_url, create_time_ns=incoming.time_ns,
@@ -112,7 +117,8 @@ class Validations:
             delivery.state, outcome = pb.DELIVERY_STATE_FAILED, "no_verdict" if report.HasField("ticket") else "no_edge"
         delivery.attempts = 1
         delivery.last_attempt.CopyFrom(shortened(report.attempt))
-        self._dispatch().keep(business, delivery)
+        with suppress(NotAppliedError):  # a leader of a moment ago takes payments before it keeps callbacks
+            self._dispatch().keep(business, delivery)
         self._around.metrics.validations.labels(outcome).inc()
 
     def parcels(self) -> list[pb.Parcel]:
@@ -126,3 +132,8 @@ class Validations:
         question = self._open.get(report.ticket.validation_id)
         if question is not None and not question.report.done():
             question.report.set_result(report)
+
+
+def _payee(order: Order) -> int:
+    """A remittance names the operator's account, and its receiver only in the quote."""
+    return (order.promise.quote or order).payee_account

@@ -27,6 +27,7 @@ class Guard:
     def __init__(self, consensus: Consensus, metrics: NodeMetrics, leader_address: Callable[[], str]) -> None:
         self._consensus = consensus
         self._metrics = metrics
+        self.registry = metrics.registry  # for services with metrics of their own
         self._leader_address = leader_address
         self._answered: dict[str, Counter] = {}  # by method: looking a label up costs more than counting
         self.on_storage_failure: Callable[[BaseException], None] = lambda error: None  # ends the process

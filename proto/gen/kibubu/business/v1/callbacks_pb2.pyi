@@ -269,7 +269,6 @@ class Attempt(_message.Message):
     method: _builtins.str
     """empty, and no error: the dialect sends nothing"""
     url: _builtins.str
-    """empty = the event's"""
     body: _builtins.bytes
     """its beginning"""
     status: _builtins.int

@@ -1,0 +1,82 @@
+"""One attempt: its dialect renders the event, it is signed and sent, and the answer becomes a report."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Sequence
+from contextlib import aclosing, suppress
+
+from kibubu.business.v1.callbacks_pb2 import Attempt, Event, Parcel, Report, Verdict
+from prometheus_client import CollectorRegistry, Counter
+
+from api_edge.callbacks.courier import Courier
+from api_edge.callbacks.sender import Answer, Sender
+from api_edge.callbacks.signatures import signed_headers
+from api_edge.refusals import RefusedError
+from api_edge.request import Edge
+from api_edge.seam import Dialect
+
+_log = logging.getLogger("kibubu.api")
+BODY_REPORTED_BYTES_MAX = 16_384
+_SUCCESS = range(200, 300)
+_OUTCOMES = ("delivered", "refused", "no_answer", "not_rendered")
+_UNKNOWN = "unknown"
+
+
+class Attempts:
+    def __init__(self, dialects: Sequence[Dialect], registry: CollectorRegistry) -> None:
+        self._dialects = {dialect.name: dialect for dialect in dialects}
+        counter = Counter("kibubu_api_callbacks", "Attempts at callbacks", ["dialect", "outcome"], registry=registry)
+        self._counters = {
+            name: {outcome: counter.labels(name, outcome) for outcome in _OUTCOMES}
+            for name in (*self._dialects, _UNKNOWN)
+        }
+
+    async def run(self, edge: Edge) -> None:
+        """For as long as the edge serves."""
+        sender = Sender(edge.settings.callbacks)
+        async with aclosing(sender):
+            await Courier(edge.client, lambda parcel: self.make(sender, parcel)).run()
+
+    async def make(self, sender: Sender, parcel: Parcel) -> Report:
+        """A fault of this edge is a failed attempt like any other: a later one may reach a newer edge."""
+        try:
+            return await self._make(sender, parcel)
+        except Exception as error:
+            _log.error("a callback in the dialect %r was not made: %s", parcel.event.dialect, type(error).__name__)
+            self._counters.get(parcel.event.dialect, self._counters[_UNKNOWN])["not_rendered"].inc()
+            attempt = Attempt(send_time_ns=time.time_ns(), error="a fault of ours; nothing is wrong with the address")
+            return Report(ticket=parcel.ticket, attempt=attempt)
+
+    async def _make(self, sender: Sender, parcel: Parcel) -> Report:
+        event = parcel.event
+        dialect = self._dialects[event.dialect]
+        rendered = dialect.render_callback(event) if dialect.render_callback is not None else None
+        if rendered is None:
+            return Report(ticket=parcel.ticket)
+        url, time_ns, began_s = rendered.url or event.url, time.time_ns(), time.monotonic()
+        headers = {"Content-Type": rendered.content_type, **dict(rendered.headers)}
+        headers |= signed_headers(parcel.signing_keys, event.id, time_ns // 1_000_000_000, rendered.body)
+        answer = await sender.send(rendered.method, url, headers, rendered.body, parcel.timeout_ms / 1_000)
+        outcome = "delivered" if answer.status in _SUCCESS else "refused" if answer.status else "no_answer"
+        self._counters[dialect.name][outcome].inc()
+        attempt = Attempt(
+            send_time_ns=time_ns, duration_ms=int((time.monotonic() - began_s) * 1_000), method=rendered.method,
+            url=url, body=_masked(event, rendered.body)[:BODY_REPORTED_BYTES_MAX], status=answer.status,
+            answer=_masked(event, answer.body), error=answer.error,
+        )  # fmt: skip
+        return Report(ticket=parcel.ticket, attempt=attempt, verdict=_verdict(dialect, event, answer))
+
+
+def _verdict(dialect: Dialect, event: Event, answer: Answer) -> Verdict | None:
+    if event.HasField("validation") and answer.status in _SUCCESS and dialect.read_validation is not None:
+        with suppress(RefusedError):
+            return dialect.read_validation(answer.body)
+    return None
+
+
+def _masked(event: Event, body: bytes) -> bytes:
+    """An authorisation code is money, and must not get into the log. A receiver may echo it."""
+    code = event.operation.consent.code.encode()
+    return body.replace(code, b"*" * len(code)) if code else body
