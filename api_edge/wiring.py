@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from prometheus_client import CollectorRegistry
 
 from api_edge.app import ApiApp, Worker
+from api_edge.callbacks.attempts import Attempts
 from api_edge.dialects import discover
 from api_edge.own import own_dialect
 from api_edge.settings import EdgeSettings
@@ -21,5 +22,5 @@ def build_app(
 ) -> ApiApp:
     """Raises ValueError where two routes have one path."""
     dialects = [own_dialect(), *discover().values()]
-    workers: list[Worker] = [*more_workers]
+    workers: list[Worker] = [Attempts(dialects, registry).run, *more_workers]
     return ApiApp(make_client, dialects, settings, registry, workers)

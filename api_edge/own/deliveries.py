@@ -46,7 +46,9 @@ async def resend_deliveries(request: Request) -> Response:
 
 
 async def _resend(request: Request, **selection: Any) -> Response:
-    page = await request.client.resend_deliveries(pb.ResendDeliveriesRequest(credential=request.credential, **selection))
+    page = await request.client.resend_deliveries(
+        pb.ResendDeliveriesRequest(credential=request.credential, **selection)
+    )
     raise_refusal(page)
     return json_response(202, {"queued": page.count} | _next(page))
 
@@ -88,7 +90,11 @@ def _delivery(delivery: pb.Delivery) -> dict[str, Any]:
 def _attempt(attempt: pb.Attempt) -> dict[str, Any]:
     described: dict[str, Any] = {"time": time_text(attempt.send_time_ns), "duration_ms": attempt.duration_ms}
     if attempt.method:
-        described["sent"] = {"method": attempt.method, "url": attempt.url, "body": attempt.body.decode(errors="replace")}
+        described["sent"] = {
+            "method": attempt.method,
+            "url": attempt.url,
+            "body": attempt.body.decode(errors="replace"),
+        }
     if attempt.status:
         described["answer"] = {"status": attempt.status, "body": attempt.answer.decode(errors="replace")}
     if attempt.error:

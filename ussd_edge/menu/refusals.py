@@ -34,6 +34,7 @@ REFUSED = {
     "payee_is_no_customer": N_("This number belongs to an agent or a business: pay it as one."),
     "operator_has_not_the_money": N_("It could not be done now. Nothing was paid. Your balance is not the reason."),
     "price_has_changed": N_("The price has changed. Nothing was paid."),
+    "provider_refused": N_("The business did not accept it. Check what you entered."),
     "payee_closed": N_("This account cannot receive money."),
     "payee_frozen": N_("This account cannot receive money now."),
     "amount_outside_tariff": N_("This amount is below or above what can be paid."),

@@ -36,6 +36,7 @@ _AGENT_IS_PAYER, _AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
 _NOTIFIED_REFUSALS = {
     "insufficient_funds": sentences.FAILED,
     "refused_by_fraud_check": sentences.FAILED,
+    "provider_refused": sentences.FAILED,
     "refused_by_ledger": sentences.FAILED,
     "operator_has_not_the_money": sentences.FAILED,
     "day_limit_exceeded": sentences.OVER_DAY,

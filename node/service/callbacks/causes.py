@@ -54,7 +54,9 @@ class Causes:
         is_abroad = payments["kind"] == _ABROAD  # only its last leg names the payee
         for offset in np.flatnonzero((kinds == _TILL) | (kinds == _PAYBILL) | is_abroad).tolist():
             record = payments[offset]
-            if not is_abroad[offset] and not self._registrations.of(int(record["payee_account"]), opened.batch.position):
+            if not is_abroad[offset] and not self._registrations.of(
+                int(record["payee_account"]), opened.batch.position
+            ):
                 continue
             first = int(record["first_transfer"])
             if record["status"] == PaymentStatus.OK and record["legs"] and is_applied(opened.batch.outcomes[first]):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 
 from kibubu.payments.v1 import payments_pb2
@@ -31,6 +31,7 @@ from node.service.limits import (
 from node.service.metrics import NodeMetrics
 from node.service.payments.kinds.own_account import pin_of_retry
 from node.service.payments.order import Order
+from node.service.payments.payee_check import REFUSED_BY_PAYEE, NoPayeeCheck, PayeeCheck
 from node.service.payments.retries import Listener, Result, Retry, needs_pin
 from node.service.payments.rounds import Rounds
 from node.service.payments.stages.clearance import dry_run
@@ -41,6 +42,7 @@ from node.service.payments.view import LedgerView
 from node.storage.disk.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
+_INTERNAL = "internal error; ask again with the same id"
 ROUNDS_IN_FLIGHT_MAX = 3  # while one is at the sidecar and one in the log, the next gathers
 
 
@@ -64,6 +66,7 @@ class _Job:
     order: Order
     pin: str
     waiting: list[tuple[Listener, int]]  # who hears the outcome; all but the first asked for what was under way already
+    is_validated: bool = False
 
     def finish(self, result: Result) -> None:
         for number, (call, index) in enumerate(self.waiting):
@@ -89,6 +92,7 @@ class PaymentPipeline:
     ) -> None:
         risk = RiskCheck(view, fraud, metrics, unscored_allow_max_minor, rules, thresholds)
         self.rounds = Rounds(view, risk, in_flight or InFlight(), admission, metrics)
+        self.payee_check: PayeeCheck = NoPayeeCheck()
         self._view = view
         self._stored = StoredPayments(view)
         self._metrics = metrics
@@ -174,17 +178,20 @@ class PaymentPipeline:
             raise self._metrics.queue_full(
                 "same_payment", "another payment of the same thing is being decided; nothing was applied"
             )
+        if len(self._busy.get(job.order.signer_account, ())) >= WAITING_PER_ACCOUNT_MAX:
+            raise self._metrics.queue_full("pin", "too many payments under this PIN wait; nothing was applied")
+        self._by_id[job.order.payment_id] = job
+        if alone_on:
+            self._alone.add(alone_on)
+        self._line_up(job)
+
+    def _line_up(self, job: _Job) -> None:
         waiting = self._busy.get(job.order.signer_account)
         if waiting is None:
             self._busy[job.order.signer_account] = deque()
             self._ready.append(job)
-        elif len(waiting) >= WAITING_PER_ACCOUNT_MAX:
-            raise self._metrics.queue_full("pin", "too many payments under this PIN wait; nothing was applied")
         else:
             waiting.append(job)
-        self._by_id[job.order.payment_id] = job
-        if alone_on:
-            self._alone.add(alone_on)
         self._wake()
 
     def _wake(self) -> None:
@@ -198,36 +205,66 @@ class PaymentPipeline:
             return
         jobs = [self._ready.popleft() for _ in range(min(len(self._ready), PAYMENTS_IN_SCORE_MAX))]
         self._rounds_in_flight += 1
-        task = self._loop.create_task(self._round(jobs))
-        self._tasks.add(task)  # the loop itself does not keep them
-        task.add_done_callback(self._tasks.discard)
+        self._start(self._round(jobs))
         self._wake()
 
+    def _start(self, work: Coroutine[None, None, None]) -> None:
+        task = self._loop.create_task(work)
+        self._tasks.add(task)  # the loop itself does not keep them
+        task.add_done_callback(self._tasks.discard)
+
     async def _round(self, jobs: list[_Job]) -> None:
-        unknown = UnknownOutcomeError("internal error; ask again with the same id")
-        results: Sequence[Result] = [unknown] * len(jobs)
+        results: Sequence[Result | None] = [UnknownOutcomeError(_INTERNAL)] * len(jobs)
         try:
-            results = await self.rounds.run([job.order for job in jobs], [job.pin for job in jobs])
-        except ServiceError as error:
-            results = [error] * len(jobs)
+            results = await self.rounds.run([job.order for job in jobs], [job.pin for job in jobs], self._must_wait)
         except Exception as error:
-            if isinstance(error, STORAGE_FAILURES):
-                self.on_storage_failure(error)
-            _log.error("a round of payments failed: %s", type(error).__name__)
+            results = [self._failure(error)] * len(jobs)
         finally:
             self._rounds_in_flight -= 1
             for job, result in zip(jobs, results, strict=True):
-                self._release(job)
-                job.finish(result)
+                self._pass_turn(job)
+                if result is None:
+                    self._start(self._validate(job))
+                else:
+                    self._finish(job, result)
             self._wake()
         if self._other_pins:
-            for job in jobs:
-                for other in self._other_pins.pop(job.order.payment_id, ()):
-                    self._take_in_or_refuse(*other, is_known=True)
+            self._judge_other_pins(jobs)
 
-    def _release(self, job: _Job) -> None:
+    def _must_wait(self, order: Order) -> bool:
+        return self.payee_check.is_needed(order) and not self._by_id[order.payment_id].is_validated
+
+    async def _validate(self, job: _Job) -> None:
+        """The signer's other payments go on meanwhile, so this one is cleared anew afterwards."""
+        try:
+            if not await self.payee_check.accepts(job.order):
+                job.order = job.order.refused(REFUSED_BY_PAYEE)
+        except Exception as error:
+            self._finish(job, self._failure(error))
+            self._judge_other_pins([job])
+        else:
+            job.is_validated = True
+            self._line_up(job)
+
+    def _failure(self, error: Exception) -> ServiceError:
+        if isinstance(error, ServiceError):
+            return error
+        if isinstance(error, STORAGE_FAILURES):
+            self.on_storage_failure(error)
+        _log.error("a round of payments failed: %s", type(error).__name__)
+        return UnknownOutcomeError(_INTERNAL)
+
+    def _judge_other_pins(self, jobs: list[_Job]) -> None:
+        for job in jobs:
+            for other in self._other_pins.pop(job.order.payment_id, ()):
+                self._take_in_or_refuse(*other, is_known=True)
+
+    def _finish(self, job: _Job, result: Result) -> None:
         del self._by_id[job.order.payment_id]
         self._alone.discard(job.order.signing.alone_on)
+        job.finish(result)
+
+    def _pass_turn(self, job: _Job) -> None:
         waiting = self._busy[job.order.signer_account]
         if waiting:
             self._ready.append(waiting.popleft())

@@ -4,7 +4,8 @@ entry for all of them."""
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from itertools import compress
 
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
@@ -44,15 +45,23 @@ class Rounds:
         self.last_pins: deque[PinVerdict] = deque(maxlen=PINS_LOOKED_AT)
         self.pin_was_right = False  # since the node started: its key fits the ledger
 
-    async def run(self, orders: Sequence[Order], pins: Sequence[str]) -> list[payments_pb2.Outcome]:
-        """The orders have different ids and different signers."""
+    async def run(
+        self, orders: Sequence[Order], pins: Sequence[str], must_wait: Callable[[Order], bool]
+    ) -> list[payments_pb2.Outcome | None]:
+        """The orders have different ids and different signers. One that is cleared but `must_wait` for its payee goes
+        no further, and has no outcome."""
         view, now_ns = self._view, self._view.time_ns()
         prices = price_all(view, orders, now_ns)
         clearances = clear_all(view, orders, prices, pins, now_ns)
+        goes_on = [one.refusal is not OK or not must_wait(one.order) for one in clearances]
+        outcomes = iter(await self._decide(list(compress(clearances, goes_on)), now_ns))
+        return [next(outcomes) if one else None for one in goes_on]
 
+    async def _decide(self, clearances: Sequence[Clearance], now_ns: int) -> list[payments_pb2.Outcome]:
+        view = self._view
         places = [at for at, one in enumerate(clearances) if one.refusal is OK and one.order.terms.scored_as]
-        scored = [orders[at] for at in places]
-        risks = [NOT_SCORED] * len(orders)
+        scored = [clearances[at].order for at in places]
+        risks = [NOT_SCORED] * len(clearances)
         chains: list[Chain] = []
 
         def make_chains() -> None:  # while the sidecar is busy, as if it let all through; it does with nearly all
