@@ -56,6 +56,22 @@ def versions(txn: Any, database: Any, kind: str, key: str, before_version: int =
             found = cursor.next()
 
 
+def in_force_before(txn: Any, database: Any, kind: str, key: str, position: int) -> Document | None:
+    """The newest version that an earlier position wrote. It is found by halving, as there may be millions."""
+    newest = next(versions(txn, database, kind, key), None)
+    if newest is None or newest.position < position:
+        return newest
+    found, low, high = None, 1, newest.version - 1
+    while low <= high:
+        middle = (low + high) // 2
+        version = next(versions(txn, database, kind, key, middle + 1), None)
+        if version is not None and version.position < position:
+            found, low = version, middle + 1
+        else:
+            high = middle - 1
+    return found
+
+
 def newest_of(txn: Any, database: Any, kind: str, after_key: str) -> Iterator[Document]:
     """What is in force of a kind, in key order, behind after_key ("" = from the first)."""
     with txn.cursor(database) as cursor:

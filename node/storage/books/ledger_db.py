@@ -177,6 +177,9 @@ class Snapshot:
         """Newest first."""
         return documents.versions(self._txn, self._db["documents"], kind, key)
 
+    def document_before(self, kind: str, key: str, position: int) -> Document | None:
+        return documents.in_force_before(self._txn, self._db["documents"], kind, key, position)
+
     def closed_days(self, offset_s: int) -> Iterator[closings.Closing]:
         """The closed days of this offset from UTC, newest first; some may be missing."""
         return closings.newest_first(self._txn, self._db[closings.NAME], offset_s)

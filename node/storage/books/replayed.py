@@ -1,5 +1,6 @@
-"""What a replay asks of the past while the books are proven, in bounded memory: ids, payments, commands, handles and
-ends of pending transfers are looked up where they are stored, and only those of the batches at hand are remembered.
+"""What a replay asks of the past while the books are proven, in bounded memory: ids, payments, commands, handles,
+documents and ends of pending transfers are looked up where they are stored, and only those of the batches at hand are
+remembered.
 
 What is stored is what is to be proven, so an answer counts only where it points to earlier batches, whose own items
 were compared when they were replayed. An item that points elsewhere, or to nothing, is found when its batch comes; one
@@ -28,7 +29,7 @@ from node.storage.books.ledger_db import Snapshot
 from node.storage.books.memtable import Memtable, payment_ids
 
 WINDOW_BYTES = 16 << 20  # of stored batches that are replayed before what is remembered of them is compared
-LOOKED_UP = ("requests", "ended")
+LOOKED_UP = ("requests", "documents", "ended")
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 
 
@@ -103,6 +104,7 @@ class ReplayedHistory:
         memtable.handles.clear()
         memtable.payments.clear()
         memtable.requests.clear()
+        memtable.documents.clear()
         memtable.ended.clear()
         memtable.released.clear()
         self.state.ids = memtable.ids = IdTable()
@@ -199,7 +201,7 @@ class ReplayedHistory:
 
     def document(self, kind: str, key: str) -> Document | None:
         versions = self.memtable.documents.get((kind, key))
-        return versions[-1] if versions else None
+        return versions[-1] if versions else self._snapshot.document_before(kind, key, self._first_position)
 
 
 def _ids_of(batch: AppliedBatch) -> Int64s:

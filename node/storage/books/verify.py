@@ -4,7 +4,6 @@ is bounded by the accounts, whatever the length of the history (see replayed.py)
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -16,7 +15,6 @@ from node.ledger.history import AppliedBatch, Int64s
 from node.ledger.state import LedgerState
 from node.payments.pin_tries import apply_verdicts
 from node.storage.books import closings
-from node.storage.books.facts import fact_items
 from node.storage.books.ledger_db import DurableState, Snapshot
 from node.storage.books.postings import POSTING_AMOUNT, POSTING_CREDIT, POSTING_DEBIT, postings_of
 from node.storage.books.replayed import LOOKED_UP, ReplayedHistory, windows_of
@@ -182,22 +180,12 @@ def _compare_pending(report: VerifyReport, snapshot: Snapshot, state: LedgerStat
 
 
 def _compare_facts(report: VerifyReport, snapshot: Snapshot, history: ReplayedHistory) -> None:
-    """Documents are compared here. Other facts were compared during the replay: there must be no extra ones."""
+    """Facts were compared during the replay: there must be no extra ones."""
     for number in sorted(history.unlike_stored):
         report.problem(f"account {number}: the stored profile is not what its history leads to")
     for handle in sorted(history.handles_unlike_stored):
         report.problem(f"handle {'|'.join(map(str, handle))}: it names another account than its history leads to")
     history.totals["profiles"] = history.state.accounts_total
-    for db, expected in fact_items(history.memtable):
-        if db in (*LOOKED_UP, "profiles", "handles"):
-            if snapshot.count(db) != history.totals[db]:
-                report.problem(f"{db}: {snapshot.count(db)} are stored, the history leads to {history.totals[db]}")
-            continue
-        for wanted, found in itertools.zip_longest(expected, snapshot.items(db)):
-            if wanted != found:
-                report.problem(f"{db}: {_hex(found)} is stored, the history leads to {_hex(wanted)}")
-                break
-
-
-def _hex(item: tuple[bytes, bytes] | None) -> str:
-    return f"{item[0].hex()} = {item[1].hex()}" if item else "nothing more"
+    for db in (*LOOKED_UP, "profiles", "handles"):
+        if snapshot.count(db) != history.totals[db]:
+            report.problem(f"{db}: {snapshot.count(db)} are stored, the history leads to {history.totals[db]}")

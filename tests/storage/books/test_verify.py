@@ -229,12 +229,17 @@ def test_what_is_remembered_does_not_grow_with_the_history(tmp_path: Path, monke
         write(store, transfers_entry([transfer(n * 50 + 1, 1, 2, 1)], START_NS + n * SECOND))
         write(store, commands_entry([command(create_account=accounts[0])]))
         write(store, payment_entry(START_NS + n * SECOND))
+        for key, replaces in (("again", n), ("again", n), (str(n), 0)):  # the second one is refused
+            put = raft_pb2.PutDocument(kind="note", key=key, author="Amina", replaces_version=replaces)
+            write(store, commands_entry([command(put_document=put)]))
     store.close()
     remembered: list[int] = []
+    documents: list[int] = []
     settle = ReplayedHistory.settle
 
     def counted(history: ReplayedHistory) -> None:
         remembered.append(history.state.ids.count)
+        documents.append(sum(map(len, history.memtable.documents.values())))
         settle(history)
 
     monkeypatch.setattr(ReplayedHistory, "settle", counted)
@@ -242,6 +247,7 @@ def test_what_is_remembered_does_not_grow_with_the_history(tmp_path: Path, monke
     assert report.ok, report.problems
     assert sum(remembered) == 6_000
     assert max(remembered) <= 500
+    assert (sum(documents), max(documents) <= 10) == (120, True)
 
 
 def test_the_report_is_bounded() -> None:
