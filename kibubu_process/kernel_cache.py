@@ -28,6 +28,7 @@ import llvmlite
 import numba
 from numba.core import serialize
 from numba.core.compiler import CompileResult
+from numba.core.runtime import rtsys
 
 VARIABLE = "KIBUBU_CACHE"
 UNUSED_S_MAX = 30 * 86_400.0
@@ -195,7 +196,8 @@ class _KernelFiles:
         return str(self._cache.folder) if self._cache.folder else None
 
     def load_overload(self, signature: Any, target: Any) -> Any:
-        target.refresh()
+        """Loading needs numba's runtime alone. The compiler's registries would be a third of a node's start."""
+        rtsys.initialize(target)
         content = self._cache.read(*self._name_and_key(signature, target.codegen()))
         return CompileResult._rebuild(target, *serialize.loads(content)) if content else None
 

@@ -17,8 +17,13 @@ def read_calls_where_they_are_taken() -> None:
     os.environ.setdefault(GRPC_EXPERIMENTS, POLL_IN_THE_CALLER)
 
 
+def collect_seldom() -> None:
+    """For the time of large imports, too: they make hardly any garbage, and looking for it is a fifth of their time."""
+    gc.set_threshold(*_COLLECT_AFTER)
+
+
 def rest_collector() -> None:
     """What exists once everything is built lives as long as the process: the collector need not look at it again."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(*_COLLECT_AFTER)
+    collect_seldom()

@@ -9,8 +9,7 @@ from pathlib import Path
 
 from kibubu_process.config import ConfigError
 from kibubu_process.memory import allow_files, keep_memory
-from kibubu_process.small_calls import read_calls_where_they_are_taken
-from node.service.config import load_config
+from kibubu_process.small_calls import collect_seldom, read_calls_where_they_are_taken
 
 
 def main() -> int:
@@ -21,6 +20,9 @@ def main() -> int:
     allow_files()
     read_calls_where_they_are_taken()
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s %(message)s", stream=sys.stderr)
+    collect_seldom()
+    from node.service.config import load_config
+
     try:
         config = load_config(arguments.config)
     except ConfigError as error:

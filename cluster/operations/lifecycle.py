@@ -162,7 +162,8 @@ def _environment() -> dict[str, str]:
     paths = [str(PROJECT_ROOT), str(PROJECT_ROOT / "proto" / "gen")]
     if os.environ.get("PYTHONPATH"):
         paths.append(os.environ["PYTHONPATH"])
-    return {**os.environ, "PYTHONPATH": os.pathsep.join(paths), "PYTHONUNBUFFERED": "1"}
+    # No server multiplies matrices, and OpenBLAS's threads spin for a while after each start.
+    return {"OPENBLAS_NUM_THREADS": "1", **os.environ, "PYTHONPATH": os.pathsep.join(paths), "PYTHONUNBUFFERED": "1"}
 
 
 def _prometheus_command(layout: Layout) -> list[str]:
