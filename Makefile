@@ -40,15 +40,19 @@ packages:
 kernels: setup
 	@$(PY) -c 'from node.warm_up import warm_up; warm_up()'
 
+# `make test test-long` is one pass, in which the long tests fill the pauses of the others.
+WANTED := $(if $(filter test-long,$(MAKECMDGOALS)),long or not long,not long)
 test: setup packages kernels  ## all tests but the long ones (PYTEST="tests/payments" for some, long or not)
 ifeq ($(strip $(PYTEST)),)
-	tests/run $(PY) "not long"
+	tests/run $(PY) "$(WANTED)"
 else
 	$(PY) -m pytest $(PYTEST)
 endif
 
 test-long: setup packages kernels  ## the rest: many seeds, chaos, browsers, training
+ifneq ($(filter test,$(MAKECMDGOALS))$(strip $(PYTEST)),test)
 	tests/run $(PY) long
+endif
 
 check: setup  ## format, lint, types, import directions, stubs fresh
 	$(VENV)/bin/ruff check .

@@ -1,16 +1,31 @@
-"""How hard the random tests look, none of them timed. `pytest --hypothesis-profile=thorough` looks much longer."""
+"""In which order and lane tests run (tests/run), and how hard the random ones look.
+`pytest --hypothesis-profile=thorough` looks much longer."""
+
+import gc
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+_ONLY_COMPUTE = ("tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/")
 _UNHURRIED = [HealthCheck.too_slow, HealthCheck.function_scoped_fixture]
 settings.register_profile("default", max_examples=150, deadline=None, suppress_health_check=_UNHURRIED)
 settings.register_profile("thorough", max_examples=5_000, deadline=None, suppress_health_check=_UNHURRIED)
 settings.load_profile("default")
+gc.set_threshold(10_000)
 
 
+@pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """An unhurried test gets no processor for as long as a cluster beside it is under load."""
     for item in items:
-        if item.get_closest_marker("unhurried"):
+        if item.nodeid.startswith(_ONLY_COMPUTE):
+            item.add_marker(pytest.mark.unhurried)
+        if item.get_closest_marker("unhurried"):  # it gets no processor while a cluster beside it is under load
             item.add_marker(pytest.mark.timeout(3_600), append=False)
+    yield
+    # The shared cluster takes a fifth of a core even when idle, so the files that do without it come first.
+    sharing = {item.path for item in items if "cluster" in item.fixturenames}
+    items.sort(key=lambda item: item.path in sharing)
+
+
+def pytest_collection_finish():
+    gc.freeze()  # the collected tests live to the end

@@ -34,29 +34,34 @@ def left_over(home: Path) -> list[str]:
     ]
 
 
-def test_bench_measures_writes_and_cleans_up(tmp_path: Path) -> None:
-    done = kibubu(tmp_path, "bench", "--only", "transfers batch 1,000", "--seconds", "1", "--repeats", "1")
+@pytest.fixture(scope="module")
+def benched(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str, list[dict]]:
+    """The home of one run, what it printed and its rows."""
+    home, only = tmp_path_factory.mktemp("benched"), ("--only", "transfers batch 1,000", "--only", "payments")
+    done = kibubu(home, "bench", *only, "--seconds", "1", "--repeats", "1")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "3 nodes have the same hash" in done.stdout
-    assert "3 replicas" in done.stdout
-    (written,) = (tmp_path / "bench-results").glob("*.json")
-    rows = json.loads(written.read_text(encoding="utf-8"))["results"]
+    (written,) = (home / "bench-results").glob("*.json")
+    return home, done.stdout, json.loads(written.read_text(encoding="utf-8"))["results"]
+
+
+def test_bench_measures_writes_and_cleans_up(benched) -> None:
+    home, printed, (*rows, _) = benched
+    assert "3 nodes have the same hash" in printed
+    assert "3 replicas" in printed
     assert [row["setting"]["fraud_in_path"] for row in rows] == [False, True]
     for row in rows:
         assert row["per_second"]["median"] > 0
         assert row["cpu_us_each"]["median"] > 0
     assert rows[0]["others"] == {}
     assert rows[1]["others"]["decided: allow"] > 0
-    assert list((tmp_path / "bench-results").glob("*.png")) != []
-    assert list((tmp_path / "temporary").iterdir()) == []
-    assert left_over(tmp_path) == []
+    assert list((home / "bench-results").glob("*.png")) != []
+    assert list((home / "temporary").iterdir()) == []
+    assert left_over(home) == []
 
 
-def test_bench_pays_with_fraud_fees_and_pin_in_the_path(tmp_path: Path) -> None:
-    done = kibubu(tmp_path, "bench", "--only", "payments", "--seconds", "1", "--repeats", "1")
-    assert done.returncode == 0, done.stdout + done.stderr
-    (written,) = (tmp_path / "bench-results").glob("*.json")
-    (row,) = json.loads(written.read_text(encoding="utf-8"))["results"]
+def test_bench_pays_with_fraud_fees_and_pin_in_the_path(benched) -> None:
+    _, _, (*_, row) = benched
+    assert row["setting"]["what"] == "payments"
     assert row["setting"]["fraud_in_path"]
     # Scored and allowed, but for what a busy machine leaves to the stated policy; nothing is held or refused.
     assert row["others"]["decided: allow"] > 9 * row["others"].get("decided: allow_unscored", 0)

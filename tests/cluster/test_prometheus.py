@@ -59,6 +59,7 @@ def test_the_written_configuration_is_one(promtool: str, tmp_path: Path) -> None
         assert layout.metrics_address(name) in text
 
 
+@pytest.mark.unhurried
 def test_every_alert_fires_when_it_should_and_only_then(promtool: str, tmp_path: Path) -> None:
     rules = RULES.read_text(encoding="utf-8")
     files = [written(tmp_path, rules, name) for name in GROUPS]
@@ -79,24 +80,28 @@ def written(folder: Path, rules: str, name: str = "alerts") -> Path:
     return tests
 
 
-@pytest.mark.parametrize(
-    ("right", "wrong"),
-    [
-        ('up{job="node"} == 0', 'up{job="nodes"} == 0'),
-        ("or vector(0)) < 1", ") < 1"),
-        ("- kibubu_raft_applied_position > 1000", "- kibubu_raft_applied_position > 9000"),
-        ("max(sum by (node) (rate(kibubu_transfers_total", "sum(sum by (node) (rate(kibubu_transfers_total"),
-        ("histogram_quantile(0.99, sum by (stage", "histogram_quantile(0.9, sum by (stage"),
-    ],
-)
+WRONG_RULES = {  # none of them reads another, so one run tells them apart
+    "KibubuNodeDown": ('up{job="node"} == 0', 'up{job="nodes"} == 0'),
+    # Without the vector a cluster that is wholly gone would be quiet.
+    "KibubuNoLeader": ('{role="leader"}) or vector(0)) < 1', '{role="leader"} > 0)) < 1'),
+    "KibubuNodeLags": ("- kibubu_raft_applied_position > 1000", "- kibubu_raft_applied_position > 9000"),
+    "kibubu:transfers:rate1m": ("max(sum by (node) (rate(kibubu_transfers", "sum(sum by (node) (rate(kibubu_transfers"),
+    "kibubu:commit_seconds:p99": ("histogram_quantile(0.99, sum by (stage", "histogram_quantile(0.9, sum by (stage"),
+}
+
+
 @pytest.mark.long
 @pytest.mark.unhurried
-def test_a_wrong_rule_is_found(promtool: str, tmp_path: Path, right: str, wrong: str) -> None:
+def test_wrong_rules_are_found_and_named(promtool: str, tmp_path: Path) -> None:
     rules = RULES.read_text(encoding="utf-8")
-    assert right in rules
-    if right.startswith("or"):  # without the vector a cluster that is wholly gone would be quiet
-        rules = rules.replace('(sum(kibubu_raft_role{role="leader"})', '(sum(kibubu_raft_role{role="leader"} > 0)')
-    assert run(promtool, "test", "rules", written(tmp_path, rules.replace(right, wrong))).returncode == 1
+    for right, wrong in WRONG_RULES.values():
+        assert right in rules
+        rules = rules.replace(right, wrong)
+    done = run(promtool, "test", "rules", written(tmp_path, rules))
+    assert done.returncode == 1
+    failures = "\n".join(re.findall(r"(?m)^ *(?:alertname|expr): .*", done.stdout + done.stderr))
+    assert [name for name in WRONG_RULES if name not in failures] == [], failures
+    assert "kibubu:payments:rate1m" not in failures
 
 
 def test_every_metric_that_a_rule_names_is_one_that_we_serve() -> None:

@@ -78,7 +78,8 @@ def test_phones_are_measured_over_whole_journeys(layout: Layout) -> None:
     _check(row)
 
 
-def test_the_cost_of_the_fraud_check_is_measured_with_it_and_without(layout: Layout) -> None:
+def test_the_cost_of_the_fraud_check_is_measured_with_it_and_without(layout: Layout, monkeypatch) -> None:
+    monkeypatch.setattr("cluster.bench.fraud_cost.CALLS_MAX", 20)
     before = {node_id: layout.config_file(node_id).read_text(encoding="utf-8") for node_id in layout.node_ids}
     said: list[str] = []
     pace = Pace(1.5, 1, warm_up_s=0.3)  # 256 callers are answered in step: a busy machine needs 0.3 s for a round
