@@ -6,8 +6,11 @@ from __future__ import annotations
 
 import os
 
+from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.raft.v1 import raft_pb2
 
+from node.ledger.documents import BODY_BYTES_MAX
+from node.service.business.stored import ID_BYTES, KIND, decoded
 from node.storage.books.ledger_store import LedgerStore
 
 AUTHOR = "api"
@@ -17,7 +20,7 @@ _Version = tuple[int, bytes | None]
 
 
 class Draft:
-    def __init__(self, store: LedgerStore, now_ns: int) -> None:
+    def __init__(self, store: LedgerStore, now_ns: int, claims: set[int] | None = None) -> None:
         self.now_ns = now_ns
         self.size_bytes = 0
         self._store = store
@@ -25,6 +28,7 @@ class Draft:
         self._writes: list[tuple[_Name, _Version, int, bytes]] = []  # each with what it replaced
         self._written: set[_Name] = set()
         self._id_prefix = os.urandom(6)
+        self._claims, self._claimed = claims if claims is not None else set(), set[int]()
 
     def newest(self, kind: str, key: str) -> _Version:
         """The version and the body of a document; (0, None) where there is none."""
@@ -37,6 +41,24 @@ class Draft:
     def read(self, kind: str, key: str) -> bytes | None:
         return self.newest(kind, key)[1]
 
+    def operation(self, operation_id: bytes) -> Operation | None:
+        body = self.read(KIND, operation_id.hex()) if len(operation_id) == ID_BYTES else None
+        return decoded(body) if body is not None else None
+
+    def is_claimed_by_another(self, number: int) -> bool:
+        return number in self._claims and number not in self._claimed
+
+    def claim(self, number: int) -> bool:
+        """Takes one of the pipeline's claims until this round is over, unless somebody else has it."""
+        if self.is_claimed_by_another(number):
+            return False
+        self._claims.add(number)
+        self._claimed.add(number)
+        return True
+
+    def release_claims(self) -> None:
+        self._claims -= self._claimed
+
     def put(self, kind: str, key: str, body: bytes) -> None:
         """Of several in one round only the last becomes a version."""
         before = self.newest(kind, key)
@@ -48,6 +70,8 @@ class Draft:
         self._write((kind, key), before, before[0] + 1, body)
 
     def _write(self, name: _Name, before: _Version, version: int, body: bytes) -> None:
+        if len(body) > BODY_BYTES_MAX:  # the ledger would refuse this one and apply the rest
+            raise ValueError(f"a document of the kind {name[0]} has {len(body)} bytes")
         self._writes.append((name, before, version, body))
         self._written.add(name)
         self._newest[name] = version, body

@@ -19,6 +19,7 @@ class Next(NamedTuple):
 
     time_ns: int = 0  # 0 = at no certain time
     work: Callable[[], Awaitable[object]] | None = None  # run after the round, then at once; it must bear repeating
+    until: Callable[[], bool] | None = None  # a cheap look at the ledger, repeated until it is true
 
 
 class OrderKind(ABC):

@@ -19,6 +19,11 @@ def operation_id_of(business: str, dialect: str, idempotency_key: str) -> bytes:
     return hashlib.blake2b(name.encode(), digest_size=ID_BYTES, person=b"operation").digest()
 
 
+def number_of(operation_id: bytes) -> int:
+    """The id as payments and transfers have it."""
+    return int.from_bytes(operation_id, "big")
+
+
 def decoded(body: bytes) -> Operation:
     operation = Operation.FromString(body)
     if operation.format > FORMAT:

@@ -95,6 +95,7 @@ class _Item:
     scored: bool
     model_version: int
     thresholds_version: int
+    term: int | None
 
     @property
     def scoring(self) -> tuple[bool, int, int] | None:
@@ -141,6 +142,12 @@ class Admission:
         return self._queued_transfers + self._queued_commands
 
     @property
+    def ready_term(self) -> int:
+        """The term in which this node leads and has applied all earlier entries; 0 = it does not."""
+        status = self._consensus.status()
+        return status.term if status.ready else 0
+
+    @property
     def queues(self) -> dict[str, tuple[int, int]]:
         """How many wait, and how many may."""
         return {
@@ -172,10 +179,12 @@ class Admission:
         model_version: int = 0,
         thresholds_version: int = 0,
         wait_s: float | None = OUTCOME_WAIT_S,
+        term: int | None = None,
     ) -> Applied:
         """Propose and wait; wait_s None = until the engine knows. `scored`: the transfers' scoring words are the
         leader's own, after a look at them by this model and these thresholds. Raises NotAppliedError, QueueFullError or
-        UnknownOutcomeError, and InvalidRequestError for commands that fit no entry."""
+        UnknownOutcomeError, and InvalidRequestError for commands that fit no entry. `term`: the ready_term in which it
+        was decided; in any other it is not proposed."""
         future: asyncio.Future[Applied] = self._loop.create_future()
         command_bytes = sum(command.ByteSize() + 8 for command in commands)
         if command_bytes > COMMANDS_BYTES_MAX:
@@ -184,7 +193,7 @@ class Admission:
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(
             commands, command_bytes, payments, transfers, future, time.perf_counter(), n_payments, n_transfers, scored,
-            model_version, thresholds_version,
+            model_version, thresholds_version, term,
         )  # fmt: skip
         if self._queued_transfers + n_transfers > QUEUED_TRANSFERS_MAX:
             raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
@@ -251,6 +260,8 @@ class Admission:
             self._waiting.popleft()
             self._queued_transfers -= item.transfer_count
             self._queued_commands -= len(item.commands)
+            if item.term is not None and not 0 < item.term == self.ready_term and not item.future.done():
+                item.future.set_exception(self._error(ProposalStatus.REFUSED_NOT_LEADER)())
             if item.future.done():
                 transfers -= item.transfer_count
                 payments -= item.payment_count

@@ -12,15 +12,17 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import CommandStatus
+from node.service.business import stored
 from node.service.customers.notices import customer_notice
 from node.service.customers.records import Answer
 from node.service.payments import disputes
-from node.service.payments.requests import REQUEST, PayRequests
+from node.service.payments.requests import REQUEST, PayRequests, request_of
 from node.service.payments.view import LedgerView
 from node.storage.books.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 Notice = StoredPayment | feed_pb2.PayRequestEvent | feed_pb2.AccountEvent
+_LATER = {Answer.KIND: 1, disputes.KIND: 1, stored.KIND: 2}
 
 
 def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Iterator[Notice]:
@@ -30,7 +32,7 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Itera
     by_pin = {high << 64 | low for high, low in ids}
     commands = raft_pb2.Commands.FromString(opened.entry.commands).commands
     # Those that older nodes do not tell come last, so that all nodes give the others the same offsets.
-    for command in sorted(commands, key=lambda one: one.put_document.kind in (Answer.KIND, disputes.KIND)):
+    for command in sorted(commands, key=lambda one: _LATER.get(one.put_document.kind, 0)):
         notice = _notice(command, view, by_owner=int.from_bytes(command.request_id, "big") in by_pin)
         if notice is not None:
             remembered = store.remembered(command.request_id)
@@ -43,8 +45,7 @@ def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> N
     """`by_owner`: logged with the verdict on a PIN. An operator's that is not temporary is an account's first."""
     if (disputed := disputes.reversal_of(view.store, command.put_document)) is not None:
         return disputed
-    if command.put_document.kind == REQUEST:
-        request = payments_pb2.PayRequest.FromString(command.put_document.body)
+    if (request := _request_in(command.put_document)) is not None:
         request.merchant_name = PayRequests(view).merchant_name(request)
         language = view.parties.language_of(PayRequests(view).account_of(request))
         return feed_pb2.PayRequestEvent(request=request, payer_language=language)
@@ -57,6 +58,13 @@ def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> N
     if command.HasField("block_account"):
         return _account(command.block_account.account_number, feed_pb2.ACCOUNT_CHANGE_BLOCKED, view)
     return None
+
+
+def _request_in(put: raft_pb2.PutDocument) -> payments_pb2.PayRequest | None:
+    if put.kind == stored.KIND and not put.replaces_version:
+        operation = stored.decoded(put.body)
+        return request_of(operation) if operation.request_number and not stored.is_final(operation) else None
+    return payments_pb2.PayRequest.FromString(put.body) if put.kind == REQUEST else None
 
 
 def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: LedgerView) -> feed_pb2.AccountEvent:

@@ -3,7 +3,7 @@ name. msgspec's structs, because each payment makes several and a frozen datacla
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
@@ -51,6 +51,9 @@ class Signing(Struct, frozen=True, gc=False):
     alone_on: int = 0  # while this order is being decided, no other with the same number is
     question: Question = Question.NONE
     answer: Answer = Answer.NONE  # stands in for the PIN, which was right when the question was asked
+    is_authorised: bool = False  # by a business's key or a customer's consent: no PIN and no question is asked
+    last_look: Callable[[], PaymentStatus] | None = None  # may refuse it once its turn has come
+    if_refused: Callable[[PaymentStatus], raft_pb2.Command | None] | None = None  # logged with a refusal
 
 
 class Posting(Struct, frozen=True, gc=False):

@@ -29,6 +29,7 @@ from node.service.limits import (
     WAITING_PER_ACCOUNT_MAX,
 )
 from node.service.metrics import NodeMetrics
+from node.service.payments.claims import Claims
 from node.service.payments.kinds.own_account import pin_of_retry
 from node.service.payments.order import Order
 from node.service.payments.payee_check import REFUSED_BY_PAYEE, NoPayeeCheck, PayeeCheck
@@ -99,7 +100,7 @@ class PaymentPipeline:
         self._loop = asyncio.get_running_loop()
         self._by_id: dict[int, _Job] = {}
         self._busy: dict[int, deque[_Job]] = {}  # signer's account -> who waits behind the payment being decided
-        self._alone: set[int] = set()  # what orders that are being decided must have for themselves
+        self.claims = Claims()  # what orders that are being decided must have for themselves
         self._ready: deque[_Job] = deque()
         self._other_pins: dict[int, list[tuple[Order, str, Listener, int]]] = {}  # for ids that are being decided
         self._rounds_in_flight = 0
@@ -174,7 +175,7 @@ class PaymentPipeline:
 
     def _enqueue(self, job: _Job) -> None:
         alone_on = job.order.signing.alone_on
-        if alone_on in self._alone:
+        if alone_on in self.claims:
             raise self._metrics.queue_full(
                 "same_payment", "another payment of the same thing is being decided; nothing was applied"
             )
@@ -182,7 +183,7 @@ class PaymentPipeline:
             raise self._metrics.queue_full("pin", "too many payments under this PIN wait; nothing was applied")
         self._by_id[job.order.payment_id] = job
         if alone_on:
-            self._alone.add(alone_on)
+            self.claims.add(alone_on)
         self._line_up(job)
 
     def _line_up(self, job: _Job) -> None:
@@ -261,7 +262,9 @@ class PaymentPipeline:
 
     def _finish(self, job: _Job, result: Result) -> None:
         del self._by_id[job.order.payment_id]
-        self._alone.discard(job.order.signing.alone_on)
+        if alone_on := job.order.signing.alone_on:
+            self.claims.discard(alone_on)
+            self.claims.on_decided(alone_on)
         job.finish(result)
 
     def _pass_turn(self, job: _Job) -> None:

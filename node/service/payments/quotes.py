@@ -7,7 +7,7 @@ from dataclasses import replace
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.phones import normalised
-from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.ledger.statuses import PaymentStatus
 from node.payments.gsma import gsma_error
 from node.payments.kinds import REVERSAL_BY_PAYER
 from node.service.payments.kinds.remittances import rate_text
@@ -61,9 +61,11 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
 
 def _payee_number(view: LedgerView, order: Order, payment: payments_pb2.Payment) -> str:
     """The one that was typed, where one was: an account may have others, which are not the payer's business."""
+    if payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST and not order.terms.ends_abroad:
+        return view.parties.shown(order.payee_account)[1]
     if order.terms.payee_is_number:
         return order.reference.decode() if order.terms.ends_abroad else normalised(payment.payee, payment.currency)
-    if order.terms.reference_is_payment or order.terms.kind is PaymentKind.PAY_REQUEST:
+    if order.terms.reference_is_payment:
         return view.parties.shown(order.payee_account)[1]
     return payment.payee
 

@@ -4,10 +4,15 @@ A request is a document of its own, and one more lists what is open for a custom
 became of it is no document: the payment's first leg has an id that follows from the request's and from how often the
 ledger has refused it (past.py), so the ledger itself lets it be paid once; and that it was declined is a command
 under an id that follows from it as well.
+
+A request through the API is kept in its operation instead (node/service/business), and has one try: the first leg has
+the operation's own id, and a refusal leaves a document in the same log entry.
 """
 
 from __future__ import annotations
 
+from kibubu.business.v1.common_pb2 import REASON_EXPIRED
+from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
@@ -19,10 +24,12 @@ from node.ledger.records import REFERENCE_BYTES_MAX, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import MERCHANT_KEYS, PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL, KindTerms
 from node.payments.plan import content_hash, derived_id
+from node.service.bulk.references import beginning
+from node.service.business import stored as operations
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
-REQUEST, OPEN = "pay-request", "pay-requests-open"  # kinds of documents
+REQUEST, OPEN, REFUSED = "pay-request", "pay-requests-open", "pay-request-refused"  # kinds of documents
 AUTHOR = "payments"
 OPEN_REQUESTS_MAX = 10  # of one customer
 EXPIRE_S_MIN, EXPIRE_S_MAX, EXPIRE_S_DEFAULT = 60, 7 * 24 * 3_600, 24 * 3_600
@@ -83,7 +90,8 @@ class PayRequests:
         return PAY_REQUEST_OF_BILLER if is_biller else PAY_REQUEST_OF_TILL
 
     def merchant_account(self, request: payments_pb2.PayRequest) -> int:
-        return self._parties.by_keys(self._tariffs.ledger_of(request.currency), MERCHANT_KEYS, request.merchant)
+        ledger = self._tariffs.ledger_of(request.currency)
+        return request.payee_account or self._parties.by_keys(ledger, MERCHANT_KEYS, request.merchant)
 
     def merchant_name(self, request: payments_pb2.PayRequest) -> str:
         return self._parties.name_of(self.merchant_account(request))
@@ -103,11 +111,14 @@ class PayRequests:
 
     def find(self, pay_request_id: bytes) -> payments_pb2.PayRequest | None:
         stored = self._store.document(REQUEST, pay_request_id.hex()) if len(pay_request_id) == 16 else None
-        return payments_pb2.PayRequest.FromString(stored.body) if stored is not None else None
+        if stored is not None:
+            return payments_pb2.PayRequest.FromString(stored.body)
+        operation = operations.read(self._store, pay_request_id)
+        return request_of(operation) if operation is not None and operation.request_number else None
 
     def account_of(self, request: payments_pb2.PayRequest) -> int:
         ledger = self._tariffs.ledger_of(request.currency)
-        return self._parties.account(ledger, "msisdn", request.payer_msisdn)
+        return request.payer_account or self._parties.account(ledger, "msisdn", request.payer_msisdn)
 
     def open_of(self, account: int) -> list[payments_pb2.PayRequest]:
         """What waits for a customer, oldest first."""
@@ -137,20 +148,32 @@ class PayRequests:
     # --- what became of it ------------------------------------------------------------------------------------------
 
     def state(self, request: payments_pb2.PayRequest) -> payments_pb2.PayRequestState.ValueType:
-        number = _number(request.pay_request_id)
         paid = self._store.lookup_transfer(self.paid_id(request))
         if paid is not None and not int(paid.outcome["status"]):
             if not int(paid.record["flags"]) & TransferFlag.PENDING:
                 return _State.PAY_REQUEST_STATE_PAID
             return _OF_HELD[self._store.pending_end(reference_of(paid.position, paid.offset))]
-        if self._store.remembered(derived_id(number, "declined").to_bytes(16, "big")) is not None:
+        operation = operations.read(self._store, request.pay_request_id) if request.kind else None
+        if operation is not None and operations.is_final(operation):
+            has_expired = operation.refusal.reason == REASON_EXPIRED
+            return _State.PAY_REQUEST_STATE_EXPIRED if has_expired else _State.PAY_REQUEST_STATE_DECLINED
+        if (request.kind and paid is not None) or self.refusal(request.pay_request_id):
             return _State.PAY_REQUEST_STATE_DECLINED
         is_over = self._time_ns() >= request.expire_time_ns
         return _State.PAY_REQUEST_STATE_EXPIRED if is_over else _State.PAY_REQUEST_STATE_OPEN
 
+    def refusal(self, pay_request_id: bytes) -> int:
+        """The status with which the customer's answer has ended it unpaid; 0 = none has."""
+        if (refused := self._store.document(REFUSED, pay_request_id.hex())) is not None:
+            return int(refused.body)
+        declined = self._store.remembered(derived_id(_number(pay_request_id), "declined").to_bytes(16, "big"))
+        return PaymentStatus.REQUEST_WAS_DECLINED if declined is not None else 0
+
     def paid_id(self, request: payments_pb2.PayRequest) -> int:
         """Of the leg that pays it, or will if the next try does."""
         number = _number(request.pay_request_id)
+        if request.kind:
+            return number
         tries = self._past.tries(lambda tries: derived_id(number, "paid", tries), PaymentKind.PAY_REQUEST)
         return derived_id(number, "paid", tries)
 
@@ -162,6 +185,8 @@ class PayRequests:
     def paid_by(self, stored: StoredPayment) -> bytes:
         """The id of the request that a payment was to pay, "" = none is found. The record has no place for it, but its
         hash says which one was meant, and what was open then is listed."""
+        if (operation := operations.of_payment(self._store, stored)) is not None:
+            return operation.operation_id
         account, wanted = int(stored.record["payer_account"]), int(stored.record["content_hash"])
         lists = self._store.document_versions(
             OPEN, str(account), self._lists_before(account, stored.position) + 1, OPEN_REQUESTS_MAX
@@ -201,6 +226,25 @@ _PROBLEMS = {
 def problem_of(state: payments_pb2.PayRequestState.ValueType) -> PaymentStatus | None:
     """Why a request in this state can be neither paid nor declined."""
     return _PROBLEMS.get(state)
+
+
+def request_of(operation: Operation) -> payments_pb2.PayRequest:
+    """An operation as the customer's phone gets it."""
+    made, kind = operation.transaction, operation.transaction.kind
+    if kind == PaymentKind.PAY_REQUEST:
+        kind = PaymentKind.PAY_BILL if made.payee.kind == "paybill" else PaymentKind.PAY_TILL
+    return payments_pb2.PayRequest(
+        pay_request_id=operation.operation_id, merchant=made.payee.number, payer_msisdn=made.payer.number,
+        amount_minor=made.amount_minor, currency=made.currency, reference=beginning(made.reference),
+        ask_time_ns=operation.create_time_ns, expire_time_ns=operation.expire_time_ns, number=operation.request_number,
+        kind=payments_pb2.PaymentKind.ValueType(kind), payer_account=made.payer.account_number,
+        payee_account=made.payee.account_number,
+    )  # fmt: skip
+
+
+def list_claim(account: int) -> int:
+    """What is claimed while a customer's list is being written (claims.py). No id is negative."""
+    return -account
 
 
 def payment_hash(request: payments_pb2.PayRequest, amount_minor: int) -> int:

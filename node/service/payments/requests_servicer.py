@@ -18,7 +18,7 @@ from node.service.payments.kinds import own_account
 from node.service.payments.kinds.reversals import RESERVED_S
 from node.service.payments.past import id_of, original_of, payment_id_of
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.requests import EXPIRE_S_MAX, EXPIRE_S_MIN, OPEN_REQUESTS_MAX, PayRequests, problem_of
+from node.service.payments.requests import EXPIRE_S_MAX, EXPIRE_S_MIN, OPEN_REQUESTS_MAX, PayRequests, list_claim, problem_of
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore
 
@@ -39,7 +39,6 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
         self._admission = admission
         self._barrier = barrier
         self._guard = guard
-        self._busy: set[int] = set()  # customers whose list is being written
 
     async def RequestPayment(  # noqa: N802
         self, request: payments_pb2.RequestPaymentRequest, context: Any
@@ -80,7 +79,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
             state, is_open = self._requests.state(before), payments_pb2.PAY_REQUEST_STATE_OPEN
             if state != is_open or before in self._requests.open_of(account):
                 return _response(PaymentStatus.OK, before, state=state, duplicate=True)
-        if account in self._busy:
+        if list_claim(account) in self._pipeline.claims:
             raise self._guard.queue_full(
                 "pay_requests", "another request to this customer is being written; nothing was applied"
             )
@@ -88,11 +87,11 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
             raise self._guard.queue_full(
                 "pay_requests", f"payer_msisdn: has {OPEN_REQUESTS_MAX} open requests; nothing was applied"
             )
-        self._busy.add(account)
+        self._pipeline.claims.add(list_claim(account))
         try:
             stored, listed = (await self._admission.submit(commands=self._requests.commands(new, account))).commands
         finally:
-            self._busy.discard(account)
+            self._pipeline.claims.discard(list_claim(account))
         if stored.status not in _APPLIED or listed.status not in _APPLIED:
             # Another leader's request came between; what of this one is there is found, and listed, by the next try.
             raise NotAppliedError("another request to this customer came between; ask again with the same id")
@@ -114,6 +113,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
             if problem is not None and problem is not PaymentStatus.REQUEST_WAS_DECLINED:
                 return _response(problem, found, state=state)
             (outcome,) = (await self._admission.submit(commands=[self._requests.decline(found)])).commands
+            self._pipeline.claims.on_decided(int.from_bytes(found.pay_request_id, "big"))
             state = payments_pb2.PAY_REQUEST_STATE_DECLINED
             return _response(PaymentStatus.OK, found, state=state, position=outcome.position)
 

@@ -26,7 +26,7 @@ class Listener(Protocol):
 
 def needs_pin(order: Order, first: payments_pb2.Outcome) -> bool:
     """Who answers a question in time has shown the PIN with the payment."""
-    if order.signing.answer:
+    if order.signing.answer or order.signing.is_authorised:
         return False
     if order.terms is CHECK_BALANCE:
         return first.status == _OK

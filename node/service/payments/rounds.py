@@ -51,6 +51,8 @@ class Rounds:
         """The orders have different ids and different signers. One that is cleared but `must_wait` for its payee goes
         no further, and has no outcome."""
         view, now_ns = self._view, self._view.time_ns()
+        # A last look counts only for as long as no other leader has come between.
+        term = self._admission.ready_term if any(order.signing.last_look for order in orders) else None
         prices = price_all(view, orders, now_ns)
         clearances = clear_all(view, orders, prices, pins, now_ns)
         goes_on = [one.refusal is not OK or not must_wait(one.order) for one in clearances]
@@ -77,7 +79,7 @@ class Rounds:
                 risks[at] = risk
                 if risk.status is not OK:
                     chains[at] = chain_of(view.parties, clearances[at], risk)
-            logged = await self._propose(clearances, risks, chains)
+            logged = await self._propose(clearances, risks, chains, term)
         finally:
             self._in_flight.remove(flight)
         outcomes = [logged.get(one.order.payment_id) or refusal(one.refusal) for one in clearances]
@@ -85,7 +87,7 @@ class Rounds:
         return outcomes
 
     async def _propose(
-        self, clearances: Sequence[Clearance], risks: Sequence[Risk], chains: Sequence[Chain]
+        self, clearances: Sequence[Clearance], risks: Sequence[Risk], chains: Sequence[Chain], term: int | None
     ) -> dict[int, payments_pb2.Outcome]:
         """The outcomes of those that are logged, by id."""
         records, transfers, commands, logged = bytearray(), bytearray(), [], []
@@ -98,6 +100,8 @@ class Rounds:
             records += record_of(clearance, risk, chain, part)
             if (command := command_of(clearance)) is not None:
                 commands.append(command)
+            if not chain.transfers and (noting := clearance.order.signing.if_refused) is not None:
+                commands += filter(None, [noting(chain.status)])
             if clearance.order.posting.command is not None and chain.transfers:
                 commands.append(clearance.order.posting.command)
             logged.append((clearance, risk, chain, part))
@@ -106,7 +110,7 @@ class Rounds:
         # No time limit: an account stays busy until its verdict is applied or surely lost, so that no further PIN is
         # compared against a count that is still on its way.
         applied = await self._admission.submit(
-            commands=commands, payments=records, transfers=bytes(transfers), wait_s=None
+            commands=commands, payments=records, transfers=bytes(transfers), wait_s=None, term=term
         )
         store, outcomes = self._view.store, {}
         legs = Legs.of(applied.replies, np.frombuffer(transfers, TRANSFER), self._view.past)

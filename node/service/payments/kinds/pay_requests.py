@@ -2,11 +2,27 @@
 
 from __future__ import annotations
 
+from functools import partial
+
+from kibubu.payments.v1.payments_pb2 import PayRequest
+from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
+
 from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
-from node.service.payments.order import OK, Order, Posting, Request
-from node.service.payments.requests import PayRequests, payment_hash, problem_of
+from node.payments.plan import derived_id
+from node.service.business import stored
+from node.service.payments.kinds import operations
+from node.service.payments.order import OK, Order, Posting, Request, Signing
+from node.service.payments.requests import REFUSED, PayRequests, payment_hash, problem_of, put_command
 from node.service.payments.view import LedgerView
+
+_NO_TRY = frozenset({
+    PaymentStatus.PAYMENT_CHALLENGED, PaymentStatus.SAME_PAYMENT_WAS_JUST_MADE, PaymentStatus.PRICE_HAS_CHANGED,
+    PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST, PaymentStatus.REQUEST_ALREADY_PAID, PaymentStatus.REQUEST_WAS_DECLINED,
+    PaymentStatus.REQUEST_EXPIRED,
+})  # fmt: skip
+"""These do not end an operation: the phone asks its owner something more, or it had ended before."""
 
 
 def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
@@ -20,8 +36,10 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
         return PaymentStatus.CURRENCY_DIFFERS
     if not account:
         return PaymentStatus.PAYER_NOT_FOUND
-    if payer != pay_request.payer_msisdn:
+    if payer != pay_request.payer_msisdn or pay_request.payer_account not in (0, account):
         return PaymentStatus.REQUEST_NOT_FOUND  # nobody learns of somebody else's
+    if pay_request.kind:
+        return _of_operation(view, requests, request, pay_request)
     payee = requests.merchant_account(pay_request)
     order = Order(
         payment_id=request.payment_id,
@@ -40,3 +58,26 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
     if payment.amount_minor not in (0, pay_request.amount_minor):
         order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
     return order.refused(PaymentStatus.PAYER_IS_PAYEE) if account == payee else order
+
+
+def _of_operation(view: LedgerView, requests: PayRequests, request: Request, due: PayRequest) -> Order | PaymentStatus:
+    operation = stored.read(view.store, due.pay_request_id)
+    order = operations.order_of(view, operation, request.payment_id) if operation else PaymentStatus.REQUEST_NOT_FOUND
+    if isinstance(order, PaymentStatus):
+        return order
+
+    def problem() -> PaymentStatus:
+        return problem_of(requests.state(due)) or OK
+
+    if request.payment.amount_minor not in (0, due.amount_minor):
+        order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
+    if request.is_quote:
+        return order.refused(problem())
+    number = stored.number_of(due.pay_request_id)
+    return replace(order, signing=Signing(alone_on=number, last_look=problem, if_refused=partial(_ending, number)))
+
+
+def _ending(number: int, status: PaymentStatus) -> raft_pb2.Command | None:
+    if status in _NO_TRY:
+        return None
+    return put_command(derived_id(number, "refused"), REFUSED, f"{number:032x}", b"%d" % status, 0)

@@ -30,8 +30,7 @@ def send(view: LedgerView, request: Request) -> Order | PaymentStatus:
     ledger, target = view.tariffs.ledger_of(payment.currency), CURRENCIES.get(payment.payee_currency)
     if not ledger or payment.currency not in CURRENCIES or target is None or target.number == ledger:
         return PaymentStatus.CURRENCY_DIFFERS
-    payer = normalised(payment.payer_msisdn, payment.currency)
-    payer_account = view.parties.account(ledger, "msisdn", payer)
+    payer, payer_account = view.parties.caller(ledger, request.terms.payer_keys, payment)
     if not payer_account:
         return PaymentStatus.PAYER_NOT_FOUND
     payee = normalised(payment.payee, payment.payee_currency)

@@ -50,8 +50,14 @@ def clear_all(
     clearances = []
     for order, price, pin, payer, payee in zip(orders, prices, pins, payers, payees, strict=True):
         terms, verdict = order.terms, _NOT_CHECKED
-        refusal = first_broken(order.refusal, price.refusal) or _of_parties(terms, tiers.rules, payer[_FLAGS], payee)
-        if refusal is OK and terms.signer is not _NOBODY:
+        refusal = first_broken(order.refusal, price.refusal)
+        refusal = refusal or refusal_of_parties(terms, tiers.rules, payer[_FLAGS], payee)
+        if order.signing.last_look is not None:
+            refusal = order.signing.last_look() or refusal
+        if order.signing.is_authorised:  # nothing leaves an account that its holder has blocked
+            is_blocked = (payee[0] if terms.signer is Signer.PAYEE else payer[_FLAGS]) & _LOCKED
+            refusal = refusal or (PaymentStatus.PIN_LOCKED if is_blocked else order.signing.refusal)
+        elif refusal is OK and terms.signer is not _NOBODY:
             is_payer = order.signer_account == order.payer_account
             signer = payer if is_payer else columns[order.signer_account, :_NEEDED].tolist()
             refusal, verdict = _of_pin(view.pin_key, order, signer, pin)
@@ -74,13 +80,13 @@ def refusal_before_pin(view: LedgerView, order: Order, price: Price, now_ns: int
     columns, tiers, terms = view.store.columns, view.store.tiers, order.terms
     payer, payee = columns[order.payer_account, :_NEEDED].tolist(), columns[order.payee_account, _OF_PAYEE].tolist()
     refusal = first_broken(order.refusal, price.refusal)
-    refusal = first_broken(refusal, _of_parties(terms, tiers.rules, payer[_FLAGS], payee))
+    refusal = first_broken(refusal, refusal_of_parties(terms, tiers.rules, payer[_FLAGS], payee))
     if terms.too_little is not PaymentStatus.INSUFFICIENT_FUNDS:
         refusal = first_broken(refusal, _of_funds(order, price, payer))
     return refusal or _of_limits(columns, tiers, order, now_ns)
 
 
-def _of_parties(terms: KindTerms, rules: int, payer_flags: int, payee: list[int]) -> PaymentStatus:
+def refusal_of_parties(terms: KindTerms, rules: int, payer_flags: int, payee: list[int]) -> PaymentStatus:
     payee_flags, payee_kind = payee
     if (payer_flags | payee_flags) & _SHUT and (refusal := _of_flags(terms, rules, payer_flags, payee_flags)):
         return refusal

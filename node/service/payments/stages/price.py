@@ -38,6 +38,8 @@ def _price(view: LedgerView, order: Order, tariff: Tariff | None, now_ns: int) -
         return Price(refusal=PaymentStatus.TARIFF_MISSING)
     bearer = view.parties.bearer(order.payee_account) if kind in _BEARER_IS_CHOSEN else ""
     fee, stop_s = tariff.fee(kind, order.amount_minor, bearer), tariff.tables[kind].stop_s
+    if order.posting.first_id:  # it answers a request or an order, and is no number that was mistyped
+        stop_s = 0
     if fee is None:
         return Price(_NO_FEE, tariff.version, stop_s, PaymentStatus.AMOUNT_OUTSIDE_TARIFF)
     if fee.commission_minor and terms.agent is Agent.PAYER:

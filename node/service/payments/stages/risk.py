@@ -98,7 +98,7 @@ class RiskCheck:
         ]
         for at in np.flatnonzero(scores.reasons[:, 0] | scores.challenges).tolist():  # few payments have any
             risks[at] = replace(risks[at], reasons=tuple(scores.reasons[at].tolist()))
-            if scores.challenges[at] and orders[at].terms.may_be_asked:
+            if scores.challenges[at] and orders[at].terms.may_be_asked and not orders[at].signing.is_authorised:
                 risks[at] = replace(risks[at], decision=FraudDecision.CHALLENGE)
         return risks
 
@@ -137,6 +137,8 @@ class RiskCheck:
         return replace(risk, decision=decision, reasons=(RULE_REASON_FIRST + rule, *risk.reasons[:2]))
 
     def _with_status(self, order: Order, risk: Risk) -> Risk:
+        if risk.decision is FraudDecision.CHALLENGE and order.signing.is_authorised:  # nobody is there to answer
+            risk = replace(risk, decision=FraudDecision.HOLD)
         if risk.decision is FraudDecision.CHALLENGE:
             question = questions.choose(self.view, order, risk.reasons)
             return replace(risk, status=PaymentStatus.PAYMENT_CHALLENGED, question=question)

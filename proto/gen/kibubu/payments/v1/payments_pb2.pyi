@@ -1346,6 +1346,9 @@ class PayRequest(_message.Message):
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
     MERCHANT_NAME_FIELD_NUMBER: _builtins.int
     NUMBER_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    PAYER_ACCOUNT_FIELD_NUMBER: _builtins.int
+    PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
     pay_request_id: _builtins.bytes
     merchant: _builtins.str
     """till or paybill number"""
@@ -1359,6 +1362,13 @@ class PayRequest(_message.Message):
     """in lists"""
     number: _builtins.int
     """1, 2, 3 ... of those to this customer: short enough for a phone"""
+    kind: Global___PaymentKind.ValueType
+    """Set where a business asks through the API: what the payment will be. Such a request ends with its first refusal,
+    a wrong PIN too, and `merchant` may be an agent's or a person's number.
+    """
+    payer_account: _builtins.int
+    """beside `kind`"""
+    payee_account: _builtins.int
     def __init__(
         self,
         *,
@@ -1372,10 +1382,13 @@ class PayRequest(_message.Message):
         expire_time_ns: _builtins.int = ...,
         merchant_name: _builtins.str = ...,
         number: _builtins.int = ...,
+        kind: Global___PaymentKind.ValueType = ...,
+        payer_account: _builtins.int = ...,
+        payee_account: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "ask_time_ns", b"ask_time_ns", "currency", b"currency", "expire_time_ns", b"expire_time_ns", "merchant", b"merchant", "merchant_name", b"merchant_name", "number", b"number", "pay_request_id", b"pay_request_id", "payer_msisdn", b"payer_msisdn", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "ask_time_ns", b"ask_time_ns", "currency", b"currency", "expire_time_ns", b"expire_time_ns", "kind", b"kind", "merchant", b"merchant", "merchant_name", b"merchant_name", "number", b"number", "pay_request_id", b"pay_request_id", "payee_account", b"payee_account", "payer_account", b"payer_account", "payer_msisdn", b"payer_msisdn", "reference", b"reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

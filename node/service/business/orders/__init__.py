@@ -1,0 +1,1 @@
+"""The kinds of order that make, price or take back one payment."""

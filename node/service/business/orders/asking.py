@@ -1,0 +1,40 @@
+"""Puts an operation among the requests that wait on a customer's phone."""
+
+from __future__ import annotations
+
+from kibubu.business.v1.common_pb2 import REASON_PAYER_BUSY, REASON_UNAVAILABLE
+from kibubu.business.v1.operations_pb2 import WAIT_CUSTOMER, Operation
+from kibubu.payments.v1.payments_pb2 import PAY_REQUEST_STATE_OPEN, OpenPayRequests
+
+from node.ledger.tiers import NS
+from node.service.business.draft import Draft
+from node.service.business.operation_limits import ANSWER_S_DEFAULT, REQUESTS_OF_BUSINESS_MAX
+from node.service.business.refusals import RefusedError
+from node.service.payments.requests import OPEN, OPEN_REQUESTS_MAX, PayRequests, list_claim
+
+
+def ask(draft: Draft, requests: PayRequests, operation: Operation) -> None:
+    account = operation.transaction.payer.account_number
+    if not draft.claim(list_claim(account)):
+        sentence = "another request to this customer is being written; nothing was applied"
+        raise RefusedError(REASON_UNAVAILABLE, "payer", sentence, retry_after_s=1)
+    version, body = draft.newest(OPEN, str(account))
+    askers = _still_open(draft, requests, body) if body else {}
+    if len(askers) >= OPEN_REQUESTS_MAX or [*askers.values()].count(operation.business) >= REQUESTS_OF_BUSINESS_MAX:
+        raise RefusedError(REASON_PAYER_BUSY, "payer", "too many requests wait for this customer's answer")
+    listed = OpenPayRequests(pay_request_ids=[*askers, operation.operation_id])
+    draft.append(OPEN, str(account), listed.SerializeToString())
+    operation.wait, operation.request_number = WAIT_CUSTOMER, version + 1
+    operation.expire_time_ns = draft.now_ns + (operation.order.pay.expire_s or ANSWER_S_DEFAULT) * NS
+
+
+def _still_open(draft: Draft, requests: PayRequests, listed: bytes) -> dict[bytes, str]:
+    """Each with the business that asks; a request that was made without the API has none."""
+    askers = {}
+    for request_id in OpenPayRequests.FromString(listed).pay_request_ids:
+        if (operation := draft.operation(request_id)) is not None:
+            if operation.wait == WAIT_CUSTOMER and draft.now_ns < operation.expire_time_ns:
+                askers[request_id] = operation.business
+        elif (request := requests.find(request_id)) is not None and requests.state(request) == PAY_REQUEST_STATE_OPEN:
+            askers[request_id] = ""
+    return askers

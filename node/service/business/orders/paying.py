@@ -1,0 +1,82 @@
+"""Makes the payment of an operation without a PIN, and finds what became of an operation's payment."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from weakref import WeakValueDictionary
+
+from kibubu.business.v1.keys_pb2 import RIGHT_READ
+from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
+from msgspec.structs import replace
+
+from node.ledger.records import reference_of
+from node.ledger.statuses import PaymentStatus
+from node.service.business import stored
+from node.service.business.operation_limits import PAYMENTS_IN_FLIGHT_MAX
+from node.service.business.refusals import refused_by
+from node.service.business.seam import Next
+from node.service.business.transactions import Transactions
+from node.service.keys.keys import Keys
+from node.service.payments.kinds.operations import content_hash_of, order_of
+from node.service.payments.order import OK, Order, Signing
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import StoredPayment
+
+Check = Callable[[Operation], PaymentStatus]
+
+
+def valid_order(view: LedgerView, operation: Operation) -> Order:
+    """Raises RefusedError where the payment could not be made now, whatever the balances."""
+    order = order_of(view, operation, stored.number_of(operation.operation_id))
+    if isinstance(order, PaymentStatus):
+        raise refused_by(order)
+    if order.refusal:
+        raise refused_by(order.refusal)
+    return order
+
+
+class Paying:
+    def __init__(self, view: LedgerView, pipeline: PaymentPipeline, keys: Keys) -> None:
+        self._view, self._pipeline, self._keys = view, pipeline, keys
+        self._transactions = Transactions(view)
+        self._room = asyncio.Semaphore(PAYMENTS_IN_FLIGHT_MAX)
+        self._turns: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
+
+    def advance(self, operation: Operation, turn_account: int, check: Check = lambda operation: OK) -> Next | None:
+        """Payments with the same `turn_account` are made one after the other."""
+        payment = self._view.past.payment(stored.number_of(operation.operation_id))
+        if payment is not None:
+            return self.settle(operation, payment)
+        valid_order(self._view, operation)
+        return Next(work=partial(self._pay, operation, turn_account, check))
+
+    def settle(self, operation: Operation, payment: StoredPayment | None) -> Next | None:
+        """`payment`: what has the operation's id. Whoever makes a payment chooses its id, so it may be another."""
+        if payment is None or int(payment.record["content_hash"]) != content_hash_of(operation):
+            raise refused_by(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
+        self._transactions.settle(operation, payment)
+        if operation.state != STATE_COMPLETED:
+            reserved = reference_of(payment.position, int(payment.record["first_transfer"]))
+            return Next(until=lambda: self._view.store.pending_end(reserved) > 0)
+        key = self._keys.find(operation.key_id)
+        if operation.account_number and key is not None and RIGHT_READ in key.rights:
+            operation.transaction.balance_minor = self._transactions.balance_minor(payment, operation.account_number)
+        return None
+
+    async def _pay(self, operation: Operation, turn_account: int, check: Check) -> None:
+        """The order is made when its turn has come, because a refund depends on those before it."""
+        number = stored.number_of(operation.operation_id)
+        async with self._turns.setdefault(turn_account, asyncio.Lock()), self._room:
+            order = order_of(self._view, operation, number)
+            if isinstance(order, Order):
+                last_look = partial(self._last_look, operation, check)
+                signing = Signing(is_authorised=True, alone_on=number, last_look=last_look)
+                await self._pipeline.decide(replace(order, signer_account=turn_account, signing=signing), "")
+
+    def _last_look(self, operation: Operation, check: Check) -> PaymentStatus:
+        """Another leader may have ended it while the payment waited here."""
+        now = stored.read(self._view.store, operation.operation_id)
+        return PaymentStatus.REQUEST_EXPIRED if now is None or stored.is_final(now) else check(operation)

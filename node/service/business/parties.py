@@ -1,0 +1,79 @@
+"""Which account a caller means, and what a key may do and see."""
+
+from __future__ import annotations
+
+from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_UNAUTHENTICATED, Credential, Party
+from kibubu.business.v1.keys_pb2 import Key, KeyAccount, Right
+from kibubu.business.v1.operations_pb2 import Operation
+
+from kibubu_client.phones import normalised
+from node.ledger.currencies import CURRENCIES
+from node.service.business.operation_limits import NUMBER_CHARACTERS_MAX
+from node.service.business.refusals import RefusedError
+from node.service.keys.keys import Keys
+from node.service.payments.parties import BUSINESS_KEYS
+from node.service.payments.view import LedgerView
+
+CREDENTIAL = "credential"  # the field of every refusal that is about the key itself
+_SHOWN = (*BUSINESS_KEYS, "msisdn", "walletid")
+_HANDLES = {"short_code": BUSINESS_KEYS, **{kind: (kind,) for kind in _SHOWN}}
+
+
+def key_of(keys: Keys, credential: Credential) -> Key:
+    key = keys.check(credential)
+    if key is None:
+        raise RefusedError(REASON_UNAUTHENTICATED, CREDENTIAL, "it is wrong, has ended, or its key is withdrawn")
+    return key
+
+
+def require(key: Key, right: Right.ValueType) -> None:
+    if right not in key.rights:
+        name = Right.Name(right).removeprefix("RIGHT_").lower().replace("_", " ")
+        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"this key has no right to {name}")
+
+
+def own_account(key: Key, account_number: int) -> KeyAccount | None:
+    for account in key.accounts:
+        if account.account_number == account_number:
+            return account
+    return None
+
+
+def concerns(key: Key, operation: Operation) -> bool:
+    if operation.business != key.business:
+        return False
+    number = operation.account_number
+    return operation.key_id == key.key_id or not number or own_account(key, number) is not None
+
+
+def named_account(key: Key, party: Party, currency: str) -> KeyAccount | None:
+    """The first of the key's accounts that fits; what is left empty fits all."""
+    kind, number = party.kind, party.number
+    if kind != "msisdn":
+        for own in key.accounts:
+            if number in ("", own.number) and kind in ("", "short_code", own.kind) and currency in ("", own.currency):
+                return own
+    return None
+
+
+def find(view: LedgerView, key: Key, party: Party, currency: str) -> Party:
+    """With its name and its account's number, which is 0 where there is no such account."""
+    kind, number, account = party.kind, party.number, 0
+    if (own := named_account(key, party, currency)) is not None:
+        kind, number, account = own.kind, own.number, own.account_number
+    elif currency in CURRENCIES and len(number) <= NUMBER_CHARACTERS_MAX:
+        number = (normalised(number, currency) or number) if kind == "msisdn" else number
+        for handle in _HANDLES.get(kind, ()):
+            if account := view.parties.account(CURRENCIES[currency].number, handle, number):
+                kind = handle
+                break
+    most = NUMBER_CHARACTERS_MAX
+    return Party(kind=kind[:most], number=number[:most], name=view.parties.name_of(account), account_number=account)
+
+
+def party_of(view: LedgerView, account: int) -> Party:
+    """A business goes by its short code, not by its phone. The operator's accounts have neither name nor number."""
+    for kind in _SHOWN:
+        if number := view.parties.handle_of(account, kind):
+            return Party(kind=kind, number=number, name=view.parties.name_of(account), account_number=account)
+    return Party(account_number=account)

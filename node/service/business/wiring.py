@@ -1,0 +1,47 @@
+"""Puts together all that a node does for businesses."""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine
+from typing import Any
+
+from kibubu.business.v1 import operations_pb2_grpc
+
+from node.service.business.operations import Operations
+from node.service.business.orders.notices import NoticeKind, RefusedKind
+from node.service.business.orders.pay import PayKind
+from node.service.business.orders.paying import Paying
+from node.service.business.orders.quotations import QuotationKind
+from node.service.business.orders.reverse import ReverseKind
+from node.service.business.reading import Reading
+from node.service.business.servicer import OperationsServicer
+from node.service.calls.admission import Admission
+from node.service.calls.guard import Guard
+from node.service.calls.reads import ReadBarrier
+from node.service.keys.keys import Keys
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.view import LedgerView
+
+
+class Business:
+    def __init__(
+        self, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier, guard: Guard
+    ) -> None:
+        self.keys = Keys(view.store, view.pin_key, view.time_ns)
+        self.operations = Operations(view, self.keys, pipeline.claims, admission, barrier, guard)
+        paying, reading = Paying(view, pipeline, self.keys), Reading(view)
+        self.pay = PayKind(view, paying)
+        self.operations.kinds.update(
+            pay=self.pay,
+            reverse=ReverseKind(view, paying, reading),
+            quotation=QuotationKind(view),
+            notice=NoticeKind(),
+            refused=RefusedKind(),
+        )
+        self.servicer = OperationsServicer(self.operations, reading, self.keys, barrier, guard)
+
+    def add_to(self, server: Any) -> None:
+        operations_pb2_grpc.add_OperationsServiceServicer_to_server(self.servicer, server)
+
+    def runners(self) -> list[Coroutine[Any, Any, None]]:
+        return [self.operations.rounds.run()]
