@@ -1,4 +1,4 @@
-"""What a document of the ledger says now, read anew only when some document has changed: for settings that every
+"""What a document of the ledger says now, read anew only when one of its kind has changed: for settings that every
 payment asks for. Every node reads the same, from the same position on."""
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ class InForce(Generic[Setting]):
         self._document: Document | None = None
 
     def __call__(self) -> Setting:
-        if self._seen != self._store.documents_version:
-            self._seen = self._store.documents_version
+        if self._seen != (version := self._store.kind_version(self._kind)):
+            self._seen = version
             document = self._store.document(self._kind, self._key)
-            if document == self._document:  # most new documents are some customer's
+            if document == self._document:  # another key has changed
                 return self._now
             self._document = document
             try:

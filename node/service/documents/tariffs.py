@@ -22,15 +22,14 @@ class TariffsInForce:
         self._store = store
         self._files = files
         self._version = -1
-        self._documents: list[Document] = []
         self._current, self._agreed = files, list[Tariff]()
         self._sources: dict[tuple[int, int], str] = {}  # (ledger, version of the tariff) -> where it is from
 
     def _now(self) -> DatedTariffs:
-        version = self._store.documents_version
+        version = self._store.kind_version(KIND)
         if version != self._version:
-            if (documents := self._stored()) != self._documents:  # most new documents are some customer's
-                self._current, self._documents = self._read(documents), documents
+            if documents := self._stored():
+                self._current = self._read(documents)
             self._version = version
         return self._current
 

@@ -41,7 +41,7 @@ class Keys:
         self._token_key = hmac.digest(pin_key, b"kibubu api tokens", "sha256")
         self._proofs: dict[tuple[str, str, str], _Proof] = {}
         self._keys: dict[str, Key] = {}
-        self._versions = (-1, -1)  # both are remembered for as long as no document and no handle has changed
+        self._versions = (-1, -1)  # both are remembered for as long as no key, account or handle has changed
 
     def check(self, credential: Credential) -> Key | None:
         """None = it is wrong, has ended, or its key is withdrawn."""
@@ -95,7 +95,8 @@ class Keys:
         return key
 
     def _forget_if_stale(self) -> None:
-        versions = (self._store.documents_version, self._store.handles_version)
+        of_kind = self._store.kind_version
+        versions = (of_kind(StoredKey.KIND) + of_kind(BusinessAccount.KIND), self._store.handles_version)
         if versions != self._versions or len(self._proofs) + len(self._keys) >= CREDENTIALS_REMEMBERED_MAX:
             self._versions, self._proofs, self._keys = versions, {}, {}
 

@@ -27,8 +27,8 @@ class PaymentParties:
         self._operators: dict[int, tuple[int, int]] = {}  # ledger -> accounts of fees and of excise duty
         self._profiles: dict[int, Profile | None] = {}  # for as long as no profile has changed
         self._profiles_version = -1
-        self._bearers: dict[int, str] = {}  # of the charge, by payee, for as long as no document has changed
-        self._bearers_version = -1
+        self._bearers: dict[int, str] = {}  # of the charge, by payee, for as long as no biller has changed
+        self._bearers_version = (-1, -1)
         self._handles: dict[tuple[int, str, str], int] = {}  # for as long as no handle has left its account
         self._handles_version = -1
 
@@ -88,8 +88,9 @@ class PaymentParties:
 
     def bearer(self, account: int) -> str:
         """Whom a biller or shop has chosen to bear the charge; "" = none."""
-        if self._bearers_version != self._store.documents_version or len(self._bearers) >= NAMES_REMEMBERED_MAX:
-            self._bearers_version = self._store.documents_version
+        version = self._store.kind_version(billers.KIND), self._store.profiles_version
+        if self._bearers_version != version or len(self._bearers) >= NAMES_REMEMBERED_MAX:
+            self._bearers_version = version
             self._bearers.clear()
         found = self._bearers.get(account)
         if found is None:

@@ -50,7 +50,7 @@ class Repeats:
     def __init__(self, store: LedgerStore, past: PaymentPast) -> None:
         self._store = store
         self._past = past
-        self._rules_s: dict[int, int] = {}  # by account, for as long as no document has changed
+        self._rules_s: dict[int, int] = {}  # by account, for as long as no rule has changed
         self._rules_version = -1
 
     @cached_property
@@ -61,8 +61,8 @@ class Repeats:
         """For how long a business has its repeats refused; 0 = it has no rule."""
         if account_kind == _CUSTOMER:
             return 0
-        if self._rules_version != self._store.documents_version or len(self._rules_s) >= NAMES_REMEMBERED_MAX:
-            self._rules_s, self._rules_version = {}, self._store.documents_version
+        if self._rules_version != self._store.kind_version(RULE) or len(self._rules_s) >= NAMES_REMEMBERED_MAX:
+            self._rules_s, self._rules_version = {}, self._store.kind_version(RULE)
         if account not in self._rules_s:
             document = self._store.document(RULE, str(account))
             self._rules_s[account] = int(document.body) if document is not None else 0

@@ -150,9 +150,8 @@ class LedgerReader:
         memtables = self._memtables()
         found = {document.key: document for document in self._db.documents(kind, after_key, limit)}
         for memtable in reversed(memtables):
-            for (of_kind, key), versions in list(memtable.documents.items()):
-                if of_kind == kind and key > after_key:
-                    found[key] = versions[-1]
+            for key in sorted(one for one in tuple(memtable.document_keys.get(kind, ())) if one > after_key)[:limit]:
+                found[key] = memtable.documents[kind, key][-1]
         return [found[key] for key in sorted(found)[:limit]]
 
     def document_versions(
@@ -162,9 +161,11 @@ class LedgerReader:
         memtables = self._memtables()
         found = {one.version: one for one in self._db.document_versions(kind, key, before_version, limit)}
         for memtable in memtables:
-            for one in tuple(memtable.documents.get((kind, key), ())):
-                if not before_version or one.version < before_version:
-                    found[one.version] = one
+            versions = memtable.documents.get((kind, key), [])
+            end = (
+                bisect_left(versions, before_version, key=lambda one: one.version) if before_version else len(versions)
+            )
+            found.update((one.version, one) for one in versions[max(end - limit, 0) : end])
         return [found[version] for version in sorted(found, reverse=True)[:limit]]
 
     def references(self, ids: Int64s) -> Int64s:

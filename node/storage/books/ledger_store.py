@@ -92,6 +92,7 @@ class LedgerStore(LedgerReader):
         self.on_failure: Callable[[BaseException], None] = lambda error: None  # on the writer's thread, at once
         self._profiles_version = 0
         self._documents_version = 0
+        self._kind_versions: dict[str, int] = {}
         self._handles_version = 0
         self._last_checkpoint_at = self._host.monotonic()
         self._note_generations()
@@ -180,6 +181,10 @@ class LedgerStore(LedgerReader):
         """Changes whenever a document may have changed; whatever was parsed from documents is valid until then."""
         return self._documents_version
 
+    def kind_version(self, kind: str) -> int:
+        """Changes whenever a document of this kind has: businesses write thousands of others a second."""
+        return self._kind_versions.get(kind, 0)
+
     @property
     def tiers(self) -> Tiers:
         return self._state.tiers
@@ -203,14 +208,17 @@ class LedgerStore(LedgerReader):
         if data and timestamp_ns >= self._day_ends_ns:
             self._close_days(timestamp_ns)
         documents_set, handles_dropped = self._active.documents_set, self._active.handles_dropped
+        profiles_set = self._active.profiles_set
         leaves_out = position != self._applied_position + 1
         with self._applying:
             batch = self._state.apply(position, bytes(data), self, self._active)
             self._active.add(batch)
             self._applied_position = position
             if batch.command_outcomes:
-                self._profiles_version += 1
+                self._profiles_version += self._active.profiles_set - profiles_set
                 self._documents_version += self._active.documents_set - documents_set
+                while self._active.kinds_set:
+                    self._kind_versions[self._active.kinds_set.pop()] = self._documents_version
                 self._handles_version += self._active.handles_dropped - handles_dropped
         if leaves_out:
             self._note_generations()

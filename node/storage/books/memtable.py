@@ -27,7 +27,10 @@ class Memtable:
     profiles: dict[int, Profile] = field(default_factory=dict)
     requests: dict[bytes, Remembered] = field(default_factory=dict)
     documents: dict[tuple[str, str], list[Document]] = field(default_factory=dict)  # versions, oldest first
+    document_keys: dict[str, list[str]] = field(default_factory=dict)  # by kind
+    kinds_set: set[str] = field(default_factory=set)  # of documents, since the store has last looked
     documents_set: int = 0
+    profiles_set: int = 0
     ended: dict[int, int] = field(default_factory=dict)  # pending reference -> state in which it ended
     released: dict[int, Reservation] = field(default_factory=dict)  # what it had reserved
     closings: list[tuple[bytes, bytes]] = field(default_factory=list)  # of days that ended: see closings.py
@@ -47,9 +50,14 @@ class Memtable:
 
     def set_profile(self, account_number: int, profile: Profile) -> None:
         self.profiles[account_number] = profile
+        self.profiles_set += 1
 
     def set_document(self, document: Document) -> None:
-        self.documents.setdefault((document.kind, document.key), []).append(document)
+        versions = self.documents.setdefault((document.kind, document.key), [])
+        versions.append(document)
+        if len(versions) == 1:
+            self.document_keys.setdefault(document.kind, []).append(document.key)
+        self.kinds_set.add(document.kind)
         self.documents_set += 1
 
     def remember(self, request_id: bytes, remembered: Remembered) -> None:
