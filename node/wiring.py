@@ -16,6 +16,7 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
+from kibubu.business.v1 import keys_pb2, operations_pb2
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
@@ -39,6 +40,7 @@ from node.replica import build_engine, die
 from node.service.admin_servicer import AdminServicer
 from node.service.bulk.batches import Batches
 from node.service.bulk.servicer import BulkServicer
+from node.service.business.wiring import Business
 from node.service.calls.admission import Admission
 from node.service.calls.applied import AppliedSignal
 from node.service.calls.auth import RoleChecks, server_options
@@ -268,6 +270,9 @@ class Node:
         config_pb2_grpc.add_ConfigServiceServicer_to_server(configuration, services)
         bulk = BulkServicer(Batches(self._store, view), view, pipeline, admission, barrier, guard, time_ns)
         bulk_pb2_grpc.add_BulkServiceServicer_to_server(bulk, services)
+        business = Business(view, pipeline, admission, barrier, guard)
+        business.add_to(services)
+        self._runners += business.runners()
         # A view of its own, since threads read the feed.
         reader = FeedReader(self._store, LedgerView(self._store, self._tariffs, self._pin_key, time_ns))
         self._feed = FeedServicer(self._store, reader, self._applied, self._engine, guard)
@@ -345,7 +350,8 @@ class Node:
 
 
 def _service_names() -> tuple[str, ...]:
-    files = (ledger_pb2, payments_pb2, customers_pb2, review_pb2, config_pb2, feed_pb2, bulk_pb2, admin_pb2)
+    files = [ledger_pb2, payments_pb2, customers_pb2, review_pb2, config_pb2, feed_pb2, bulk_pb2, admin_pb2]
+    files += [keys_pb2, operations_pb2]
     names = (service.full_name for file in files for service in file.DESCRIPTOR.services_by_name.values())
     return (*names, health.SERVICE_NAME, reflection.SERVICE_NAME)
 

@@ -88,7 +88,7 @@ class Operations:
             raise RefusedError(common.REASON_MISSING, "idempotency_key", "it is needed")
         if order.WhichOneof("kind") not in self.kinds:
             raise RefusedError(common.REASON_MISSING, "order", "it is of no kind that this node knows")
-        content = order.SerializeToString(deterministic=True)
+        content = b"" if submission.is_content_whole else order.SerializeToString(deterministic=True)
         content = b"%d:%b%b" % (len(content), content, submission.content)
         answer = Answer()
         new = answer.operation

@@ -67,6 +67,8 @@ def find(view: LedgerView, key: Key, party: Party, currency: str) -> Party:
             if account := view.parties.account(CURRENCIES[currency].number, handle, number):
                 kind = handle
                 break
+    if any(find(view, key, other, currency).account_number != account for other in party.also):
+        account = 0
     most = NUMBER_CHARACTERS_MAX
     return Party(kind=kind[:most], number=number[:most], name=view.parties.name_of(account), account_number=account)
 

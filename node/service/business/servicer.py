@@ -20,7 +20,9 @@ from node.service.keys.keys import Keys
 
 
 class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
-    def __init__(self, operations: Operations, reading: Reading, keys: Keys, barrier: ReadBarrier, guard: Guard) -> None:
+    def __init__(
+        self, operations: Operations, reading: Reading, keys: Keys, barrier: ReadBarrier, guard: Guard
+    ) -> None:
         self._operations, self._reading, self._keys = operations, reading, keys
         self._barrier, self._guard = barrier, guard
 

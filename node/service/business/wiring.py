@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any
 
-from kibubu.business.v1 import operations_pb2_grpc
+from kibubu.business.v1 import keys_pb2_grpc, operations_pb2_grpc
 
 from node.service.business.operations import Operations
 from node.service.business.orders.notices import NoticeKind, RefusedKind
@@ -19,6 +19,7 @@ from node.service.calls.admission import Admission
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.keys.keys import Keys
+from node.service.keys.servicer import CredentialsServicer, KeysServicer
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 
@@ -39,9 +40,13 @@ class Business:
             refused=RefusedKind(),
         )
         self.servicer = OperationsServicer(self.operations, reading, self.keys, barrier, guard)
+        self._credentials = CredentialsServicer(self.keys, barrier, guard)
+        self._key_changes = KeysServicer(self.keys, view.store, admission, barrier, guard, view.time_ns)
 
     def add_to(self, server: Any) -> None:
         operations_pb2_grpc.add_OperationsServiceServicer_to_server(self.servicer, server)
+        keys_pb2_grpc.add_CredentialsServiceServicer_to_server(self._credentials, server)
+        keys_pb2_grpc.add_KeysServiceServicer_to_server(self._key_changes, server)
 
     def runners(self) -> list[Coroutine[Any, Any, None]]:
         return [self.operations.rounds.run()]

@@ -31,9 +31,12 @@ _ALLOWED: Mapping[str, frozenset[str]] = {
     "kibubu.review.v1.ReviewService": frozenset({"operator"}),
     "kibubu.config.v1.ConfigService": frozenset({"operator"}),
     "kibubu.bulk.v1.BulkService": frozenset({"operator"}),
+    "kibubu.business.v1.OperationsService": frozenset({"operator", "api"}),
+    "kibubu.business.v1.CredentialsService": frozenset({"operator", "api"}),
+    "kibubu.business.v1.KeysService": frozenset({"operator"}),
     "kibubu.feed.v1.FeedService": frozenset({"operator", "auditor", "outbox"}),
     "kibubu.admin.v1.AdminService": frozenset({"operator"}),
-    "grpc.health.v1.Health": frozenset({"operator", "edge", "node", "prometheus"}),
+    "grpc.health.v1.Health": frozenset({"operator", "edge", "api", "node", "prometheus"}),
     "grpc.reflection.v1alpha.ServerReflection": frozenset({"operator"}),
 }
 

@@ -18,7 +18,14 @@ from node.service.payments.kinds import own_account
 from node.service.payments.kinds.reversals import RESERVED_S
 from node.service.payments.past import id_of, original_of, payment_id_of
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.requests import EXPIRE_S_MAX, EXPIRE_S_MIN, OPEN_REQUESTS_MAX, PayRequests, list_claim, problem_of
+from node.service.payments.requests import (
+    EXPIRE_S_MAX,
+    EXPIRE_S_MIN,
+    OPEN_REQUESTS_MAX,
+    PayRequests,
+    list_claim,
+    problem_of,
+)
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore
 

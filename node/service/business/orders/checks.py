@@ -41,7 +41,10 @@ def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operatio
         payer.CopyFrom(parties.find(view, key, named, currency))
     named = _or_agent(pay.payee) if pay.purpose == pb.PURPOSE_WITHDRAWAL else pay.payee
     payee.CopyFrom(parties.find(view, key, named, transaction.payee_currency or currency))
-    own_payer, own_payee = parties.own_account(key, payer.account_number), parties.own_account(key, payee.account_number)
+    own_payer, own_payee = (
+        parties.own_account(key, payer.account_number),
+        parties.own_account(key, payee.account_number),
+    )
     for party, own in ((payee, own_payee), (payer, own_payer)):
         if own is not None:
             operation.account_number = own.account_number
@@ -63,7 +66,9 @@ def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operatio
 
 
 def _or_agent(party: common.Party) -> common.Party:
-    return common.Party(kind="agent", number=party.number) if party.kind in ("", "short_code") else party
+    return (
+        common.Party(kind="agent", number=party.number, also=party.also) if party.kind in ("", "short_code") else party
+    )
 
 
 def _foreign(field: str) -> RefusedError:
@@ -102,7 +107,9 @@ def kind_of(pay: pb.Pay, transaction: pb.Transaction, *, is_asked: bool) -> Paym
     if purpose in _OF_PURPOSE:
         return _OF_PURPOSE[purpose]
     if payee in MERCHANT_KEYS:
-        return PaymentKind.PAY_REQUEST if is_asked else PaymentKind.PAY_TILL if payee == "till" else PaymentKind.PAY_BILL
+        return (
+            PaymentKind.PAY_REQUEST if is_asked else PaymentKind.PAY_TILL if payee == "till" else PaymentKind.PAY_BILL
+        )
     if payer == payee == "agent":
         return PaymentKind.AGENT_FLOAT
     return PaymentKind.MERCHANT_PAYOUT if payer in MERCHANT_KEYS else PaymentKind.SEND_MONEY
@@ -124,7 +131,10 @@ def check_possible(view: LedgerView, transaction: pb.Transaction, now_ns: int) -
     of_payee = [columns.item(payee, _FLAGS), view.parties.kind_of(payee)]
     if status := refusal_of_parties(terms, view.store.tiers.rules, columns.item(payer, _FLAGS), of_payee):
         raise refused_by(status)
-    kind, tariff = terms.priced_as or terms.kind, view.tariffs.in_force(view.tariffs.ledger_of(transaction.currency), now_ns)
+    kind, tariff = (
+        terms.priced_as or terms.kind,
+        view.tariffs.in_force(view.tariffs.ledger_of(transaction.currency), now_ns),
+    )
     if tariff is None or kind not in tariff.tables:
         raise refused_by(PaymentStatus.TARIFF_MISSING)
     if tariff.fee(kind, transaction.amount_minor) is None:

@@ -47,8 +47,8 @@ class PayKind(OrderKind):
             self._name_phone(transaction.payer)
             asking.ask(draft, self._requests, operation)
             return Next(operation.expire_time_ns)
-        if is_own and transaction.kind == PaymentKind.PAY_BILL and not pay.reference.strip():
-            raise RefusedError(common.REASON_MISSING, "reference", "a paybill needs the account number that is paid")
+        if transaction.kind == PaymentKind.PAY_BILL and not pay.reference.strip():
+            transaction.reference = transaction.payer.number  # a biller needs something to book it by
         spending = pb.Spending(amount_minor=pay.amount_minor, currency=pay.currency, is_of_customer=not is_own)
         operation.spending.CopyFrom(spending)
         return None

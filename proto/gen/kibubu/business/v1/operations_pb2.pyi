@@ -562,6 +562,7 @@ class Submission(_message.Message):
     CONTEXT_FIELD_NUMBER: _builtins.int
     CONTENT_FIELD_NUMBER: _builtins.int
     KEEPS_REFUSALS_FIELD_NUMBER: _builtins.int
+    IS_CONTENT_WHOLE_FIELD_NUMBER: _builtins.int
     dialect: _builtins.str
     """at most 32 characters"""
     idempotency_key: _builtins.str
@@ -574,6 +575,8 @@ class Submission(_message.Message):
     """what a repeat must have in common with the first beside the order; it is only hashed"""
     keeps_refusals: _builtins.bool
     """a malformed order, or one for a foreign account, is stored as a failed operation too"""
+    is_content_whole: _builtins.bool
+    """only `content` is compared, since the order follows from something that may change"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
@@ -589,10 +592,11 @@ class Submission(_message.Message):
         context: _builtins.bytes = ...,
         content: _builtins.bytes = ...,
         keeps_refusals: _builtins.bool = ...,
+        is_content_whole: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["callback_url", b"callback_url", "content", b"content", "context", b"context", "credential", b"credential", "dialect", b"dialect", "idempotency_key", b"idempotency_key", "keeps_refusals", b"keeps_refusals", "order", b"order"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["callback_url", b"callback_url", "content", b"content", "context", b"context", "credential", b"credential", "dialect", b"dialect", "idempotency_key", b"idempotency_key", "is_content_whole", b"is_content_whole", "keeps_refusals", b"keeps_refusals", "order", b"order"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
