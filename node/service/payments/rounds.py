@@ -56,10 +56,12 @@ class Rounds:
         prices = price_all(view, orders, now_ns)
         clearances = clear_all(view, orders, prices, pins, now_ns)
         goes_on = [one.refusal is not OK or not must_wait(one.order) for one in clearances]
-        outcomes = iter(await self._decide(list(compress(clearances, goes_on)), now_ns))
+        outcomes = iter(await self._decide(list(compress(clearances, goes_on)), now_ns, term))
         return [next(outcomes) if one else None for one in goes_on]
 
-    async def _decide(self, clearances: Sequence[Clearance], now_ns: int) -> list[payments_pb2.Outcome]:
+    async def _decide(
+        self, clearances: Sequence[Clearance], now_ns: int, term: int | None
+    ) -> list[payments_pb2.Outcome]:
         view = self._view
         places = [at for at, one in enumerate(clearances) if one.refusal is OK and one.order.terms.scored_as]
         scored = [clearances[at].order for at in places]
