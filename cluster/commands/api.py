@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from cluster.commands.api_approvals import approval
 from cluster.commands.api_keys import business_account, keys
 
 
@@ -12,5 +13,6 @@ def api() -> None:
     """Businesses that connect by HTTP: their keys, approvals and callbacks."""
 
 
+api.add_command(approval)
 api.add_command(keys)
 api.add_command(business_account)

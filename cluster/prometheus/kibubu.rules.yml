@@ -320,3 +320,27 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "No backup of the ledger is younger than two days"
+  - name: kibubu-api
+    rules:
+      - record: kibubu:api_requests:rate1m
+        expr: sum by (dialect, outcome) (rate(kibubu_api_requests_total[1m]))
+      - alert: KibubuApiFails
+        expr: >-
+          sum by (dialect) (kibubu:api_requests:rate1m{outcome=~"unavailable|unknown_outcome|older_release|fault"})
+          / sum by (dialect) (kibubu:api_requests:rate1m) > 0.02
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "More than 2 % of the requests in {{ $labels.dialect }} fail by no fault of the businesses"
+      - alert: KibubuApiSlow
+        expr: histogram_quantile(0.99, sum by (dialect, le) (rate(kibubu_api_request_seconds_bucket[5m]))) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "One request of a hundred in {{ $labels.dialect }} takes more than a second"
+      - alert: KibubuApiWrongCredentials
+        expr: sum(kibubu:api_requests:rate1m{outcome="unauthenticated"}) > 5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Many requests show a wrong credential: somebody guesses, or a business has missed a new secret"

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import socket
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -16,7 +16,6 @@ import httpx
 import uvicorn
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.payments.v1 import payments_pb2_grpc
-from node.service.business.wiring import Business
 from prometheus_client import CollectorRegistry
 
 from api_edge.app import ApiApp, Worker
@@ -26,6 +25,7 @@ from api_edge.wiring import build_app
 from kibubu_client import Client, TlsFiles
 from kibubu_process.http import WholeAnswers
 from node.ledger.columns import AccountKind
+from node.service.business.wiring import Business
 from node.service.calls.auth import RoleChecks, server_options
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
@@ -78,6 +78,12 @@ class Api:
     def phone(self) -> Client:
         """What a USSD edge has."""
         return self.client("edge")
+
+    async def until(self, condition: Callable[[], object]) -> None:
+        """Lets the node's runners and the edges' workers go on until it holds."""
+        async with asyncio.timeout(60):
+            while not condition():
+                await asyncio.sleep(0.002)
 
     async def start_node(self) -> None:
         node, view, pipeline, admission = self.town.node, self.leader.view, self.leader.pipeline, self.leader.admission

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from msgspec import NODEFAULT
 from msgspec.structs import FieldInfo, fields
 
+from api_edge.config import ApiFile
 from fraud.config import FraudFile
 from fraud.review_page.config import PageFile
 from kibubu_process.config import Declaration, Table
@@ -23,6 +24,7 @@ DECLARED: dict[str, type[Table]] = {
     "ussd_edge": EdgeFile,
     "ussd_edge.smpp": BridgeFile,
     "ussd_edge.sms": SmsFile,
+    "api_edge": ApiFile,
     "fraud": FraudFile,
     "fraud.review_page": PageFile,
 }

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+import api_edge.config
 import fraud.config
 import fraud.review_page.config
 import node.service.config
@@ -30,6 +31,7 @@ READERS: dict[str, Callable[[Path], object]] = {
     "ussd_edge": ussd_edge.config.load_config,
     "ussd_edge.smpp": ussd_edge.smpp.config.load_config,
     "ussd_edge.sms": ussd_edge.sms.config.load_config,
+    "api_edge": api_edge.config.load_config,
     "fraud": fraud.config.load_config,
     "fraud.review_page": fraud.review_page.config.load_config,
 }

@@ -22,6 +22,7 @@ PACKAGES = (
     "kibubu_process",
     "kibubu_tables",
     "ussd_edge",
+    "api_edge",
     "fraud",
     "cluster",
     "tests",

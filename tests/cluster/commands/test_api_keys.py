@@ -1,0 +1,88 @@
+"""`kibubu api key`, `account` and `approval`, and what a business then meets at an edge."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from api_edge import limits
+from cluster.layout import Layout
+from cluster.setup.certificates import TlsPaths
+from tests.api_edge.own.test_approvals import large_pay_out
+from tests.api_edge.running import Api, running_api
+from tests.cluster.command import kibubu
+
+
+@pytest.fixture
+async def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
+    """Commands reach its node, with certificates of its authority."""
+
+    def tls_paths(folder: Path, role: str, name: str) -> TlsPaths:
+        files = api.tls(role, name)
+        return TlsPaths(files.ca, files.cert, files.key)
+
+    async with running_api(tmp_path) as api:
+        monkeypatch.setattr(Layout, "api_addresses", (api.node_address,))
+        monkeypatch.setattr("cluster.commands.person.existing_layout", partial(Layout, tmp_path / "home", 20_000))
+        monkeypatch.setattr("cluster.commands.person.tls_paths", tls_paths)
+        monkeypatch.setattr(limits, "KEY_STALE_S", 0.0)
+        yield api
+
+
+async def run(line: str, *, fails: bool = False) -> str:
+    return await asyncio.to_thread(kibubu, Layout(Path(), 20_000), "api", *line.split(), fails=fails)
+
+
+def shown(name: str, output: str) -> str:
+    return re.findall(rf"{name} +(\S+)", output)[0]
+
+
+async def test_the_life_of_a_key(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def at_edge(output: str) -> dict[str, object]:
+        return (await api.http.get("/kibubu/v1/key", auth=(key_id, shown("secret", output)))).json()
+
+    monkeypatch.setattr("node.service.keys.servicer.KEYS_PAGE", 1)
+    made = await run(f"key create duka --holder Juma --account till:{api.shop.number} --right pay-out --daily-max 900")
+    key_id = shown("key", made)
+    assert "KES 900.00 a day, 100 requests a second" in made
+    await run(f"key change {key_id} --right read --right collect --rate 500")
+    changed = {"rights": ["collect", "read"], "daily_max": {"KES": "900.00"}, "requests_per_second_max": 500}
+    assert changed.items() <= (await at_edge(made)).items()
+    assert "any amount a day" in await run(f"key change {key_id} --daily-max none")
+    assert (await run("key list duka")).count("business  duka") == 2
+    assert await run("key list rival") == "no keys\n"
+    rotated = await run(f"key rotate {key_id} --overlap-hours 0")
+    assert ["error" in await at_edge(one) for one in (made, rotated)] == [True, False]
+    await run(f"key withdraw {key_id}")
+    assert "error" in await at_edge(rotated)
+    assert [key_id in await run(line) for line in ("key list", "key list --withdrawn")] == [False, True]
+    assert "withdrawn for ever" in await run(f"key rotate {key_id}", fails=True)
+
+
+async def test_mistakes_and_a_second_operator(api: Api) -> None:
+    change = f"key change {api.credential.key_id}"
+    for line, message in (
+        (f"{change} --account 123456", "write an account as till:123456"),
+        (f"{change} --daily-max 1.234", "--daily-max: '1.234' is no amount"),
+        (f"{change} --daily-max 5 --currency UGX", "no account in UGX"),
+        ("key withdraw nobody", "there is no key nobody"),
+    ):
+        assert message in await run(line, fails=True)
+    api.town.document("two_persons", "all", b'transfers = ["issue"]')
+    assert "waits for another person" in await run(f"{change} --holder Juma")
+
+
+async def test_an_operator_is_the_second_person(api: Api) -> None:
+    assert "above KES 1,000.00" in await run(f"account till:{api.shop.number} --approval-above 1000")
+    await large_pay_out(api)
+    line = await run("approval list")
+    assert "duka: KES 5,000.00 from" in line
+    await run(f"approval approve {line.split()[0]} --as amina", fails=True)
+    assert "approved by baraka" in await run(f"approval approve {line.split()[0]} --as baraka")
+    await api.until(lambda: api.town.balance(api.customer.account) == 1_500_000)
+    assert await run("approval list duka") == "nothing waits\n"
