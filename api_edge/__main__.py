@@ -10,6 +10,7 @@ from api_edge.limits import CONNECTIONS_MAX, LEDGER_DEADLINE_S, STOP_S
 from api_edge.wiring import build_app
 from kibubu_client import Client
 from kibubu_process import http
+from kibubu_process.open_files import allow_files
 from kibubu_process.small_calls import rest_collector
 from kibubu_process.start import begin, refuse
 
@@ -21,6 +22,7 @@ def main() -> int:
         app = build_app(make_client, config.settings, registry)
     except ValueError as error:
         refuse("api", error)
+    allow_files()  # each callback on its way has a connection
     rest_collector()
     http.serve(app.asgi, config.http_address, connections_max=CONNECTIONS_MAX, stop_s=STOP_S, tls=config.https)
     return 0

@@ -31,15 +31,6 @@ def keep_memory() -> bool:
     return all(mallopt(name, value) == 1 for name, value in settings)
 
 
-def allow_files() -> int:
-    """As many open files as the system lets this process have; returns how many. Connections are files, too, and the
-    usual thousand would be gone with the first crowd: a journal that cannot open its next file ends the node."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft != hard:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    return hard
-
-
 def port_options() -> tuple[tuple[str, int], ...]:
     """Whoever reaches a port may open connections, certificate or not. Two ports: half of the files are for others."""
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]

@@ -8,7 +8,8 @@ import sys
 from pathlib import Path
 
 from kibubu_process.config import ConfigError
-from kibubu_process.memory import allow_files, keep_memory
+from kibubu_process.memory import keep_memory
+from kibubu_process.open_files import allow_files
 from kibubu_process.small_calls import collect_seldom, read_calls_where_they_are_taken
 
 

@@ -32,7 +32,7 @@ SERVICES = {
         f"kibubu.{name.lower()}.v1.{name}Service"
         for name in ("Ledger", "Payments", "Admin", "Review", "Config", "Feed", "Bulk", "Customers")
     }
-    | {f"kibubu.business.v1.{name}Service" for name in ("Operations", "Credentials", "Keys")}
+    | {f"kibubu.business.v1.{name}Service" for name in ("Operations", "Credentials", "Keys", "Callbacks", "Courier")}
     | {"kibubu.payments.v1.PayRequestsService"},
     "fraud": {"kibubu.fraud.v1.FraudService"},
 }

@@ -15,6 +15,7 @@ from node.service.business.orders.quotations import QuotationKind
 from node.service.business.orders.reverse import ReverseKind
 from node.service.business.reading import Reading
 from node.service.business.servicer import OperationsServicer
+from node.service.callbacks.wiring import Callbacks
 from node.service.calls.admission import Admission
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
@@ -42,11 +43,14 @@ class Business:
         self.servicer = OperationsServicer(self.operations, reading, self.keys, barrier, guard)
         self._credentials = CredentialsServicer(self.keys, barrier, guard)
         self._key_changes = KeysServicer(self.keys, view.store, admission, barrier, guard, view.time_ns)
+        self.callbacks = Callbacks(view, admission, barrier, guard, self.keys, self.operations.show)
+        pipeline.payee_check = self.callbacks.validations
 
     def add_to(self, server: Any) -> None:
+        self.callbacks.add_to(server)
         operations_pb2_grpc.add_OperationsServiceServicer_to_server(self.servicer, server)
         keys_pb2_grpc.add_CredentialsServiceServicer_to_server(self._credentials, server)
         keys_pb2_grpc.add_KeysServiceServicer_to_server(self._key_changes, server)
 
     def runners(self) -> list[Coroutine[Any, Any, None]]:
-        return [self.operations.rounds.run()]
+        return [self.operations.rounds.run(), self.callbacks.run()]

@@ -44,12 +44,15 @@ class Surroundings:
 
 
 class Dispatch:
-    def __init__(self, around: Surroundings, leads: Callable[[], bool]) -> None:
+    def __init__(self, around: Surroundings, term: int) -> None:
         self._around, self._view, self._store = around, around.view, around.view.store
-        self.leads = leads
+        self._term = term
         self.schedule = Schedule(self._store)
-        self.writer = Writer(around.view, around.admission, leads, self._on_written)
+        self.writer = Writer(around.view, around.admission, term, self._on_written)
         self._intake = Intake(self._store, around.causes, self.schedule, self.writer)
+
+    def leads(self) -> bool:
+        return self._around.admission.ready_term == self._term
 
     async def run(self) -> None:
         """Ends with a group of ServiceErrors when the term does."""

@@ -5,10 +5,13 @@ from __future__ import annotations
 from kibubu.business.v1.callbacks_pb2 import Incoming, Registration
 
 from node.ledger.columns import AccountKind, Column
+from node.ledger.history import Document
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import MERCHANT_KEYS
 from node.service.callbacks.records import REGISTRATION
 from node.service.keys.keys import Keys
+from node.service.keys.records import BusinessAccount
+from node.service.limits import NAMES_REMEMBERED_MAX
 from node.service.payments.view import LedgerView
 
 MERCHANTS = {int(AccountKind.TILL): "till", int(AccountKind.PAYBILL): "paybill"}
@@ -18,17 +21,30 @@ RETURNS = (PaymentKind.REVERSAL, PaymentKind.REFUND)  # a shop would take its ow
 class Registrations:
     def __init__(self, view: LedgerView, keys: Keys) -> None:
         self._store, self._keys = view.store, keys
+        self._newest: dict[int, tuple[int, Registration | None]] = {}  # since which position, by account
+        self._versions = (-1, -1)
 
     def of(self, account: int, position: int = 0) -> Registration | None:
-        """The one in force at a position of the log, 0 = now. It ends when the account goes to another business."""
-        document = self._store.document(REGISTRATION.name, str(account))
-        while document is not None and 0 < position < document.position:
-            older = self._store.document_versions(REGISTRATION.name, str(account), document.version, 1)
-            document = older[0] if older else None
-        if document is None:
-            return None
+        """The one in force at a position of the log, 0 = now. Every payment to a shop asks, so it is remembered."""
+        versions = self._store.kind_version(REGISTRATION.name), self._store.kind_version(BusinessAccount.KIND)
+        if versions != self._versions or len(self._newest) >= NAMES_REMEMBERED_MAX:
+            self._versions, self._newest = versions, {}
+        if account not in self._newest:
+            document = self._store.document(REGISTRATION.name, str(account))
+            self._newest[account] = (document.position, self._if_of_owner(document)) if document else (0, None)
+        since, registration = self._newest[account]
+        return self._earlier(account, position) if 0 < position < since else registration
+
+    def _earlier(self, account: int, position: int) -> Registration | None:
+        versions = self._store.document_versions(REGISTRATION.name, str(account), limit=1)
+        while versions and versions[0].position > position:
+            versions = self._store.document_versions(REGISTRATION.name, str(account), versions[0].version, 1)
+        return self._if_of_owner(versions[0]) if versions else None
+
+    def _if_of_owner(self, document: Document) -> Registration | None:
+        """A registration ends when its account goes to another business."""
         registration = REGISTRATION.decoded(document.body)
-        return registration if registration.business == self._keys.business_of(account) else None
+        return registration if registration.business == self._keys.business_of(int(document.key)) else None
 
 
 def incoming_between(view: LedgerView, payer_account: int, payee_account: int) -> Incoming:

@@ -91,6 +91,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
     ) -> pb.RegisterAddressesResponse:
         async with self._answering(response := pb.RegisterAddressesResponse(), context):
             caller, registration = self._caller(request, context, RIGHT_COLLECT), request.registration
+            self._caller(request, context, RIGHT_READ)  # confirmations show every payment, and the balance
             self._check_account(caller, request.account_number)
             _check_registration(registration)
             registration.DiscardUnknownFields()

@@ -16,6 +16,7 @@ from kibubu.business.v1 import callbacks_pb2 as pb
 
 from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind
+from node.service.business import stored as operations
 from node.service.callbacks import limits, records
 from node.service.callbacks.dispatch import Dispatch, Surroundings
 from node.service.callbacks.draft import shortened
@@ -24,6 +25,7 @@ from node.service.callbacks.signing import signing_keys
 from node.service.calls.errors import NotAppliedError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
+from node.service.payments.kinds.operations import content_hash_of
 from node.service.payments.order import Order
 
 _KIND = int(Column.KIND)
@@ -81,12 +83,20 @@ class Validations:
         if order.promise.quote is not None:
             incoming.amount_minor = order.promise.quote.payee_amount_minor
         else:
-            incoming.amount_minor, incoming.reference = order.amount_minor, order.reference.decode(errors="ignore")
+            incoming.amount_minor, incoming.reference = order.amount_minor, self._whole_reference(order)
         return pb.Event(
             id=f"validation_{hashlib.blake2b(incoming.payment_id, digest_size=16).hexdigest()}",
             dialect=registration.dialect, url=registration.validation_url, create_time_ns=incoming.time_ns,
             context=registration.context, validation=incoming,
         )  # fmt: skip
+
+    def _whole_reference(self, order: Order) -> str:
+        """An order has only the beginning of an operation's. A payer chooses ids, so they prove nothing alone."""
+        number = order.posting.first_id or order.payment_id
+        operation = operations.read(self._view.store, number.to_bytes(16, "big"))
+        if operation is not None and content_hash_of(operation) == order.content_hash:
+            return operation.transaction.reference
+        return order.reference.decode(errors="ignore")
 
     async def _ask(self, business: str, event: pb.Event) -> pb.Report:
         # Refused rather than left to the default, or a flood would get payments past the business.

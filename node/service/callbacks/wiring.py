@@ -29,10 +29,12 @@ FOLLOWER_PAUSE_S = 0.25
 
 class Callbacks:
     def __init__(
-        self, view: LedgerView, admission: Admission, barrier: ReadBarrier, guard: Guard, applied: AppliedSignal,
-        keys: Keys, show: Callable[[Operation], object],
+        self, view: LedgerView, admission: Admission, barrier: ReadBarrier, guard: Guard, keys: Keys,
+        show: Callable[[Operation], object],
     ) -> None:  # fmt: skip
-        self._barrier, self._guard = barrier, guard
+        self._guard = guard
+        applied = AppliedSignal(lambda: view.store.applied_position)
+        admission.on_applied = applied.wake
         self._dispatch: Dispatch | None = None
         registrations, metrics = Registrations(view, keys), CallbackMetrics(guard.registry)
         metrics.pending.set_function(lambda: dispatch.schedule.pending if (dispatch := self._dispatch) else 0)
@@ -55,12 +57,12 @@ class Callbacks:
 
     async def run(self) -> None:
         while True:
-            if self._guard.is_ready():
-                await self._lead(self._barrier.term)
+            if term := self._around.admission.ready_term:
+                await self._lead(term)
             await asyncio.sleep(FOLLOWER_PAUSE_S)
 
     async def _lead(self, term: int) -> None:
-        self._dispatch = Dispatch(self._around, lambda: self._guard.is_ready() and self._barrier.term == term)
+        self._dispatch = Dispatch(self._around, term)
         try:
             await self._dispatch.run()
         except ExceptionGroup as group:

@@ -13,7 +13,7 @@ from node.ledger.history import BrokenHistoryError
 from node.service.callbacks.draft import Draft
 from node.service.callbacks.limits import UNWRITTEN_CHANGES_MAX
 from node.service.calls.admission import Admission, Applied
-from node.service.calls.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
+from node.service.calls.errors import QueueFullError, UnknownOutcomeError
 from node.service.payments.view import LedgerView
 
 FULL_PAUSE_S = 0.2
@@ -21,10 +21,8 @@ Change = Callable[[Draft], None]
 
 
 class Writer:
-    def __init__(
-        self, view: LedgerView, admission: Admission, leads: Callable[[], bool], on_written: Callable[[Draft], None]
-    ) -> None:
-        self._view, self._admission, self._leads, self._on_written = view, admission, leads, on_written
+    def __init__(self, view: LedgerView, admission: Admission, term: int, on_written: Callable[[Draft], None]) -> None:
+        self._view, self._admission, self._term, self._on_written = view, admission, term, on_written
         self._changes: deque[Change] = deque()
         self._written = self._added = 0
         self._has_changes, self._has_progressed = asyncio.Event(), asyncio.Event()
@@ -73,9 +71,8 @@ class Writer:
         self._has_progressed.set()
 
     async def _submit(self, commands: list[raft_pb2.Command]) -> Applied:
-        while self._leads():
+        while True:
             try:
-                return await self._admission.submit(commands=commands, wait_s=None)
+                return await self._admission.submit(commands=commands, wait_s=None, term=self._term)
             except QueueFullError:
                 await asyncio.sleep(FULL_PAUSE_S)
-        raise NotAppliedError("this node is not the leader; nothing was applied")

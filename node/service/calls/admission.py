@@ -136,6 +136,7 @@ class Admission:
         self._lingering: asyncio.TimerHandle | None = None
         self._round_s = 0.0  # usual time of an entry until it is applied
         self._callers: deque[int] = deque([0], CROWD_ENTRIES)  # how many had a call here, at each of the last entries
+        self.on_applied: Callable[[], None] = lambda: None  # after each entry that was proposed here
 
     @property
     def queue_length(self) -> int:
@@ -309,6 +310,7 @@ class Admission:
         self._metrics.stage_replicate.observe(now - proposed_at)
         if outcome.status is ProposalStatus.APPLIED:
             self._hand_out(items, outcome.result)  # type: ignore[arg-type]
+            self.on_applied()
         else:
             error = self._error(outcome.status)
             for item in items:

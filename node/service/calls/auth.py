@@ -34,6 +34,8 @@ _ALLOWED: Mapping[str, frozenset[str]] = {
     "kibubu.business.v1.OperationsService": frozenset({"operator", "api"}),
     "kibubu.business.v1.CredentialsService": frozenset({"operator", "api"}),
     "kibubu.business.v1.KeysService": frozenset({"operator"}),
+    "kibubu.business.v1.CallbacksService": frozenset({"operator", "api"}),
+    "kibubu.business.v1.CourierService": frozenset({"api"}),
     "kibubu.feed.v1.FeedService": frozenset({"operator", "auditor", "outbox"}),
     "kibubu.admin.v1.AdminService": frozenset({"operator"}),
     "grpc.health.v1.Health": frozenset({"operator", "edge", "api", "node", "prometheus"}),

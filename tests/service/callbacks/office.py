@@ -16,7 +16,6 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountKind
 from node.service.business import stored
 from node.service.callbacks.wiring import Callbacks
-from node.service.calls.applied import AppliedSignal
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.keys.keys import Keys
@@ -53,7 +52,7 @@ class Office:
         self.leader = leader = self.town.leader()
         self.callbacks = Callbacks(
             leader.view, leader.admission, ReadBarrier(self.node, lambda: ""),
-            Guard(self.node, leader.metrics, lambda: ""), AppliedSignal(lambda: self.store.applied_position),
+            Guard(self.node, leader.metrics, lambda: ""),
             Keys(self.store, PIN_KEY, leader.view.time_ns), lambda operation: None,
         )  # fmt: skip
         leader.pipeline.payee_check = self.callbacks.validations

@@ -53,6 +53,7 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
         amount_minor=pay_request.amount_minor,
         reference=pay_request.reference.encode(),
         refusal=problem_of(requests.state(pay_request)) or OK,
+        signing=Signing(last_look=lambda: problem_of(requests.state(pay_request)) or OK),  # a validation takes time
         posting=Posting(first_id=requests.paid_id(pay_request)),
     )
     if payment.amount_minor not in (0, pay_request.amount_minor):
