@@ -51,8 +51,7 @@ class ApiApp:
     async def process_startup(self, scope: object = None, event: object = None) -> None:
         client = self._make_client()
         client.skip_older_nodes()
-        self.frame.edge = Edge(client, Callers(client), self._settings)
-        self._readiness = Readiness(partial(_probe, client))
+        self.frame.edge = Edge(client, Callers(client), self._settings, Readiness(partial(_probe, client)))
         self._tasks = [asyncio.create_task(self._work(worker)) for worker in self._workers]
 
     async def process_shutdown(self, scope: object = None, event: object = None) -> None:
@@ -66,7 +65,7 @@ class ApiApp:
         write(_health(self._fault), response)
 
     async def on_get_ready(self, request: falcon.asgi.Request, response: falcon.asgi.Response) -> None:
-        write(_health(self._fault or await self._readiness.reason()), response)
+        write(_health(self._fault or await self.frame.edge.readiness.reason()), response)
 
     async def _work(self, worker: Worker) -> None:
         """An edge that takes requests and sends no callbacks must not look well."""

@@ -21,6 +21,7 @@ from api_edge.refusals import RefusedError, invalid, unauthenticated
 from api_edge.settings import EdgeSettings
 from kibubu_client import Client
 from kibubu_process.addresses import caller_address
+from kibubu_process.readiness import Readiness
 
 _NO_CREDENTIAL, _NO_KEY = Credential(), Key()
 
@@ -32,6 +33,7 @@ class Edge:
     client: Client
     callers: Callers
     settings: EdgeSettings
+    readiness: Readiness
 
 
 class Request:
@@ -102,13 +104,13 @@ class Request:
 
     async def submit(
         self, order: Order, idempotency_key: str, *, callback_url: str = "", callback_field: str = "callback_url",
-        context: bytes = b"", content: bytes = b"", keeps_refusals: bool = False,
+        context: bytes = b"", content: bytes = b"", keeps_refusals: bool = False, is_content_whole: bool = False,
     ) -> Answer:  # fmt: skip
         """Returns once the operation is in the log. `callback_field`: the dialect's name for the address."""
         submission = Submission(
             credential=self.credential, dialect=self.dialect, idempotency_key=idempotency_key, order=order,
             callback_url=self.checked_url(callback_url, callback_field), context=context, content=content,
-            keeps_refusals=keeps_refusals,
+            keeps_refusals=keeps_refusals, is_content_whole=is_content_whole,
         )  # fmt: skip
         answer = await self.edge.client.submit_operation(submission)
         raise_refusal(answer)

@@ -1,0 +1,25 @@
+"""The GSMA Mobile Money API 1.2. See docs/api/gsma.md."""
+
+from __future__ import annotations
+
+import time
+
+from kibubu.business.v1.common_pb2 import Refusal
+
+from api_edge.dialects.gsma.callbacks import render_callback
+from api_edge.dialects.gsma.errors import error_object, http_status
+from api_edge.dialects.gsma.interface import NAME
+from api_edge.dialects.gsma.openapi import TITLE, document
+from api_edge.dialects.gsma.routes import ROUTES
+from api_edge.request import Request
+from api_edge.seam import Dialect, Response, json_response
+
+# GSMA's own clients have the simulator's two base paths built in, and take only another host.
+PREFIXES = ("/v1.2/mm", "/simulator/v1.2/passthrough/mm", "/2/oauth/simulator/v1.2/mm")
+
+
+def _refuse(refusal: Refusal, request: Request) -> Response:
+    return json_response(http_status(refusal), error_object(refusal, time.time_ns()))
+
+
+DIALECT = Dialect(NAME, TITLE, ROUTES, _refuse, document, prefixes=PREFIXES, render_callback=render_callback)

@@ -1,0 +1,142 @@
+"""A request that has been read by the specification, and what all handlers do with one."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.accounts_pb2 import Account, GetAccountRequest, Window
+from kibubu.business.v1.common_pb2 import Party
+from kibubu.business.v1.operations_pb2 import Operation, Order
+
+from api_edge.dialects.gsma.context import Context, Resource, context_of
+from api_edge.dialects.gsma.errors import malformed, unknown
+from api_edge.dialects.gsma.interface import NAME, Endpoint, Json
+from api_edge.dialects.gsma.readers import Reader
+from api_edge.dialects.gsma.states import first_state
+from api_edge.dialects.gsma.times import MILLISECOND_NS, time_ns_of
+from api_edge.dialects.gsma.values import Identifiers, operation_id_of, party_of
+from api_edge.refusals import RefusedError
+from api_edge.request import Request, raise_refusal
+from api_edge.seam import Response, json_bytes, json_response
+
+LIMIT_USUAL, LIMIT_MAX = 50, 1_000
+_PASSING = (common.REASON_UNAVAILABLE, common.REASON_UNKNOWN_OUTCOME, common.REASON_RATE_LIMITED)
+_canonical = msgspec.json.Encoder(order="sorted").encode
+
+
+@dataclass(slots=True)
+class Call:
+    request: Request
+    endpoint: Endpoint
+    parameters: Json  # of path, query and headers, by the specification's names
+    body: Any
+
+    @property
+    def identifiers(self) -> Identifiers:
+        """Of the account in the path, in either of its forms."""
+        if "identifier" in self.parameters:
+            return [{"key": self.parameters["identifierType"], "value": self.parameters["identifier"]}]
+        parts = [part.partition("@") for part in self.parameters.get("accountId", "").split("$") if part]
+        return [{"key": key, "value": value} for key, _, value in parts]
+
+    @property
+    def account_id(self) -> str:
+        return "$".join(f"{one['key']}@{one['value']}" for one in self.identifiers)
+
+    @property
+    def party(self) -> Party:
+        return party_of(self.identifiers, "accountId")
+
+    @property
+    def window(self) -> Window:
+        limit = self.parameters.get("limit", LIMIT_USUAL)
+        if not 1 <= limit <= LIMIT_MAX:
+            raise malformed("limit", f"must be from 1 to {LIMIT_MAX}")
+        last_ns = time_ns_of(self.parameters.get("toDateTime"))
+        return Window(
+            offset=self.parameters.get("offset", 0),
+            limit=limit,
+            from_time_ns=time_ns_of(self.parameters.get("fromDateTime")),
+            to_time_ns=last_ns and last_ns + MILLISECOND_NS,  # what answers show with this very time is included
+        )
+
+    def changes(self, readers: Mapping[str, Reader]) -> Json:
+        """The new values of a JSON Patch, which may touch only these members."""
+        changes = {}
+        for index, step in enumerate(self.body):
+            name = step["path"].removeprefix("/")
+            if name not in readers:
+                raise malformed(f"[{index}].path", "must be " + " or ".join(f"/{member}" for member in readers))
+            changes[name] = readers[name](step["value"], name)
+        return changes
+
+    async def account(self, party: Party | None = None, *, needs_balance: bool = False) -> Account:
+        """By default that of the path."""
+        query = GetAccountRequest(
+            credential=self.request.credential, account=party or self.party, needs_balance=needs_balance
+        )
+        response = await self.request.client.business_account(query)
+        raise_refusal(response)
+        return response.account
+
+    async def require_account(self, party: Party | None = None) -> None:
+        """A POST below an account that does not exist is 404, unless it repeats one from when the account did."""
+        try:
+            await self.account(party)
+        except RefusedError:
+            key = self.parameters.get("X-CorrelationID", "").lower()
+            if not key or await self.find(idempotency_key=key) is None:
+                raise
+
+    async def find(self, **by: Any) -> Operation | None:
+        try:
+            return await self.request.operation(**by)
+        except RefusedError as error:
+            if error.refusal.reason in (common.REASON_NOT_FOUND, common.REASON_INVALID):
+                return None
+            raise
+
+    async def operation(self, field: str, resource: Resource | None = None) -> Operation:
+        """The operation of this dialect that a parameter names. With `resource`, one that asked for such an object."""
+        operation_id = operation_id_of(self.parameters[field])
+        operation = await self.find(operation_id=operation_id) if operation_id else None
+        if operation is None or operation.dialect != NAME:
+            raise unknown(field)
+        if resource and ((context := context_of(operation)).resource != resource or context.is_patch):
+            raise unknown(field)
+        return operation
+
+    async def accept(self, context: Context, translate: Callable[[], Order | Awaitable[Order]]) -> Response:
+        """Whatever is valid by the specification is answered 202. What cannot be translated fails as an operation, so
+        that it has a request state and a callback like any other."""
+        try:
+            order = translate()
+            if not isinstance(order, Order):
+                order = await order
+        except RefusedError as error:
+            if error.refusal.reason in _PASSING:
+                raise
+            order = Order(refused=error.refusal)
+        content = _canonical((self.endpoint.method, self.endpoint.path, self.request.params, self.body))
+        answer = await self.request.submit(
+            order,
+            self.parameters.get("X-CorrelationID", "").lower() or os.urandom(16).hex(),
+            callback_url=self.parameters.get("X-Callback-URL", ""),
+            callback_field="X-Callback-URL",
+            context=json_bytes(context),
+            content=hashlib.sha256(content).digest(),
+            is_content_whole=True,
+            keeps_refusals=True,
+        )
+        return json_response(202, first_state(answer.operation, context))
+
+
+def list_response(items: list[Json], available: int) -> Response:
+    counts = {"X-Records-Available-Count": str(available), "X-Records-Returned-Count": str(len(items))}
+    return json_response(200, items, counts)

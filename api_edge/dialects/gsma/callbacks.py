@@ -1,0 +1,52 @@
+"""What is sent with PUT to a request's X-Callback-URL when it has ended."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from kibubu.business.v1.callbacks_pb2 import Event
+from kibubu.business.v1.operations_pb2 import Operation
+
+from api_edge.callbacks.seam import Rendered
+from api_edge.dialects.gsma.context import Resource, context_of
+from api_edge.dialects.gsma.interface import Json
+from api_edge.dialects.gsma.resources import accounts, batches, bills, codes, links, mandates, quotations, transactions
+from api_edge.dialects.gsma.states import has_failed, request_state
+from api_edge.dialects.gsma.times import time_text
+from api_edge.dialects.gsma.values import operation_id_of, present, reference_of
+from api_edge.seam import json_bytes
+
+_OBJECTS: dict[Resource, Callable[[Operation], Json]] = {
+    "transaction": transactions.transaction_object,
+    "quotation": quotations.quotation_object,
+    "batch": batches.batch_object,
+    "account": accounts.registered_account,
+    "bill_payment": bills.bill_payment_object,
+    "mandate": lambda operation: mandates.mandate_object(operation.consent),
+    "link": lambda operation: links.link_object(operation.consent),
+    "code": lambda operation: codes.code_object(operation.consent),
+}
+
+
+def render_callback(event: Event) -> Rendered | None:
+    """The references stand in every body, since the signature does not cover headers."""
+    if not event.HasField("operation"):
+        return None
+    operation = event.operation
+    context = context_of(operation)
+    if has_failed(operation):
+        # Clients read a request state with `error`, and the specification has the bare error. This is both.
+        body = request_state(operation)
+        body |= body["error"]
+    else:
+        body = {"result": "success"} if context.is_patch else _OBJECTS[context.resource](operation)
+    # The key that the edge draws for a request without X-CorrelationID has no hyphens.
+    correlation_id = operation.idempotency_key if operation_id_of(operation.idempotency_key) else ""
+    body |= present(
+        serverCorrelationId=reference_of(operation.operation_id),
+        clientCorrelationId=correlation_id,
+        requestingOrganisationTransactionReference=context.echo.get(transactions.CALLERS_REFERENCE),
+        transactionReceipt=operation.transaction.receipt,
+    )
+    headers = present(**{"X-Date": time_text(operation.end_time_ns), "X-CorrelationID": correlation_id})
+    return Rendered(json_bytes(body), "PUT", headers=tuple(headers.items()))

@@ -1,0 +1,44 @@
+"""The specification's operations and schemas, from which routes, checks of requests and the OpenAPI document follow."""
+
+from __future__ import annotations
+
+from importlib.resources import files
+from typing import Any
+
+import msgspec
+
+NAME = "gsma"
+Json = dict[str, Any]
+
+
+class Endpoint(msgspec.Struct, frozen=True):
+    """An operation of the specification. `request` and `callback` name schemas."""
+
+    method: str
+    path: str
+    tag: str
+    parameters: list[str]
+    status: int
+    request: str = ""
+    response: Json | None = None
+    callback: str = ""
+
+
+class _Interface(msgspec.Struct):
+    source: str
+    operations: dict[str, Endpoint]
+    parameters: dict[str, Json]
+    schemas: dict[str, Json]
+
+
+def schema_reference(name: str) -> Json:
+    return {"$ref": f"#/components/schemas/{name}"}
+
+
+_interface = msgspec.json.decode(files(__package__).joinpath("interface.json").read_bytes(), type=_Interface)
+SOURCE, ENDPOINTS = _interface.source, _interface.operations
+PARAMETERS, SCHEMAS = _interface.parameters, _interface.schemas
+
+# The specification gives this amount no type, and makes this one filter of a list mandatory.
+SCHEMAS["requestDebitMandate"]["properties"]["amountLimit"] = schema_reference("amount")
+PARAMETERS["codeState"]["required"] = False

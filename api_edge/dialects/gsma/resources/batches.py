@@ -1,0 +1,140 @@
+"""Batches of disbursements, their approval, and what became of each row."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+from kibubu.business.v1 import accounts_pb2 as pb
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation, Order
+
+from api_edge.dialects.gsma.call import Call, list_response
+from api_edge.dialects.gsma.context import Context, context_of
+from api_edge.dialects.gsma.errors import TEXT_CHARACTERS_MAX, error_object, malformed, refused
+from api_edge.dialects.gsma.interface import Json
+from api_edge.dialects.gsma.readers import reader
+from api_edge.dialects.gsma.resources.transactions import CALLERS_REFERENCE, visible_reference
+from api_edge.dialects.gsma.states import dates_of, has_failed
+from api_edge.dialects.gsma.times import time_ns_of, time_text
+from api_edge.dialects.gsma.values import minor_of, party_of, reference_of
+from api_edge.refusals import RefusedError
+from api_edge.request import raise_refusal
+from api_edge.seam import Response, json_bytes, json_response
+
+ROWS_MAX = 10_000
+BATCH_BYTES_MAX = 8 * 1_024 * 1_024
+BATCH_VALUES_MAX = 40 * ROWS_MAX
+_ROW_ECHO = (CALLERS_REFERENCE, "debitParty", "creditParty", "customData")
+_CHANGES = {"batchStatus": reader({"enum": ["approved", "rejected"]})}
+
+
+async def create_batch(call: Call) -> Response:
+    """Submit disbursements, which are paid once another person has approved them"""
+    if len(call.body["transactions"]) > ROWS_MAX:
+        raise malformed("transactions", f"must have at most {ROWS_MAX} items", "lengthError")
+    echo = {name: value for name, value in call.body.items() if name != "transactions"}
+    return await call.accept(Context(resource="batch", echo=echo), lambda: asyncio.to_thread(_order, call.body))
+
+
+async def update_batch(call: Call) -> Response:
+    """Set the batchStatus to approved or rejected, with another person's key"""
+    batch_id = call.parameters["batchId"]
+    decision = pb.DecideBatch(batch_id=batch_id, approve=call.changes(_CHANGES)["batchStatus"] == "approved")
+    return await call.accept(
+        Context(resource="batch", reference=batch_id, is_patch=True), lambda: Order(decide_batch=decision)
+    )
+
+
+async def get_batch(call: Call) -> Response:
+    """A batch and its counts"""
+    return json_response(200, batch_object(await call.operation("batchId", "batch")))
+
+
+async def list_completions(call: Call) -> Response:
+    """The rows of a batch that are paid"""
+    response = await _rows(call, are_paid=True)
+    return list_response([_completion(row) for row in response.rows], response.available)
+
+
+async def list_rejections(call: Call) -> Response:
+    """The rows of a batch that will not be paid"""
+    response = await _rows(call, are_paid=False)
+    return list_response([_rejection(row) for row in response.rows], response.available)
+
+
+def _order(body: Json) -> Order:
+    rows = map(_row, body["transactions"])
+    return Order(submit_batch=pb.SubmitBatch(rows=rows, start_time_ns=time_ns_of(body.get("scheduledStartDate"))))
+
+
+def _row(transaction: Json) -> pb.BatchRow:
+    context = json_bytes({name: transaction[name] for name in _ROW_ECHO if name in transaction})
+    try:
+        if transaction["type"] not in ("disbursement", "transfer"):
+            raise refused(common.REASON_NOT_ALLOWED, "type", "must be disbursement or transfer in a batch")
+        return pb.BatchRow(
+            amount_minor=minor_of(transaction),
+            currency=transaction["currency"],
+            payer=party_of(transaction["debitParty"], "debitParty"),
+            payee=party_of(transaction["creditParty"], "creditParty"),
+            reference=visible_reference(transaction),
+            context=context,
+        )
+    except RefusedError as error:
+        return pb.BatchRow(refusal=error.refusal, context=context)
+
+
+async def _rows(call: Call, *, are_paid: bool) -> pb.GetPayoutBatchResponse:
+    query = pb.GetPayoutBatchRequest(
+        credential=call.request.credential,
+        batch_id=call.parameters["batchId"],
+        with_paid=are_paid,
+        with_rejected=not are_paid,
+        window=call.window,
+    )
+    operation = await call.operation("batchId", "batch")
+    if has_failed(operation) and not operation.batch.rows:  # it was refused as a whole
+        return pb.GetPayoutBatchResponse()
+    response = await call.request.client.payout_batch(query)
+    raise_refusal(response)
+    return response
+
+
+def _completion(row: pb.BatchRow) -> Json:
+    return {
+        **msgspec.json.decode(row.context),
+        "transactionReference": row.receipt,
+        "completionDate": time_text(row.end_time_ns),
+        "link": f"/transactions/{row.receipt}",
+    }
+
+
+def _rejection(row: pb.BatchRow) -> Json:
+    error = error_object(row.refusal, row.end_time_ns)
+    return {
+        **msgspec.json.decode(row.context),
+        "rejectionReason": f"{error['errorCode']}: {error['errordescription']}"[:TEXT_CHARACTERS_MAX],
+        "rejectionDate": error["errorDateTime"],
+    }
+
+
+def batch_object(operation: Operation) -> Json:
+    """The specification demands the dates of approval and completion from the start, so until then they repeat the
+    date before them."""
+    batch = operation.batch
+    is_approved = batch.state in (pb.PAYOUT_BATCH_STATE_APPROVED, pb.PAYOUT_BATCH_STATE_COMPLETED)
+    is_pending = operation.state == STATE_PENDING
+    approval_ns = batch.decide_time_ns or operation.create_time_ns
+    return {
+        **context_of(operation).echo,
+        "batchId": reference_of(operation.operation_id),
+        "batchStatus": ("approved" if is_approved else "created") if is_pending else "completed",
+        "processingFlag": is_pending and is_approved,
+        "parsingSuccessCount": batch.accepted_rows,
+        "completedCount": batch.paid_rows,
+        "rejectionCount": batch.rejected_rows,
+        "approvalDate": time_text(approval_ns),
+        "completionDate": time_text(operation.end_time_ns or approval_ns),
+        **dates_of(operation),
+    }

@@ -1,0 +1,53 @@
+"""Links between a customer's account and one at the business."""
+
+from __future__ import annotations
+
+from kibubu.business.v1.accounts_pb2 import AskConsent, Consent
+from kibubu.consents.v1 import consents_pb2 as pb
+
+from api_edge.dialects.gsma.call import Call
+from api_edge.dialects.gsma.interface import Json
+from api_edge.dialects.gsma.readers import named_reader
+from api_edge.dialects.gsma.resources.consents import Instrument, activity_of, consent_object, consent_reference
+from api_edge.dialects.gsma.values import identifiers_of, names_an_account_here, party_of, value_of
+from api_edge.seam import Response, json_response
+
+_LINK = Instrument("link", pb.CONSENT_KIND_LINK, "linkReference")
+_CHANGES = {name: named_reader(name) for name in ("mode", "status")}
+
+
+async def create_link(call: Call) -> Response:
+    """Ask a customer to link an account"""
+    return await _LINK.ask(call, _ask)
+
+
+async def get_link(call: Call) -> Response:
+    """A link"""
+    return json_response(200, link_object(await _LINK.read(call)))
+
+
+async def update_link(call: Call) -> Response:
+    """Change mode or status"""
+    changes = call.changes(_CHANGES)
+    return await _LINK.change(call, changes.get("status", ""), _terms(changes["mode"]) if "mode" in changes else {})
+
+
+def _ask(body: Json) -> AskConsent:
+    """A source in the business's own books, such as a bank account, is settled through the key's first account."""
+    source = body["sourceAccountIdentifiers"]
+    return AskConsent(
+        payee=party_of(source if names_an_account_here(source) else (), "sourceAccountIdentifiers"),
+        terms=pb.Terms(may_read=value_of(body.get("customData", ()), "access") == "read", **_terms(body["mode"])),
+        is_paused=body["status"] == "inactive",
+    )
+
+
+def _terms(mode: str) -> Json:
+    return {"may_pull": mode != "push", "may_push": mode != "pull"}
+
+
+def link_object(consent: Consent) -> Json:
+    link = {"sourceAccountIdentifiers": identifiers_of(consent.payee)} | consent_object(consent)
+    if consent.state:
+        link["mode"] = ("both" if consent.terms.may_push else "pull") if consent.terms.may_pull else "push"
+    return link | {"linkReference": consent_reference(consent), "status": activity_of(consent)}

@@ -1,0 +1,39 @@
+"""The heartbeat, request states, and the way to an answer that was lost."""
+
+from __future__ import annotations
+
+from kibubu.business.v1.operations_pb2 import DECISION_CANCEL
+
+from api_edge.dialects.gsma.call import Call
+from api_edge.dialects.gsma.errors import unknown
+from api_edge.dialects.gsma.readers import reader
+from api_edge.dialects.gsma.resources.transactions import decide
+from api_edge.dialects.gsma.states import link_of, request_state
+from api_edge.seam import Response, json_response
+
+_CHANGES = {"status": reader({"enum": ["failed"]})}
+
+
+async def get_heartbeat(call: Call) -> Response:
+    """Whether the ledger answers"""
+    obstacle = await call.request.edge.readiness.reason()
+    return json_response(200, {"serviceStatus": "unavailable" if obstacle else "available"})
+
+
+async def get_request_state(call: Call) -> Response:
+    """How far a request is, and why it has failed"""
+    return json_response(200, request_state(await call.operation("serverCorrelationId")))
+
+
+async def update_request_state(call: Call) -> Response:
+    """Withdraw a request that still waits for a person, by setting its status to failed"""
+    call.changes(_CHANGES)
+    return await decide(call, await call.operation("serverCorrelationId"), DECISION_CANCEL)
+
+
+async def get_response(call: Call) -> Response:
+    """The link to what became of a request, by its X-CorrelationID"""
+    operation = await call.find(idempotency_key=call.parameters["clientCorrelationId"].lower())
+    if operation is None:
+        raise unknown("clientCorrelationId")
+    return json_response(200, {"link": link_of(operation)})

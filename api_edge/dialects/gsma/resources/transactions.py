@@ -1,0 +1,208 @@
+"""Transactions of every type, refunds and reversals."""
+
+from __future__ import annotations
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1.common_pb2 import Party
+from kibubu.business.v1.operations_pb2 import Operation, Order, Pay, Reverse
+from kibubu.payments.v1 import payments_pb2 as payments
+
+from api_edge.amounts import amount_text
+from api_edge.dialects.gsma.call import Call
+from api_edge.dialects.gsma.context import Context, context_of, echo_of
+from api_edge.dialects.gsma.errors import FIELDS, absent, refused, unknown
+from api_edge.dialects.gsma.interface import NAME, Json
+from api_edge.dialects.gsma.readers import reader
+from api_edge.dialects.gsma.states import STATUSES, dates_of
+from api_edge.dialects.gsma.values import (
+    CONSENT_KEYS,
+    identifiers_of,
+    minor_of,
+    operation_id_of,
+    party_of,
+    present,
+    reference_of,
+    value_of,
+    without,
+)
+from api_edge.request import raise_refusal
+from api_edge.seam import Response
+from kibubu_client.phones import REGION_OF, country_of, normalised
+
+CALLERS_REFERENCE = "requestingOrganisationTransactionReference"
+REFERENCE_CHARACTERS_MAX = 140  # of what payer and payee read; answers have the caller's whole text
+KINDS_OF_TYPE = {
+    "merchantpay": (
+        payments.PAYMENT_KIND_PAY_TILL,
+        payments.PAYMENT_KIND_PAY_REQUEST,
+        payments.PAYMENT_KIND_BUY_AIRTIME,
+    ),
+    "billpay": (payments.PAYMENT_KIND_PAY_BILL,),
+    "disbursement": (payments.PAYMENT_KIND_MERCHANT_PAYOUT, payments.PAYMENT_KIND_BULK_PAYOUT),
+    "deposit": (payments.PAYMENT_KIND_CASH_IN,),
+    "withdrawal": (payments.PAYMENT_KIND_CASH_OUT, payments.PAYMENT_KIND_REDEEM_VOUCHER),
+    "inttransfer": (payments.PAYMENT_KIND_REMITTANCE,),
+    "adjustment": (payments.PAYMENT_KIND_REFUND,),
+    "reversal": (payments.PAYMENT_KIND_REVERSAL,),
+    "transfer": (
+        payments.PAYMENT_KIND_SEND_MONEY,
+        payments.PAYMENT_KIND_SEND_TO_UNREGISTERED,
+        payments.PAYMENT_KIND_AGENT_FLOAT,
+        payments.PAYMENT_KIND_UNSPECIFIED,
+    ),
+}
+_TYPES = {int(kind): name for name, kinds in KINDS_OF_TYPE.items() for kind in kinds}
+PURPOSES = {
+    "merchantpay": pb.PURPOSE_MERCHANT_PAYMENT,
+    "billpay": pb.PURPOSE_MERCHANT_PAYMENT,
+    "disbursement": pb.PURPOSE_PAY_OUT,
+    "adjustment": pb.PURPOSE_PAY_OUT,  # a refund that names no original
+    "deposit": pb.PURPOSE_DEPOSIT,
+    "withdrawal": pb.PURPOSE_WITHDRAWAL,
+    "inttransfer": pb.PURPOSE_INTERNATIONAL,
+    "transfer": pb.PURPOSE_UNSPECIFIED,
+}
+_DECISIONS = {"approved": pb.DECISION_APPROVE, "rejected": pb.DECISION_REJECT, "cancelled": pb.DECISION_CANCEL}
+_CHANGES = dict.fromkeys(("transactionStatus", "billPaymentStatus"), reader({"enum": list(_DECISIONS)}))
+_CURRENCY_OF_COUNTRY = {country: currency for currency, country in REGION_OF.items()}
+_NO_CURRENCY = "XXX"  # ISO 4217
+
+
+async def create_transaction(call: Call) -> Response:
+    """Pay, or ask for a payment"""
+    body = call.body | present(type=call.parameters.get("transactionType"))
+    return await call.accept(Context(echo=echo_of(body)), lambda: _order(body))
+
+
+async def create_reversal(call: Call) -> Response:
+    """Reverse or refund a transaction, wholly or in part"""
+    body = call.body | {"originalTransactionReference": call.parameters["transactionReference"]}
+    return await call.accept(Context(echo=echo_of(body)), lambda: _order(body))
+
+
+async def update_transaction(call: Call) -> Response:
+    """Set the transactionStatus of one that waits: approved or rejected as the second person, or cancelled"""
+    *_, status = call.changes(_CHANGES).values()
+    operation = await find_transaction(call)
+    if operation is None:
+        raise unknown("transactionReference")
+    return await decide(call, operation, _DECISIONS[status])
+
+
+async def decide(call: Call, operation: Operation, decision: pb.Decision.ValueType) -> Response:
+    order = pb.DecideOperationRequest(
+        credential=call.request.credential, operation_id=operation.operation_id, decision=decision
+    )
+    raise_refusal(await call.request.client.decide_operation(order))
+    return Response(204)
+
+
+async def find_transaction(call: Call) -> Operation | None:
+    """By our reference, or by its receipt."""
+    reference = call.parameters["transactionReference"]
+    operation_id = operation_id_of(reference)
+    operation = await (call.find(operation_id=operation_id) if operation_id else call.find(receipt=reference))
+    return operation if operation is not None and is_transaction(operation) else None
+
+
+def is_transaction(operation: Operation) -> bool:
+    if operation.dialect == NAME:
+        return context_of(operation).resource in ("transaction", "bill_payment")
+    return operation.HasField("transaction") and not operation.order.HasField("quotation")
+
+
+def _order(body: Json) -> Order:
+    original = body.get("originalTransactionReference")
+    if original and body["type"] in ("reversal", "adjustment"):
+        operation_id = operation_id_of(original)
+        reverse = Reverse(
+            operation_id=operation_id,
+            receipt="" if operation_id else original,
+            amount_minor=minor_of(body),
+            currency=body.get("currency", ""),
+            is_refund=body["type"] == "adjustment",
+        )
+        return Order(reverse=reverse)
+    if body["type"] == "reversal":
+        raise absent("originalTransactionReference")
+    return Order(pay=_pay(body))
+
+
+def _pay(body: Json) -> Pay:
+    debit, credit = body.get("debitParty", ()), body.get("creditParty", ())
+    consent_id = value_of(debit, *CONSENT_KEYS)
+    pay = Pay(
+        purpose=PURPOSES[body["type"]],
+        amount_minor=minor_of(body),
+        currency=body["currency"],
+        payer=party_of(without(debit, *CONSENT_KEYS) if consent_id else debit, "debitParty"),
+        payee=party_of(credit, "creditParty"),
+        reference=value_of(credit, "consumerno") or visible_reference(body),
+        consent_id=consent_id,
+        code=body.get("oneTimeCode", ""),
+    )
+    if pay.purpose == pb.PURPOSE_INTERNATIONAL:
+        abroad = body.get("internationalTransferInformation", {})
+        quotation = abroad.get("quotationReference") or abroad.get("quoteId")
+        if quotation is None:
+            pay.payee_currency = currency_abroad(pay, abroad.get("receivingCountry", ""))
+        elif quotation_id := operation_id_of(quotation):
+            pay.quotation_id = quotation_id
+        else:
+            raise unknown(FIELDS["quotation_id"])
+    return pay
+
+
+def visible_reference(body: Json) -> str:
+    return " ".join((body.get(CALLERS_REFERENCE) or body.get("descriptionText", "")).split())[:REFERENCE_CHARACTERS_MAX]
+
+
+def currency_abroad(pay: Pay, receiving_country: str) -> str:
+    """That of the receiving country, or else of the payee's phone number."""
+    country = receiving_country or country_of(normalised(pay.payee.number, pay.currency))
+    if country not in _CURRENCY_OF_COUNTRY:
+        field = "receivingCountry" if receiving_country else "creditParty"
+        raise refused(common.REASON_CURRENCY_NOT_SUPPORTED, field, f"must be of {', '.join(_CURRENCY_OF_COUNTRY)}")
+    return _CURRENCY_OF_COUNTRY[country]
+
+
+def type_of(kind: int, payee: Party) -> str:
+    is_bill = kind == payments.PAYMENT_KIND_PAY_REQUEST and payee.kind == "paybill"
+    return "billpay" if is_bill else _TYPES.get(kind, "transfer")
+
+
+def fees_of(currency: str, **fees_minor: int) -> list[Json]:
+    return [
+        {"feeType": name, "feeAmount": amount_text(minor, currency), "feeCurrency": currency}
+        for name, minor in fees_minor.items()
+        if minor > 0
+    ]
+
+
+def transaction_object(operation: Operation) -> Json:
+    """What the caller has sent, and from the ledger all that it has not."""
+    payment, context = operation.transaction, context_of(operation)
+    echo, currency = context.echo, payment.currency or _NO_CURRENCY
+    if context.resource == "bill_payment":
+        kept = (CALLERS_REFERENCE, "currency", "requestDate", "customData", "metadata")
+        echo = {"type": "billpay", "amount": echo["amountPaid"]} | {name: echo[name] for name in kept if name in echo}
+    booked = {
+        "amount": amount_text(payment.amount_minor, currency),
+        "currency": currency,
+        "debitParty": identifiers_of(payment.payer),
+        "creditParty": identifiers_of(payment.payee),
+    }
+    return {
+        "transactionReference": reference_of(operation.operation_id) if operation.operation_id else payment.receipt,
+        "transactionStatus": STATUSES[operation.state],
+        "type": type_of(payment.kind, payment.payee),
+        **booked,
+        **(echo or present(descriptionText=payment.reference, originalTransactionReference=payment.original_receipt)),
+        **(booked if payment.original_payment_id else {}),  # money goes back the way it came, and perhaps not all of it
+        **present(
+            transactionReceipt=payment.receipt,
+            fees=fees_of(currency, debitParty=payment.fee_minor, creditParty=payment.payee_fee_minor),
+        ),
+        **dates_of(operation),
+    }

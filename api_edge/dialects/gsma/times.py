@@ -1,0 +1,21 @@
+"""Moments as the specification writes them (RFC 3339), to nanoseconds and back."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MICROSECOND = timedelta(microseconds=1)
+MILLISECOND_NS = 1_000_000
+_TIME_NS_MAX = 2**63 - 1 - MILLISECOND_NS
+
+
+def time_text(time_ns: int) -> str:
+    return (_EPOCH + time_ns // 1_000 * _MICROSECOND).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def time_ns_of(text: str | None) -> int:
+    """Of a moment that has been checked; 0 = none. One beyond the ledger's times becomes the nearest of them."""
+    if text is None:
+        return 0
+    return min(max((datetime.fromisoformat(text) - _EPOCH) // _MICROSECOND * 1_000, 1), _TIME_NS_MAX)

@@ -1,0 +1,96 @@
+"""References, amounts and parties, from the specification's forms to the nodes' and back."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.common_pb2 import Party
+
+from api_edge.amounts import amount_minor
+from api_edge.dialects.gsma.errors import absent, refused
+from api_edge.dialects.gsma.interface import PARAMETERS, Json
+from kibubu_client.currencies import CURRENCIES
+
+Identifiers = Sequence[Json]
+"""The keys and values that together name one account."""
+
+CONSENT_KEYS = ("mandatereference", "linkref")
+_KINDS = {
+    "msisdn": "msisdn", "accountid": "short_code", "organisationid": "short_code", "walletid": "walletid",
+    "storeid": "till", "serviceprovider": "paybill", **dict.fromkeys(CONSENT_KEYS, "consent"),
+}  # fmt: skip
+_CATEGORIES = ("till", "paybill", "agent")
+_QUALIFIERS = ("accountcategory", "consumerno")
+_UUID = re.compile(PARAMETERS["serverCorrelationId"]["schema"]["pattern"])
+
+
+def reference_of(operation_id: bytes) -> str:
+    """An operation, and what it has made, is known to callers by its id in the form of a UUID."""
+    digits = operation_id.hex()
+    return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
+
+
+def operation_id_of(reference: str) -> bytes:
+    """Empty if the reference is no UUID."""
+    return bytes.fromhex(reference.replace("-", "")) if _UUID.fullmatch(reference) else b""
+
+
+def minor_of(body: Json, amount_field: str = "amount", currency_field: str = "currency") -> int:
+    """0 if the body has no such amount."""
+    if amount_field not in body:
+        return 0
+    if currency_field not in body:
+        raise absent(currency_field)
+    if body[currency_field] not in CURRENCIES:
+        raise refused(common.REASON_CURRENCY_NOT_SUPPORTED, currency_field, f"must be one of {', '.join(CURRENCIES)}")
+    return amount_minor(body[amount_field].removesuffix("."), body[currency_field], amount_field)
+
+
+def value_of(identifiers: Identifiers, *keys: str) -> str:
+    for identifier in identifiers:
+        if identifier["key"].lower() in keys:
+            return str(identifier["value"])
+    return ""
+
+
+def without(identifiers: Identifiers, *keys: str) -> Identifiers:
+    return [one for one in identifiers if one["key"].lower() not in keys]
+
+
+def names_an_account_here(identifiers: Identifiers) -> bool:
+    return bool(value_of(identifiers, *_KINDS))
+
+
+def party_of(identifiers: Identifiers, field: str) -> Party:
+    """No identifiers mean the key's first account. One that cannot be checked, such as an IBAN, is refused even beside
+    a phone number: the caller may mean an account elsewhere."""
+    parties = []
+    for identifier in identifiers:
+        key = identifier["key"].lower()
+        if key in _QUALIFIERS and names_an_account_here(identifiers):
+            continue
+        if (kind := _KINDS.get(key)) is None:
+            raise refused(common.REASON_NOT_FOUND, field, f"accounts here are named by {', '.join(_KINDS)}")
+        if kind == "short_code" and (category := value_of(identifiers, "accountcategory")) in _CATEGORIES:
+            kind = category
+        parties.append(Party(kind=kind, number=identifier["value"]))
+    if len(parties) > 1:
+        parties[0].also.extend(parties[1:])
+    return parties[0] if parties else Party()
+
+
+def identifiers_of(party: Party) -> list[Json]:
+    if not party.number:  # the specification wants one also for the operator, or for an account that was not found
+        return [{"key": "accountcategory", "value": "unnamed"}]
+    if party.kind == "msisdn":
+        return [{"key": "msisdn", "value": "+" + party.number.removeprefix("+")}]
+    if party.kind in _CATEGORIES:
+        return [{"key": "accountid", "value": party.number}, {"key": "accountcategory", "value": party.kind}]
+    return [{"key": "walletid" if party.kind == "walletid" else "accountid", "value": party.number}]
+
+
+def present(**members: object) -> Json:
+    """The members that are not empty. The specification has no null."""
+    return {name: value for name, value in members.items() if value}
