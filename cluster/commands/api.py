@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from cluster.commands.api_approvals import approval
+from cluster.commands.api_callbacks import callback
 from cluster.commands.api_keys import business_account, keys
 
 
@@ -14,5 +15,6 @@ def api() -> None:
 
 
 api.add_command(approval)
+api.add_command(callback)
 api.add_command(keys)
 api.add_command(business_account)

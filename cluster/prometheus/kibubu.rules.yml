@@ -260,7 +260,7 @@ groups:
             Node {{ $labels.node }} has lost its disk and still has no vote: until it has, the loss of another node stops all
             payments
       - alert: KibubuQueueRefuses
-        expr: sum by (queue) (increase(kibubu_queue_refusals_total{queue!~"pin|same_payment|pay_requests|reports"}[1m])) > 0
+        expr: sum by (queue) (increase(kibubu_queue_refusals_total{queue!~"pin|same_payment|pay_requests|validations|resends|reports"}[1m])) > 0
         for: 10s
         labels: {severity: critical}
         annotations:
@@ -344,3 +344,35 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Many requests show a wrong credential: somebody guesses, or a business has missed a new secret"
+  - name: kibubu-callbacks
+    interval: 1m
+    rules:
+      - alert: KibubuCallbacksWithoutEdge
+        expr: sum(kibubu_callbacks_pending) > 0 and sum(increase(kibubu_callback_claims_total[2m])) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Callbacks wait and no API edge asks for them: businesses do not hear of their payments"
+      - alert: KibubuValidationsWithoutEdge
+        expr: sum(increase(kibubu_validations_total{outcome="no_edge"}[5m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Payments were decided by their payee's default, because no API edge carried the question"
+      - alert: KibubuCallbacksReachNobody
+        expr: |
+          sum by (instance) (increase(kibubu_api_callbacks_total{outcome="no_answer"}[10m])) > 100
+            unless sum by (instance) (increase(kibubu_api_callbacks_total{outcome=~"delivered|refused"}[10m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No receiver answers this API edge: look at its name server, its firewall and callbacks.only_hosts"
+      - alert: KibubuCallbacksNotRendered
+        expr: sum by (dialect) (increase(kibubu_api_callbacks_total{outcome="not_rendered"}[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "An API edge cannot make a dialect's callbacks: look at its log and its release"
+      - alert: KibubuCallbacksGivenUp
+        expr: sum(increase(kibubu_callbacks_ended_total{state="failed"}[1h])) > 100
+        labels: {severity: warning}
+        annotations:
+          summary: "Many callbacks were given up after three days; they can still be sent again"

@@ -20,6 +20,7 @@ GROUPS = {
     "alerts": ("kibubu-rates", "kibubu-alerts", "kibubu-settings-and-rates"),
     "api": ("kibubu-api",),
     "felt": ("kibubu-felt",),
+    "callbacks": ("kibubu-callbacks",),
     "days": ("kibubu-days",),
 }
 """The file of tests of each group of rules: at the finest steps, all would take promtool a minute."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator
+from contextlib import aclosing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -12,15 +14,18 @@ import pytest
 from kibubu.business.v1.callbacks_pb2 import Event, Parcel, Registration, Report, Verdict
 from kibubu.business.v1.common_pb2 import REASON_REFUSED, Party
 from kibubu.business.v1.operations_pb2 import Order, Pay, Submission
+from prometheus_client import CollectorRegistry
 from standardwebhooks import Webhook, WebhookVerificationError
 
 from api_edge import wiring
+from api_edge.callbacks.attempts import Attempts
 from api_edge.callbacks.courier import Courier
 from api_edge.callbacks.seam import Rendered
+from api_edge.callbacks.sender import Sender
 from api_edge.seam import Dialect, Response, json_bytes
 from kibubu_client import InvalidRequestError
 from tests.api_edge.callbacks.receiver import Receiver, receiving
-from tests.api_edge.running import Api, running_api
+from tests.api_edge.running import SETTINGS, Api, running_api
 
 REFERENCE = "an invoice number longer than a record's"
 
@@ -153,3 +158,12 @@ async def test_an_edge_keeps_half_its_room_from_slow_receivers_and_reports_befor
     with pytest.raises(asyncio.CancelledError):
         await Courier(leader, lambda parcel: asyncio.sleep(0, Report()), in_flight_max=4).run()
     assert (rooms, reported) == ([(4, 2), (3, 1), (2, 0), (1, 0), (0, 0)], [4])
+
+
+async def test_an_authorisation_code_is_sent_but_not_reported() -> None:
+    dialect = replace(PLAIN, render_callback=lambda event: Rendered(event.operation.consent.code.encode()))
+    async with receiving() as receiver, aclosing(Sender(SETTINGS.callbacks)) as sender:
+        parcel = Parcel(event=Event(dialect="plain", url=receiver.url), timeout_ms=60_000)
+        parcel.event.operation.consent.code, receiver.answer = "48151623", b"got 48151623"
+        kept = (await Attempts([dialect], CollectorRegistry()).make(sender, parcel)).attempt
+        assert ((await receiver.next()).body, kept.body, kept.answer) == (b"48151623", b"********", b"got ********")

@@ -1,0 +1,154 @@
+"""`kibubu api callback`: a business's deliveries and signing secrets, for whoever helps it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import click
+from kibubu.business.v1 import callbacks_pb2 as pb
+from kibubu.business.v1.callbacks_pb2_grpc import CallbacksServiceStub
+
+from cluster.calls import CallError
+from cluster.commands.days import moment_of
+from cluster.commands.person import AS, IN_CURRENCY, caller_as
+from cluster.operations.api_keys import all_keys
+from kibubu_client.callbacks import STATE_NAMES, STATES
+from kibubu_process.country_clock import clock_of
+
+_BUSINESS = click.argument("business")
+_NUMBER = click.IntRange(1, 2**63)
+_SINCE = click.option("--since", metavar="MOMENT", help="As '2027-01-31 09:30', by the clock of --currency.")
+_STATE = click.option("--state", type=click.Choice(list(STATES)), help="Only those.")
+_Call = Callable[..., Any]
+
+
+@click.group()
+def callback() -> None:
+    """What a business was sent and has answered, and the secret that signs it."""
+
+
+@callback.command("list")
+@_BUSINESS
+@_SINCE
+@_STATE
+@IN_CURRENCY
+@AS
+def list_deliveries(business: str, since: str | None, state: str | None, currency: str, person: str) -> None:
+    """The deliveries of BUSINESS, oldest first."""
+    count = 0
+    with _calls(person, business) as call:
+        for page in _pages(call, pb.ListDeliveriesRequest(**_selection(since, state, currency))):
+            count += len(page.deliveries)
+            for delivery in page.deliveries:
+                click.echo(_line(delivery, currency))
+    if not count:
+        click.echo("no deliveries")
+
+
+@callback.command()
+@_BUSINESS
+@click.argument("number", type=_NUMBER)
+@IN_CURRENCY
+@AS
+def show(business: str, number: int, currency: str, person: str) -> None:
+    """One delivery with its attempts, newest first."""
+    with _calls(person, business) as call:
+        found = call(pb.GetDeliveryRequest(number=number))
+    click.echo(_line(found.delivery, currency))
+    if found.delivery.due_time_ns:
+        click.echo(f"next attempt at {_time(found.delivery.due_time_ns, currency)}")
+    for attempt in found.attempts:
+        answer = f"{attempt.status} {attempt.answer.decode(errors='replace')}" if attempt.status else attempt.error
+        click.echo(_printable(f"{_time(attempt.send_time_ns, currency)}  {attempt.method} {attempt.url}"))
+        click.echo(_printable(f"  sent: {attempt.body.decode(errors='replace')}"))
+        click.echo(_printable(f"  after {attempt.duration_ms} ms: {answer}"))
+
+
+@callback.command()
+@_BUSINESS
+@click.argument("number", type=_NUMBER, required=False)
+@_SINCE
+@_STATE
+@IN_CURRENCY
+@AS
+def resend(business: str, number: int | None, since: str | None, state: str | None, currency: str, person: str) -> None:
+    """Send one delivery again, or all --since a moment."""
+    if bool(number) == bool(since) or (number and state):
+        raise click.ClickException("name either a delivery's number, or --since with or without --state")
+    with _calls(person, business) as call:
+        pages = _pages(call, pb.ResendDeliveriesRequest(number=number, **_selection(since, state, currency)))
+        click.echo(f"{sum(page.count for page in pages)} queued")
+
+
+@callback.command("switch-on")
+@_BUSINESS
+@click.argument("url")
+@AS
+def switch_on(business: str, url: str, person: str) -> None:
+    """Call an address again that has answered 410."""
+    with _calls(person, business) as call:
+        call(pb.SwitchAddressOnRequest(url=url))
+    click.echo("it is on; `resend --since MOMENT --state switched_off` sends what it has missed")
+
+
+@callback.command()
+@_BUSINESS
+@click.option("--rotate", is_flag=True, help="Make a new one.")
+@click.option("--overlap-hours", type=click.IntRange(0, 168), help="So long the old one signs too; 24 without it.")
+@IN_CURRENCY
+@AS
+def secret(business: str, overlap_hours: int | None, currency: str, person: str, *, rotate: bool) -> None:
+    """The secrets that sign the callbacks of BUSINESS, the current one first."""
+    if overlap_hours is not None and not rotate:
+        raise click.ClickException("--overlap-hours: only with --rotate")
+    change = pb.ChangeSigningSecretRequest(request_id=os.urandom(16), overlap_s=overlap_hours and overlap_hours * 3_600)
+    with _calls(person, business) as call:
+        for one in call(change if rotate else pb.GetSigningSecretsRequest()).secrets:
+            click.echo(one.secret + (f"  until {_time(one.expire_time_ns, currency)}" if one.expire_time_ns else ""))
+
+
+@contextmanager
+def _calls(person: str, business: str) -> Iterator[_Call]:
+    def call(request: Any) -> Any:
+        request.business, method = business, request.DESCRIPTOR.name.removesuffix("Request")
+        response: Any = caller.leader(lambda channel: getattr(CallbacksServiceStub(channel), method), request)
+        if response.HasField("refusal"):
+            raise CallError(f"{response.refusal.field}: {response.refusal.sentence}")
+        return response
+
+    with caller_as(person) as caller:
+        if not business or next(all_keys(caller, business), None) is None:
+            raise CallError(f"there is no business {business!r}; `kibubu api key list` shows them")
+        yield call
+
+
+def _pages(call: _Call, request: pb.ListDeliveriesRequest | pb.ResendDeliveriesRequest) -> Iterator[Any]:
+    while True:
+        page = call(request)
+        yield page
+        if not page.next_after_number:
+            return
+        request.after_number = page.next_after_number
+
+
+def _selection(since: str | None, state: str | None, currency: str) -> dict[str, Any]:
+    since_ns = clock_of(currency).timestamp_ns(moment_of("--since", since)) if since else 0
+    return {"since_time_ns": since_ns, "state": STATES[state] if state else None}
+
+
+def _line(delivery: pb.Delivery, currency: str) -> str:
+    state, last = STATE_NAMES.get(delivery.state, "unknown"), delivery.last_attempt
+    head = f"{delivery.number:>6}  {_time(delivery.queue_time_ns, currency)}  {state:<12}"
+    return _printable(f"{head}  {delivery.event.id}  {delivery.event.url}  {last.status or last.error}").rstrip()
+
+
+def _time(time_ns: int, currency: str) -> str:
+    return f"{clock_of(currency).local(time_ns):%Y-%m-%d %H:%M:%S}"
+
+
+def _printable(text: str) -> str:
+    """A receiver's answer must not steer the operator's terminal."""
+    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
