@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
-from ussd_edge.ledger import account, customers
+from ussd_edge.ledger import account, consents, customers
 from ussd_edge.ledger.holder import Holder
 from ussd_edge.ledger.payments import PaymentAnswers
 from ussd_edge.limits import HINT_DEADLINE_S
 from ussd_edge.menu.answers import NOT_APPLIED, UNKNOWN, Answer
 from ussd_edge.menu.asks import (
     Ask,
+    AskApproveConsent,
     AskBalance,
     AskForPayment,
     Asking,
     AskOfAccount,
+    AskOfConsent,
     AskOfCustomer,
     AskOfHint,
     AskOfList,
@@ -58,13 +60,15 @@ class LedgerAnswers:
         except (NotAppliedError, InvalidRequestError):
             return Answer(NOT_APPLIED)
 
-    async def _dispatch(self, ask: AskProfile | AskOfPayment | AskOfAccount | AskOfCustomer) -> Answer:
+    async def _dispatch(self, ask: AskProfile | AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent) -> Answer:
         if isinstance(ask, AskProfile):
             return Answer("ok", profile=await self._holder.profile())
         if isinstance(ask, AskOfPayment):
             return await PaymentAnswers(self._holder, self._ids, self._promises).answer(ask)
-        if isinstance(ask, AskBalance | AskForPayment | AskOfCustomer):
+        if isinstance(ask, AskBalance | AskForPayment | AskOfCustomer | AskApproveConsent):
             self._ids.is_number_reused = await self._promises.is_number_reused()
         if isinstance(ask, AskOfAccount):
             return await account.answer(self._holder, self._ids, ask)
+        if isinstance(ask, AskOfConsent):
+            return await consents.answer(self._holder, self._ids, ask)
         return await customers.answer(self._holder, self._ids, ask)

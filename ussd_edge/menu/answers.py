@@ -44,6 +44,28 @@ class Voucher:
 
 
 @dataclass(frozen=True, slots=True)
+class Consent:
+    """A mandate, link or code that waits for this phone or is in force. Zero or empty = no such bound."""
+
+    number: int
+    name: str
+    business_number: str
+    waits: bool
+    is_code: bool
+    may_pull: bool
+    may_push: bool
+    may_read: bool
+    amount_max_minor: int
+    is_amount_exact: bool
+    payments_max: int
+    every_days: int
+    every_months: int
+    start_date: str
+    end_date: str
+    lifetime_s: int
+
+
+@dataclass(frozen=True, slots=True)
 class Habit:
     """An earlier payment that may be made again."""
 
@@ -112,7 +134,7 @@ class Answer:
     receipt: str = ""
     recent: tuple[Recent, ...] = ()
     amount_minor: int = 0  # where the order names none: what a reversal is of
-    secret: str = ""  # of a voucher
+    secret: str = ""  # of a voucher, or an authorisation code
     waiting: tuple[Waiting, ...] = ()
     question: int = 0  # with CHALLENGED: what the payer must answer first, a number of kibubu.payments.v1.Question
     gets_minor: int = 0  # what the receiver abroad gets, in `currency`
@@ -130,6 +152,7 @@ class Answer:
     has_minor: int | None = None  # what there is, where it is too little
     commission_minor: int = 0
     vouchers: tuple[Voucher, ...] = ()
+    consents: tuple[Consent, ...] = ()
     payable_as: tuple[tuple[Kind, str], ...] = ()  # how a number's owner is paid, and under which number
     profile: Profile = Profile()
     habits: Habits = Habits()

@@ -215,6 +215,23 @@ class AskCancel:
 
 
 @dataclass(frozen=True, slots=True)
+class AskConsents:
+    """What businesses ask of this phone, and what it has allowed them."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskApproveConsent:
+    number: int
+    pin: str
+    step: int
+
+
+@dataclass(frozen=True, slots=True)
+class AskEndConsent:
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
 class AskOffer:
     """What a screen offered. With `keep`: that is its offer, unless it has one already."""
 
@@ -239,15 +256,16 @@ class AskDigest:
     pin: str
 
 
-AskOfList = AskWaiting | AskReturnable | AskStoppable
+AskOfList = AskWaiting | AskReturnable | AskStoppable | AskConsents
 AskOfHint = AskProfile | AskHabits | AskIdentity  # the menu does without these where the ledger is slow
 AskOfStop = AskMade | AskLeft | AskStop | AskStoppable | AskStopNumbered
 AskOfPayment = AskQuote | AskFirstQuote | AskPay | AskAnswer | AskOfStop
 AskOfRequest = AskWaiting | AskRefuse | AskForPayment
 AskOfAccount = AskBalance | AskReturnable | AskDispute | AskHabits | AskIdentity | AskForgetBiller | AskOfRequest
 AskOfCustomer = AskChangePin | AskBlock | AskCheckPin | AskCheckId | AskSetPin | AskRegister | AskCancel
+AskOfConsent = AskConsents | AskApproveConsent | AskEndConsent
 AskOfMemory = AskOffer | AskTurn | AskDigest  # the edge answers these itself
-Ask = AskOfPayment | AskOfAccount | AskOfCustomer | AskProfile | AskOfMemory
+Ask = AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent | AskProfile | AskOfMemory
 
 Result = TypeVar("Result")
 Asking = Generator[Ask, Answer, Result]

@@ -76,6 +76,7 @@ RETURN = Field(
     RECEIPT.prompt, _matches("[1-9][0-9]{2}|[0-9A-Za-z]{10}"), N_("That is neither its number nor a receipt.")
 )
 STOP = Field(N_("Enter its number"), _matches("[1-9][0-9]{2}"), N_("That is not its number."))
+CONSENT = replace(STOP, accepts=_matches("[1-9][0-9]{2,7}"))
 
 PIN = Field(texts.PIN, _matches("[0-9]{4}"), texts.NOT_A_PIN, is_secret=True)
 LOST_PIN = replace(PIN, prompt=N_("Enter the PIN of {number}"))

@@ -114,6 +114,8 @@ STOP_A_PAYMENT = Journey(N_("Stop a payment"), last=fields.STOP)
 PIN_FORGOTTEN = Journey(N_("PIN forgotten"), last=fields.OWN_ID_NUMBER)
 VOUCHER_SECRET = Journey(N_("Voucher secret"))
 FORGET_BILLER = Journey(N_("Remove a saved bill"), (fields.SAVED_BILLER,), last=fields.YES)
+ALLOW_A_BUSINESS = Journey(N_("Allow a business"), (fields.CONSENT,))
+END_A_CONSENT = Journey(N_("See or cancel"), (fields.CONSENT,), last=fields.YES)
 
 DEPOSIT = Journey(N_("Deposit cash"), (NUMBER, AMOUNT), _payee_and_amount(Kind.CASH_IN))
 SEND_FLOAT = Journey(N_("Float to agent"), (fields.AGENT, AMOUNT), _payee_and_amount(Kind.AGENT_FLOAT))
@@ -125,9 +127,10 @@ REFUND = Journey(N_("Refund a payment"), (fields.RECEIPT, AMOUNT), _refund)
 ASK_FOR_PAYMENT = Journey(N_("Ask for payment"), (NUMBER, AMOUNT))
 
 AIRTIME = Menu(N_("Buy airtime"), N_("Airtime for"), (Journey(N_("My number"), (AMOUNT,), _own_airtime), OTHER_AIRTIME))
+CONSENTS = Menu(N_("Permissions"), N_("Permissions"), (ALLOW_A_BUSINESS, END_A_CONSENT))
 ACCOUNT = Menu(N_("My account"), N_("My account"), (
     STATEMENT, RETURN_A_PAYMENT, PAY_A_REQUEST, REFUSE_A_REQUEST, CHANGE_PIN, LOCK, STOP_A_PAYMENT, PIN_FORGOTTEN,
-    VOUCHER_SECRET, FORGET_BILLER,
+    VOUCHER_SECRET, FORGET_BILLER, CONSENTS,
 ))  # fmt: skip
 AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER))
 BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from kibubu_client.amounts import typed_minor
-from ussd_edge.menu import account_texts, listings, paying, pins, registering
+from ussd_edge.menu import account_texts, consents, listings, paying, pins, registering
 from ussd_edge.menu import journeys as j
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.asks import (
@@ -123,6 +123,8 @@ _SERVICES: Mapping[j.Journey | j.Menu, Service] = {
     j.ASK_FOR_PAYMENT: _ask_for_payment,
     j.STOP_A_PAYMENT: _stop,
     j.FORGET_BILLER: _forget_biller,
+    j.ALLOW_A_BUSINESS: consents.approve,
+    j.END_A_CONSENT: consents.end,
     j.LOCK: _lock,
     j.CHANGE_PIN: pins.change,
     j.PIN_FORGOTTEN: pins.by_id,

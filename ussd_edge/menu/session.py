@@ -16,6 +16,7 @@ from dataclasses import replace
 from kibubu_client.currencies import Currency
 from ussd_edge.limits import INPUT_CHARACTERS_MAX, INPUTS_MAX
 from ussd_edge.menu import (
+    consents,
     fields,
     journeys,
     listings,
@@ -212,6 +213,8 @@ def _view(at: Walk) -> Asking[View]:
         return (yield from menus.view(at, place.node))
     if (order := at.order()) is not None:
         return (yield from _payment_view(at, order))
+    if place.node in consents.JOURNEYS:
+        return (yield from consents.view(at))
     if place.field in listings.LISTED:
         return (yield from listings.view(at))
     barred = yield from menus.barred(at)

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from kibubu.consents.v1 import consents_pb2
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 
-from ussd_edge.menu.journeys import PAY_A_REQUEST, PIN_FORGOTTEN, path_to
+from ussd_edge.menu.journeys import ALLOW_A_BUSINESS, END_A_CONSENT, PAY_A_REQUEST, PIN_FORGOTTEN, path_to
 from ussd_edge.menu.texts import N_
 from ussd_edge.sms.writing import Writer, joined, readable
 
 _ASKS = N_("{name} asks you to pay {amount}. Pay only what you have ordered.")
+_ASKS_WITHDRAWAL = N_("{name} asks you to withdraw {amount}. Agree only at the agent's counter.")
+_ASKS_CONSENT = N_("{name} asks to use your account. Allow only what you have ordered.")
+_ALLOWED = N_("You allowed {name} to use your account (permission {number}).")
 _TO_PAY, _TO_CANCEL = N_("To pay, dial {code}."), N_("To cancel, dial {code}.")
 _CHANGES = {
     feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED: N_("Your {brand} PIN was changed on {date} at {time}. Not you? {help}"),
@@ -39,10 +43,23 @@ _CHANGES = {
 def requested(request: payments_pb2.PayRequest, writer: Writer) -> str:
     """To a customer whom a business asks to pay."""
     name = readable(request.merchant_name) or request.merchant
+    asks = _ASKS_WITHDRAWAL if request.kind == payments_pb2.PAYMENT_KIND_CASH_OUT else _ASKS
     return joined(
-        writer.say(_ASKS, name=name, amount=writer.money(request.amount_minor)),
+        writer.say(asks, name=name, amount=writer.money(request.amount_minor)),
         writer.dial(_TO_PAY, (*path_to(PAY_A_REQUEST), str(request.number))),
     )
+
+
+def of_consent(consent: consents_pb2.PhoneConsent, writer: Writer) -> str:
+    """The terms would not fit into one SMS, so it leads to the screen that has them."""
+    name, number = readable(consent.business_name) or consent.business_number, str(consent.number)
+    if consent.state == consents_pb2.CONSENT_STATE_WAITING:
+        to_read = writer.dial(N_("To read it, dial {code}."), (*path_to(ALLOW_A_BUSINESS), number))
+        return joined(writer.say(_ASKS_CONSENT, name=name), to_read)
+    if consent.state == consents_pb2.CONSENT_STATE_CANCELLED:
+        return writer.say(N_("Permission {number} for {name} is cancelled."), name=name, number=number)
+    to_cancel = writer.dial(_TO_CANCEL, (*path_to(END_A_CONSENT), number))
+    return joined(writer.say(_ALLOWED, name=name, number=number), to_cancel)
 
 
 def changed(account: feed_pb2.AccountEvent, timestamp_ns: int, writer: Writer) -> str:

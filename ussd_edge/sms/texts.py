@@ -49,6 +49,9 @@ def _addressed(
         request = event.pay_request.request
         writer = Writer(words_of, style, event.pay_request.payer_language, request.currency)
         yield "payer", request.payer_msisdn, notices.requested(request, writer)
+    elif what == "consent":
+        writer = Writer(words_of, style, event.consent.language, event.consent.consent.currency)
+        yield "owner", event.consent.msisdn, notices.of_consent(event.consent.consent, writer)
     elif what in ("account", "customer"):
         account = event.account if what == "account" else event.customer
         writer = Writer(words_of, style, account.language, account.currency)

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import grpc
+from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2 as c
 from kibubu.payments.v1 import payments_pb2 as p
 
@@ -172,6 +173,8 @@ _PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
     c.RegisterRequest: _msisdn,
     c.CheckIdNumberRequest: _msisdn,
     c.CancelRequest: _msisdn,
+    consents_pb2.ListPhoneConsentsRequest: _msisdn,
+    consents_pb2.EndConsentRequest: _msisdn,
     p.QuotePaymentRequest: lambda request: _of_payment(request.payment),
     p.QuotePaymentsRequest: _of_payments,
     p.ListReturnableRequest: _msisdn,
@@ -229,6 +232,7 @@ _TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
     p.CheckBalanceRequest: _own,
     p.ChangePinRequest: _own,
     c.CheckPinRequest: _own,
+    consents_pb2.ApproveConsentRequest: _own,
     c.RegisterRequest: _of_agent,
     c.CheckIdNumberRequest: _of_id_number,
     p.BlockAccountRequest: _own,
