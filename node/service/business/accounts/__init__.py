@@ -1,0 +1,1 @@
+"""Accounts as a business sees them, and what an agent may change of them."""

@@ -1,0 +1,1 @@
+"""Batches of pay-outs that a business submits with its key."""

@@ -1,0 +1,1 @@
+"""Bills that a paybill presents to its customers, and their payments."""
