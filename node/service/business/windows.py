@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import TypeVar
 
 from kibubu.business.v1.accounts_pb2 import Window
@@ -20,7 +20,7 @@ T = TypeVar("T")
 STEP_ITEMS = 16
 
 
-async def cut(items: Iterable[T | None], window: Window) -> tuple[list[T], int]:
+async def cut(items: Iterable[T | None], window: Window, counted_max: int = WINDOW_COUNTED_MAX) -> tuple[list[T], int]:
     """Those in the window, and how many there are. None stands for an item that was looked at and does not match."""
     if window.limit > WINDOW_MAX:
         raise RefusedError(REASON_INVALID, "limit", f"must be at most {WINDOW_MAX}")
@@ -29,7 +29,7 @@ async def cut(items: Iterable[T | None], window: Window) -> tuple[list[T], int]:
     for walked, item in enumerate(items):
         if walked == WINDOW_WALK_MAX and available < end:
             raise RefusedError(REASON_INVALID, "offset", f"lies beyond {WINDOW_WALK_MAX} records: name a shorter time")
-        if walked == WINDOW_WALK_MAX or available == end + WINDOW_COUNTED_MAX:
+        if walked == WINDOW_WALK_MAX or available == end + counted_max:
             break
         if item is not None:
             if window.offset <= available < end:
@@ -38,6 +38,13 @@ async def cut(items: Iterable[T | None], window: Window) -> tuple[list[T], int]:
         if not walked % STEP_ITEMS:
             await asyncio.sleep(0)
     return inside, available
+
+
+async def paced(items: Iterable[T]) -> AsyncIterator[T]:
+    for number, item in enumerate(items, 1):
+        yield item
+        if not number % STEP_ITEMS:
+            await asyncio.sleep(0)
 
 
 def is_within(window: Window, time_ns: int) -> bool:

@@ -94,6 +94,13 @@ class Tally(Record, frozen=True):
     count: int
 
 
+class Suspension(Record, frozen=True):
+    """By account number: the business that froze it, and so may thaw it. Empty = only the operator may."""
+
+    KIND = "account_suspension"
+    business: str = ""
+
+
 class Notice(Struct, frozen=True):
     """What the feed tells a phone."""
 

@@ -27,11 +27,12 @@ _LANGUAGE = re.compile(r"(?:[a-z]{2,3})?")
 class Application:
     """One request, on the state of the ledger now: it is made anew after any waiting."""
 
-    def __init__(self, standings: Standings, request: customers_pb2.RegisterRequest) -> None:
+    def __init__(self, standings: Standings, request: customers_pb2.RegisterRequest, agent: int = 0) -> None:
+        """`agent`: the account of one who has shown a key instead of a phone and its PIN."""
         self._standings, self._request = standings, request
         self._settings = standings.settings(request.currency)
         self._phone = standings.phone(request.currency, request.msisdn)
-        self._agent = standings.phone(request.currency, request.agent_msisdn).account
+        self._agent = agent or standings.phone(request.currency, request.agent_msisdn).account
         self._id_kind = request.identity.id_kind or self._settings.usual_id_kind
 
     def validated(self) -> Answer:
@@ -53,7 +54,7 @@ class Application:
         return Decision(self._accepted(waiting), [*counted, (self._phone.key, waiting)])
 
     def _of_registrar(self) -> int:
-        by_agent = bool(self._request.agent_msisdn)
+        by_agent = bool(self._agent or self._request.agent_msisdn)
         if not self._settings.offers_registration(by_agent=by_agent):
             return CustomerStatus.REGISTRATION_NOT_OFFERED
         if by_agent and self._standings.column(self._agent, Column.KIND) != AccountKind.AGENT:

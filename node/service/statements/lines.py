@@ -52,12 +52,13 @@ class Lines:
         self._store, self._past, self._names = store, PaymentPast(store), names
         self._account, self._to_ns = account, to_ns
 
-    def of(self, moves: Sequence[Move]) -> StatementLine | None:
+    def of(self, moves: Sequence[Move], *, is_posted: bool = False) -> StatementLine | None:
         """`moves`: newest first. None = money that has not arrived: its payee must neither count on it, nor learn
-        that the fraud check holds it."""
+        that the fraud check holds it. `is_posted`: they are a reservation that has since been paid."""
         first = moves[-1]
         pays = first.debits(self._account)
-        if first.flags & _NOT_MOVED and not pays:
+        is_unmoved = first.flags & _NOT_MOVED and not is_posted
+        if is_unmoved and not pays:
             return None
         line = StatementLine(
             timestamp_ns=first.transfer.timestamp_ns,
@@ -65,7 +66,7 @@ class Lines:
             reservation=first.first_leg if first.flags else 0,
             state=LINE_STATE_PAID,
         )
-        if first.flags & _NOT_MOVED:
+        if is_unmoved:
             is_free = first.flags & TransferFlag.VOID or self._has_run_out(first)
             line.state = LINE_STATE_CANCELLED if is_free else LINE_STATE_RESERVED
             line.reserved_minor = sum(int(one.leg.record["amount_minor"]) for one in moves if one.debits(self._account))

@@ -30,6 +30,7 @@ from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.calls.reports import IsOver, ReportThreads
 from node.service.customers.blocks import marks_for
+from node.service.customers.suspensions import takeovers
 from node.service.documents.proposals import Proposals
 from node.service.documents.two_persons import TwoPersonRules
 from node.service.limits import (
@@ -166,7 +167,8 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 if self._two_persons.of_update(update) and self._store.remembered(update.request_id) is None:
                     maker = person_of(context.auth_context())
                     proposals[i], commands[i] = self._proposals.proposing(maker, commands[i : i + 1])
-            applied = await self._admission.submit(commands=[*commands, *marks_for(self._store, commands)])
+            beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
+            applied = await self._admission.submit(commands=[*commands, *beside])
             results = _command_results(applied)[: len(commands)]
             for i, proposal_id in proposals.items():
                 results[i].account_number = request.updates[i].account_number

@@ -124,6 +124,13 @@ class ConsentBook:
         consent.state, consent.expire_time_ns = self.state(stored), expire_time_ns(stored)
         return consent
 
+    def reveal(self, stored: StoredConsent, consent: Consent) -> Consent:
+        """Adds what only its business gets, and nothing stores with it."""
+        consent.code = self.code_of(stored)
+        if (asking := self.draft.operation(records.id_in(consent.consent_id))) is not None:
+            consent.dialect, consent.context = asking.dialect, asking.context
+        return consent
+
     def for_phone(self, stored: StoredConsent, *, is_request: bool = False) -> pb.PhoneConsent:
         consent = stored.consent
         return pb.PhoneConsent(
@@ -168,6 +175,21 @@ class ConsentBook:
             stored.request.number = _NUMBER_BEFORE_FIRST + listed.requests
             self.draft.put(_BY_NUMBER, f"{account}/{stored.request.number}", consent_id.encode())
         records.write(self.draft, str(account), listed)
+
+    def approve(self, stored: StoredConsent) -> None:
+        request = stored.request
+        stored.consent.terms.CopyFrom(request.terms)
+        stored.consent.state, stored.approve_time_ns = pb.CONSENT_STATE_ACTIVE, self.draft.now_ns
+        stored.number, stored.approved_operation_id = request.number, request.operation_id
+        stored.ClearField("request")
+        self.save(stored, self.for_phone(stored))
+
+    def drop_request(self, stored: StoredConsent, state: pb.ConsentState.ValueType) -> None:
+        """`state`: of a consent that was never approved."""
+        if stored.consent.state == pb.CONSENT_STATE_WAITING:
+            stored.consent.state = state
+        stored.ClearField("request")
+        self.save(stored)
 
     def cancel(self, stored: StoredConsent) -> None:
         stored.consent.state = pb.CONSENT_STATE_CANCELLED

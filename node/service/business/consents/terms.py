@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import calendar
+from collections.abc import Collection
 from datetime import date, timedelta
 
 from kibubu.business.v1.common_pb2 import REASON_INVALID
@@ -31,6 +32,8 @@ def completed(kind: int, given: Terms, today: date) -> Terms:
     """With what the kind implies. Raises RefusedError."""
     terms = Terms()
     terms.CopyFrom(given)
+    if not terms.frequency.ByteSize():
+        terms.ClearField("frequency")  # so that equal terms compare equal
     terms.start_date = read_day(terms.start_date, "start_date") or today.isoformat()
     terms.end_date = read_day(terms.end_date, "end_date")
     if kind != pb.CONSENT_KIND_LINK:
@@ -39,6 +42,13 @@ def completed(kind: int, given: Terms, today: date) -> Terms:
         terms.payments_max, terms.lifetime_s = 1, terms.lifetime_s or CODE_LIFETIME_S_DEFAULT
     _check(terms, today)
     return terms
+
+
+def changed(old: Terms, new: Terms, names: Collection[str]) -> Terms:
+    fields = Terms.DESCRIPTOR.fields_by_name
+    if not all(name in fields for name in names):
+        raise RefusedError(REASON_INVALID, "changed_terms", f"must be of {', '.join(fields)}")
+    return Terms(**{name: getattr(new if name in names else old, name) for name in fields})
 
 
 def _check(terms: Terms, today: date) -> None:

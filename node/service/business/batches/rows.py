@@ -1,0 +1,82 @@
+"""The rows of a batch: which are accepted, and how they are cut into documents. A row that breaks a rule is rejected
+alone, and the others go on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatchPart
+from kibubu.business.v1.keys_pb2 import Key
+from kibubu.business.v1.operations_pb2 import Operation, Transaction
+
+from node.ledger.documents import BODY_BYTES_MAX
+from node.ledger.statuses import PaymentStatus
+from node.service.bulk.batches import TERMS
+from node.service.business import parties, records
+from node.service.business.accounts import finding
+from node.service.business.draft import Draft
+from node.service.business.orders.checks import check_possible
+from node.service.business.refusals import RefusedError, refused_by
+from node.service.limits import BULK_REFERENCE_CHARACTERS_MAX
+from node.service.payments.view import LedgerView
+
+PART_ROWS_MAX = 100
+_OUTCOME_BYTES = 500  # that a row gains at most: the parties' names, and a receipt or a refusal
+
+
+def part_key(operation: Operation, number: int) -> str:
+    """Parts are written before their operation, so the content is in their key: another may come with the same id."""
+    return f"{operation.operation_id.hex()}/{operation.content_hash[:12].hex()}/{number}"
+
+
+def read_part(draft: Draft, operation: Operation, number: int) -> StoredBatchPart | None:
+    return records.read(draft, StoredBatchPart, part_key(operation, number))
+
+
+def in_parts(rows: Iterable[BatchRow]) -> Iterator[list[BatchRow]]:
+    """By the rows as they were submitted, so that a repeat is cut alike."""
+    part, size_bytes = list[BatchRow](), 0
+    for row in rows:
+        row_bytes = row.ByteSize() + _OUTCOME_BYTES
+        if len(part) == PART_ROWS_MAX or size_bytes + row_bytes > BODY_BYTES_MAX:
+            yield part
+            part, size_bytes = [], 0
+        part.append(row)
+        size_bytes += row_bytes
+    yield part
+
+
+def judged(view: LedgerView, key: Key, rows: Iterable[BatchRow], payer: int) -> StoredBatchPart:
+    """`payer`: that of the rows accepted so far, 0 = there are none."""
+    part = StoredBatchPart(rows=rows)
+    for row in part.rows:
+        if not row.HasField("refusal"):
+            try:
+                payer = _accept(view, key, row, payer)
+            except RefusedError as error:
+                row.refusal.CopyFrom(error.refusal)
+        row.receipt, row.end_time_ns = "", view.time_ns() if row.HasField("refusal") else 0
+    return part
+
+
+def _accept(view: LedgerView, key: Key, row: BatchRow, payer: int) -> int:
+    if not view.tariffs.ledger_of(row.currency):
+        raise refused_by(PaymentStatus.CURRENCY_DIFFERS)
+    if row.amount_minor <= 0:
+        raise refused_by(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
+    if len(row.reference) > BULK_REFERENCE_CHARACTERS_MAX or not row.reference.isprintable():
+        raise refused_by(PaymentStatus.REFERENCE_MALFORMED)
+    row.payer.CopyFrom(finding.own(view, key, row.payer, row.currency, "payer"))
+    if payer not in (0, row.payer.account_number):
+        raise RefusedError(common.REASON_NOT_ALLOWED, "payer", "all rows of a batch have the same")
+    row.payee.CopyFrom(parties.find(view, key, row.payee, row.currency))
+    if not row.payee.account_number:
+        raise refused_by(PaymentStatus.PAYEE_NOT_FOUND)
+    if row.payee.kind not in ("msisdn", "walletid"):
+        raise refused_by(PaymentStatus.PAYEE_IS_NO_CUSTOMER)
+    transaction = Transaction(
+        kind=TERMS.kind, payer=row.payer, payee=row.payee, amount_minor=row.amount_minor, currency=row.currency
+    )
+    check_possible(view, transaction, view.time_ns())
+    return row.payer.account_number

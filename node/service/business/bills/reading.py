@@ -1,0 +1,118 @@
+"""Billers, bills and their payments. A bill is read by its biller, and by whoever may read its customer's account."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterable, Iterator
+
+import numpy as np
+from kibubu.business.v1 import accounts_pb2 as pb
+from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND, Party
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ, Key
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_BILL
+
+from node.ledger.columns import AccountKind, Column
+from node.service.business import parties, records, windows
+from node.service.business.accounts import finding
+from node.service.business.accounts.entries import Statement, list_entries, moves_of
+from node.service.business.bills.keys import BILL, BILLERS, BILLS, PAYMENTS, bill_key, business_key
+from node.service.business.refusals import RefusedError
+from node.service.customers.standing import SHUT
+from node.service.payments.past import id_of
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import StoredPayment
+
+_EVER = pb.Window()
+_ACCOUNTS_AT_ONCE = 4_096
+
+
+class Bills:
+    def __init__(self, view: LedgerView) -> None:
+        self._view, self._store = view, view.store
+        self._paybills: set[int] = set()  # an account's kind never changes, so each is looked at once
+        self._accounts_seen = 0
+
+    async def list_billers(self, key: Key, request: pb.ListBillersRequest) -> pb.ListBillersResponse:
+        accounts: Iterable[int]
+        if request.paybill:
+            named = Party(kind="paybill", number=request.paybill)
+            accounts = [finding.needed(self._view, key, named, field="paybill").account_number]
+        elif request.HasField("account"):
+            accounts = self._billers_of(key, finding.needed(self._view, key, request.account).account_number)
+        else:
+            accounts = await self._all_paybills()
+        currencies = {own.currency for own in key.accounts}
+        billers, available = await windows.cut((self._biller(one, currencies) for one in accounts), request.window)
+        return pb.ListBillersResponse(billers=billers, available=available)
+
+    async def _all_paybills(self) -> list[int]:
+        end = self._store.accounts_total + 1
+        async for first in windows.paced(range(self._accounts_seen, end, _ACCOUNTS_AT_ONCE)):
+            kinds = self._store.columns[first : min(first + _ACCOUNTS_AT_ONCE, end), Column.KIND]
+            self._paybills.update((np.flatnonzero(kinds == AccountKind.PAYBILL) + first).tolist())
+        self._accounts_seen = end
+        return sorted(self._paybills)
+
+    def _billers_of(self, key: Key, customer: int) -> Iterator[int]:
+        parties.require(key, RIGHT_READ)
+        sees_all = finding.may_read(self._view, key, customer)
+        billers = (int(one.body) for one in windows.appended(self._store, BILLERS, str(customer), _EVER))
+        return (one for one in billers if sees_all or parties.own_account(key, one))
+
+    def _biller(self, account: int, currencies: set[str]) -> pb.Account | None:
+        """None = the key's customers cannot pay it."""
+        view, number = self._view, self._view.parties.handle_of(account, "paybill")
+        currency = view.tariffs.currency_of(int(self._store.columns[account, Column.LEDGER]))
+        if not number or currency not in currencies or self._store.columns[account, Column.FLAGS] & SHUT:
+            return None
+        party = Party(kind="paybill", number=number, name=view.parties.name_of(account), account_number=account)
+        return pb.Account(party=party, name=party.name, currency=currency, status=pb.ACCOUNT_STATUS_OPEN)
+
+    async def list_bills(self, key: Key, request: pb.ListBillsRequest) -> pb.ListBillsResponse:
+        if RIGHT_COLLECT not in key.rights:
+            parties.require(key, RIGHT_READ)
+        bills, available = await windows.cut(self._bills(key, request, request.window), request.window)
+        async for bill in windows.paced(bills):
+            async for payment in windows.paced(self._payments(bill, _EVER)):
+                if self._view.past.moved(payment):
+                    returned_minor = self._view.past.returned_minor(id_of(payment))
+                    bill.paid_minor += int(payment.record["amount_minor"]) - returned_minor
+        return pb.ListBillsResponse(bills=bills, available=available)
+
+    def _bills(self, key: Key, request: pb.ListBillsRequest, window: pb.Window) -> Iterator[pb.Bill | None]:
+        accounts = [own.account_number for own in key.accounts if own.kind == "paybill"]
+        if request.account.number:
+            accounts = [finding.needed(self._view, key, request.account).account_number]
+        readable = {one for one in accounts if parties.own_account(key, one) or finding.may_read(self._view, key, one)}
+        if request.reference:
+            names = [bill_key(one, request.reference.encode()) for one in accounts]
+        else:
+            names = [str(one) if one in readable else business_key(one, key.business) for one in accounts]
+        lists = (windows.appended(self._store, BILLS, name, window) for name in names)
+        seen = set[bytes]()  # one of the key's paybills may be the customer of another
+        for listed in heapq.merge(*lists, key=lambda one: -one.position):
+            (document,) = self._store.document_versions(BILL, listed.body.decode(), 0, 1)
+            bill = records.decoded(pb.StoredBill, document.body).bill
+            is_shown = readable or any(parties.own_account(key, one.account_number) for one in (bill.biller, bill.customer))
+            yield bill if is_shown and listed.body not in seen else None
+            seen.add(listed.body)
+
+    def _payments(self, bill: pb.Bill, window: pb.Window) -> Iterator[StoredPayment]:
+        key = bill_key(bill.biller.account_number, bill.reference.encode())
+        return filter(None, (self._view.past.named(one.body) for one in windows.appended(self._store, PAYMENTS, key, window)))
+
+    async def list_payments(self, key: Key, request: pb.ListBillsRequest) -> pb.ListEntriesResponse:
+        """The biller sees all of them; who reads the customer's account sees the customer's."""
+        view, window = self._view, request.window
+        parties.require(key, RIGHT_READ)
+        if not request.reference:
+            named = request.account if request.account.number else Party(kind="paybill")
+            return await list_entries(view, key, pb.ListEntriesRequest(account=named, window=window, kinds=[PAYMENT_KIND_PAY_BILL]))
+        bill = next(filter(None, self._bills(key, request, _EVER)), None)
+        if bill is None:
+            raise RefusedError(REASON_NOT_FOUND, "reference", "this key sees no such bill")
+        reader = bill.biller if finding.may_read(view, key, bill.biller.account_number) else bill.customer
+        statement = Statement(view, key, reader.account_number)
+        found = (statement.of_moves(moves_of(view, payment)) for payment in self._payments(bill, window))
+        lines, available = await windows.cut(found, window)
+        return pb.ListEntriesResponse(entries=[statement.entry(one) async for one in windows.paced(lines)], available=available)

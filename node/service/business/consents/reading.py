@@ -1,0 +1,39 @@
+"""What a business reads of its own consents."""
+
+from __future__ import annotations
+
+from kibubu.business.v1 import accounts_pb2 as pb
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ, Key
+
+from node.ledger.history import Document
+from node.service.business import parties, windows
+from node.service.business.accounts import finding
+from node.service.business.consents.book import OF_BUSINESS, ConsentBook, business_key, is_held_by
+from node.service.payments.view import LedgerView
+
+
+async def get_consent(view: LedgerView, key: Key, request: pb.GetConsentRequest) -> pb.GetConsentResponse:
+    _require_right(key)
+    book = ConsentBook(view)
+    stored = finding.consent(view, book, key, request.account, request.consent_id, request.code)
+    return pb.GetConsentResponse(consent=book.reveal(stored, book.described(stored)))
+
+
+async def list_consents(view: LedgerView, key: Key, request: pb.ListConsentsRequest) -> pb.ListConsentsResponse:
+    _require_right(key)
+    book, account = ConsentBook(view), finding.needed(view, key, request.account).account_number
+
+    def matching(listed: Document) -> pb.StoredConsent | None:
+        stored = book.find(listed.body.decode())
+        if stored is None or (request.states and book.state(stored) not in request.states):
+            return None
+        return stored if is_held_by(key, stored) else None
+
+    listed = windows.appended(view.store, OF_BUSINESS, business_key(key.business, account, request.kind), request.window)
+    found, available = await windows.cut(map(matching, listed), request.window)
+    return pb.ListConsentsResponse(consents=[book.reveal(one, book.described(one)) for one in found], available=available)
+
+
+def _require_right(key: Key) -> None:
+    if RIGHT_COLLECT not in key.rights:
+        parties.require(key, RIGHT_READ)
