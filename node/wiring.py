@@ -16,8 +16,9 @@ from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
-from kibubu.business.v1 import callbacks_pb2, keys_pb2, operations_pb2
+from kibubu.business.v1 import accounts_pb2, callbacks_pb2, keys_pb2, operations_pb2
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
@@ -351,7 +352,7 @@ class Node:
 
 def _service_names() -> tuple[str, ...]:
     files = [ledger_pb2, payments_pb2, customers_pb2, review_pb2, config_pb2, feed_pb2, bulk_pb2, admin_pb2]
-    files += [callbacks_pb2, keys_pb2, operations_pb2]
+    files += [accounts_pb2, callbacks_pb2, consents_pb2, keys_pb2, operations_pb2]
     names = (service.full_name for file in files for service in file.DESCRIPTOR.services_by_name.values())
     return (*names, health.SERVICE_NAME, reflection.SERVICE_NAME)
 

@@ -33,6 +33,7 @@ SERVICES = {
         for name in ("Ledger", "Payments", "Admin", "Review", "Config", "Feed", "Bulk", "Customers")
     }
     | {f"kibubu.business.v1.{name}Service" for name in ("Operations", "Credentials", "Keys", "Callbacks", "Courier")}
+    | {"kibubu.business.v1.AccountsService", "kibubu.consents.v1.ConsentsService"}
     | {"kibubu.payments.v1.PayRequestsService"},
     "fraud": {"kibubu.fraud.v1.FraudService"},
 }

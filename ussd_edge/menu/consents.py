@@ -61,4 +61,6 @@ def approve(at: Walk, pin: str) -> Asking[Mark]:
 
 def end(at: Walk, _: str) -> Asking[Mark]:
     answer = yield AskEndConsent(int(at.place.given[0]))
-    return at.end(N_("Done. The business does not have this permission.")) if answer.status == "ok" else at.failed(answer)
+    return (
+        at.end(N_("Done. The business does not have this permission.")) if answer.status == "ok" else at.failed(answer)
+    )

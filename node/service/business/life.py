@@ -51,6 +51,7 @@ class Life:
             if is_of_key or reason in _PASSING or (reason in _MALFORMED and not keeps_refusals):
                 raise
             draft.undo(mark)
+            error.record(draft)
             _fail(operation, error)
         operation_id, is_final = operation.operation_id, stored.is_final(operation)
         if is_final:

@@ -130,23 +130,28 @@ class Operations:
 
     def _decide(self, request: DecideOperationRequest, operator: str, draft: Round) -> tuple[Key | None, Answer]:
         key = None if operator else parties.key_of(self._keys, request.credential)
-        person, decision = operator if key is None else key.holder, request.decision
+        person = operator if key is None else key.holder
+        return key, self.decide_in(draft, request.operation_id, request.decision, person, key)
+
+    def decide_in(
+        self, draft: Round, operation_id: bytes, decision: Decision.ValueType, person: str, key: Key | None
+    ) -> Answer:
         if not decision or decision not in Decision.values():
             raise RefusedError(common.REASON_INVALID, "decision", "it must be approve, reject or cancel")
-        operation = draft.operation(request.operation_id)
+        operation = draft.operation(operation_id)
         if operation is None or (key is not None and not parties.concerns(key, operation)):
             raise RefusedError(common.REASON_NOT_FOUND, "operation_id", "there is no such operation")
         approvals.check_person(operation, decision, person, key)
         if operation.decision == decision:
-            return key, Answer(operation=operation, duplicate=True)
+            return Answer(operation=operation, duplicate=True)
         if not stored.is_final(operation) and not self.rounds.is_busy(draft, operation.operation_id):
             self._life.advance(draft, operation)  # it may have been paid, or have expired, a moment ago
             if not stored.is_final(operation):
                 self._life.decide(draft, operation, decision, person)
         if operation.decision == decision:
-            return key, Answer(operation=operation)
+            return Answer(operation=operation)
         error = RefusedError(common.REASON_WRONG_STATE, "operation_id", "it does not wait for such a decision")
-        return key, Answer(refusal=error.refusal)  # raising it would undo the advance
+        return Answer(refusal=error.refusal)  # raising it would undo the advance
 
     def _answer(self, result: tuple[Key | None, Answer] | Exception) -> Answer:
         if isinstance(result, Exception):

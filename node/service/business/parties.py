@@ -67,10 +67,15 @@ def find(view: LedgerView, key: Key, party: Party, currency: str) -> Party:
             if account := view.parties.account(CURRENCIES[currency].number, handle, number):
                 kind = handle
                 break
-    if any(find(view, key, other, currency).account_number != account for other in party.also):
+    if party.also and not agree(view, key, party, currency, account):
         account = 0
     most = NUMBER_CHARACTERS_MAX
     return Party(kind=kind[:most], number=number[:most], name=view.parties.name_of(account), account_number=account)
+
+
+def agree(view: LedgerView, key: Key, party: Party, currency: str, account: int) -> bool:
+    """Whether all further names of a party are this account's."""
+    return all(find(view, key, other, currency).account_number == account for other in party.also)
 
 
 def party_of(view: LedgerView, account: int) -> Party:

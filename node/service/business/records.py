@@ -10,7 +10,7 @@ from node.service.business.draft import Draft
 
 FORMAT = 1
 Record = StoredConsent | StoredPhoneConsents | StoredBill | StoredBatch | StoredBatchPart
-KINDS: dict[type[Record], str] = {
+KINDS: dict[type, str] = {
     StoredConsent: "consent",
     StoredPhoneConsents: "consents-of-phone",
     StoredBill: "bill",

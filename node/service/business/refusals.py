@@ -7,12 +7,16 @@ from kibubu.business.v1.common_pb2 import Reason, Refusal
 
 from node.ledger.statuses import PaymentStatus as P
 from node.payments.gsma import gsma_error
+from node.service.business.draft import Draft
 
 
 class RefusedError(Exception):
     def __init__(self, reason: Reason.ValueType, field: str, sentence: str, *, retry_after_s: int = 0) -> None:
         super().__init__(sentence)
         self.refusal = Refusal(reason=reason, field=field, sentence=sentence, retry_after_s=retry_after_s)
+
+    def record(self, draft: Draft) -> None:
+        """Writes what must stay beside an operation that fails at once, such as the count of wrong guesses."""
 
 
 _STATUSES: dict[tuple[Reason.ValueType, str], tuple[P, ...]] = {

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Protocol
 
 from kibubu.business.v1.keys_pb2 import Key
-from kibubu.business.v1.operations_pb2 import Operation
+from kibubu.business.v1.operations_pb2 import Operation, Pay
 
 from node.ledger.statuses import PaymentStatus
 from node.service.business.draft import Draft
@@ -52,6 +52,9 @@ class OrderKind(ABC):
 
 class Consents(Protocol):
     """Mandates, links and codes: what a customer has approved with the PIN beforehand."""
+
+    def with_parties(self, draft: Draft, key: Key, pay: Pay) -> Pay:
+        """The order with the parties that its mandate or link stands for. Raises RefusedError."""
 
     def take(self, draft: Draft, key: Key, operation: Operation) -> int:
         """Counts `order.pay` against its consent, leaves the consent's id there, and returns the payer's account. The

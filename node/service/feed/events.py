@@ -148,6 +148,10 @@ class FeedReader:
                 yield event
             elif isinstance(notice, feed_pb2.AccountEvent):
                 yield _event(opened.batch, offset, account=notice)
+            elif isinstance(notice, feed_pb2.ConsentEvent):
+                event = _event(opened.batch, offset)
+                event.consent.CopyFrom(notice)
+                yield event
             elif isinstance(notice, StoredPayment):
                 event = _event(opened.batch, offset)
                 event.dispute.CopyFrom(self._payment(notice))

@@ -13,6 +13,7 @@ from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import CommandStatus
 from node.service.business import stored
+from node.service.business.consents.notices import CONSENT, consent_notice
 from node.service.customers.notices import customer_notice
 from node.service.customers.records import Answer
 from node.service.payments import disputes
@@ -21,8 +22,8 @@ from node.service.payments.view import LedgerView
 from node.storage.books.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-Notice = StoredPayment | feed_pb2.PayRequestEvent | feed_pb2.AccountEvent
-_LATER = {Answer.KIND: 1, disputes.KIND: 1, stored.KIND: 2}
+Notice = StoredPayment | feed_pb2.PayRequestEvent | feed_pb2.AccountEvent | feed_pb2.ConsentEvent
+_LATER = {Answer.KIND: 1, disputes.KIND: 1, stored.KIND: 2, CONSENT: 2}
 
 
 def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Iterator[Notice]:
@@ -51,6 +52,8 @@ def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> N
         return feed_pb2.PayRequestEvent(request=request, payer_language=language)
     if command.put_document.kind == Answer.KIND:
         return customer_notice(command.put_document, view)
+    if command.put_document.kind == CONSENT:
+        return consent_notice(command.put_document.body, view)
     is_temporary = command.set_pin_verifier.temporary
     if command.HasField("set_pin_verifier") and (by_owner or is_temporary):
         change = feed_pb2.ACCOUNT_CHANGE_PIN_RESET if is_temporary else feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED

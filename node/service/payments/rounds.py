@@ -12,6 +12,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.records import TRANSFER
 from node.ledger.statuses import PaymentStatus, PinVerdict
+from node.service.business.bills import keys as bills
 from node.service.calls.admission import Admission
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
@@ -106,6 +107,8 @@ class Rounds:
                 commands += filter(None, [noting(chain.status)])
             if clearance.order.posting.command is not None and chain.transfers:
                 commands.append(clearance.order.posting.command)
+            if clearance.order.terms.payee_key == "paybill" and chain.transfers:
+                commands += bills.notes_of(self._view.store, clearance.order)
             logged.append((clearance, risk, chain, part))
         if not logged:
             return {}

@@ -38,7 +38,9 @@ class Change:
         if tier and subject.account:
             moved = Command(set_tier=SetTier(account_number=subject.account, tier=tier))
             decision = replace(decision, commands=[*decision.commands, moved])
-        return replace(decision, records=[*decision.records, (subject.notes_key, replace(notes, tier=tier or notes.tier))])
+        return replace(
+            decision, records=[*decision.records, (subject.notes_key, replace(notes, tier=tier or notes.tier))]
+        )
 
     def _check(self) -> None:
         order, customer = self._order, self._subject.customer
@@ -85,7 +87,9 @@ class Change:
         elif order.status:
             raise RefusedError(REASON_WRONG_STATE, "status", "it opens when its phone has chosen a PIN")
         phone = self._standings.phone(self._subject.currency, customer.msisdn)
-        return Decision(Answer(OK), [(phone.key, replace(waiting, customer=replace(customer, tier=tier or customer.tier)))])
+        return Decision(
+            Answer(OK), [(phone.key, replace(waiting, customer=replace(customer, tier=tier or customer.tier)))]
+        )
 
     def _of_account(self, notes: Notes) -> Decision:
         order, is_frozen = self._order, self._flags & AccountFlag.FROZEN

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND, Party
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
-from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_PAID, LINE_STATE_RESERVED, StatementLine
+from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_RESERVED, StatementLine
 from kibubu.payments.v1.payments_pb2 import PaymentKind
 
 from kibubu_client.phones import normalised
@@ -135,7 +135,9 @@ async def list_entries(view: LedgerView, key: Key, request: pb.ListEntriesReques
         return found if not request.kinds or statement.kind_of(found) in request.kinds else None
 
     lines, available = await windows.cut(map(matching, statement.walk(request.window)), request.window)
-    return pb.ListEntriesResponse(entries=[statement.entry(one) async for one in windows.paced(lines)], available=available)
+    return pb.ListEntriesResponse(
+        entries=[statement.entry(one) async for one in windows.paced(lines)], available=available
+    )
 
 
 async def get_entry(view: LedgerView, key: Key, request: pb.GetEntryRequest) -> pb.GetEntryResponse:

@@ -9,7 +9,6 @@ from msgspec import Struct
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.usage import TIER_MASK
-from node.service.business import parties
 from node.service.business.accounts import finding
 from node.service.business.refusals import RefusedError
 from node.service.customers.records import Customer, Record, Registration, read
@@ -104,5 +103,10 @@ class Holders:
 
     def _balance(self, account: int) -> pb.Balance:
         row = self._view.store.columns[account].tolist()
-        current_minor, reserved_minor = row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED], row[Column.DEBITS_PENDING]
-        return pb.Balance(current_minor=current_minor, reserved_minor=reserved_minor, available_minor=current_minor - reserved_minor)
+        current_minor, reserved_minor = (
+            row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED],
+            row[Column.DEBITS_PENDING],
+        )
+        return pb.Balance(
+            current_minor=current_minor, reserved_minor=reserved_minor, available_minor=current_minor - reserved_minor
+        )

@@ -42,7 +42,11 @@ class SubmitBatchKind(OrderKind):
                     operation.account_number, batch.currency = row.payer.account_number, row.currency
                     batch.accepted_rows += 1
                     batch.total_minor += row.amount_minor
-        batch.batch_id, batch.rows, batch.start_time_ns = operation.operation_id.hex(), len(order.rows), order.start_time_ns
+        batch.batch_id, batch.rows, batch.start_time_ns = (
+            operation.operation_id.hex(),
+            len(order.rows),
+            order.start_time_ns,
+        )
         order.ClearField("rows")
 
     def _store_part(

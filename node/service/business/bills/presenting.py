@@ -66,12 +66,20 @@ def _check(order: PresentBill) -> None:
     if not 0 <= order.minimum_minor <= order.amount_minor:
         raise RefusedError(REASON_INVALID, "minimum_minor", "it must be from 0 to the amount")
     if len(order.description) > BILL_DESCRIPTION_CHARACTERS_MAX:
-        raise RefusedError(REASON_INVALID, "description", f"it has at most {BILL_DESCRIPTION_CHARACTERS_MAX} characters")
+        raise RefusedError(
+            REASON_INVALID, "description", f"it has at most {BILL_DESCRIPTION_CHARACTERS_MAX} characters"
+        )
 
 
 def _index(draft: Draft, bill: Bill, name: str, business: str) -> None:
     biller, customer = bill.biller.account_number, bill.customer.account_number
-    lists = (str(biller), name, str(customer), bill_key(customer, bill.reference.encode()), business_key(customer, business))
+    lists = (
+        str(biller),
+        name,
+        str(customer),
+        bill_key(customer, bill.reference.encode()),
+        business_key(customer, business),
+    )
     for key in dict.fromkeys(lists):
         draft.append(BILLS, key, name.encode())
     if draft.read(BILLERS, f"{customer}/{biller}") is None:

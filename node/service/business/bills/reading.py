@@ -93,13 +93,17 @@ class Bills:
         for listed in heapq.merge(*lists, key=lambda one: -one.position):
             (document,) = self._store.document_versions(BILL, listed.body.decode(), 0, 1)
             bill = records.decoded(pb.StoredBill, document.body).bill
-            is_shown = readable or any(parties.own_account(key, one.account_number) for one in (bill.biller, bill.customer))
+            is_shown = readable or any(
+                parties.own_account(key, one.account_number) for one in (bill.biller, bill.customer)
+            )
             yield bill if is_shown and listed.body not in seen else None
             seen.add(listed.body)
 
     def _payments(self, bill: pb.Bill, window: pb.Window) -> Iterator[StoredPayment]:
         key = bill_key(bill.biller.account_number, bill.reference.encode())
-        return filter(None, (self._view.past.named(one.body) for one in windows.appended(self._store, PAYMENTS, key, window)))
+        return filter(
+            None, (self._view.past.named(one.body) for one in windows.appended(self._store, PAYMENTS, key, window))
+        )
 
     async def list_payments(self, key: Key, request: pb.ListBillsRequest) -> pb.ListEntriesResponse:
         """The biller sees all of them; who reads the customer's account sees the customer's."""
@@ -107,7 +111,9 @@ class Bills:
         parties.require(key, RIGHT_READ)
         if not request.reference:
             named = request.account if request.account.number else Party(kind="paybill")
-            return await list_entries(view, key, pb.ListEntriesRequest(account=named, window=window, kinds=[PAYMENT_KIND_PAY_BILL]))
+            return await list_entries(
+                view, key, pb.ListEntriesRequest(account=named, window=window, kinds=[PAYMENT_KIND_PAY_BILL])
+            )
         bill = next(filter(None, self._bills(key, request, _EVER)), None)
         if bill is None:
             raise RefusedError(REASON_NOT_FOUND, "reference", "this key sees no such bill")
@@ -115,4 +121,6 @@ class Bills:
         statement = Statement(view, key, reader.account_number)
         found = (statement.of_moves(moves_of(view, payment)) for payment in self._payments(bill, window))
         lines, available = await windows.cut(found, window)
-        return pb.ListEntriesResponse(entries=[statement.entry(one) async for one in windows.paced(lines)], available=available)
+        return pb.ListEntriesResponse(
+            entries=[statement.entry(one) async for one in windows.paced(lines)], available=available
+        )

@@ -45,7 +45,9 @@ class _ConsentKind(OrderKind):
 
     def _check_phone(self, book: ConsentBook, stored: StoredConsent) -> None:
         account = stored.consent.account.account_number
-        if self._view.store.columns[account, Column.FLAGS] & SHUT or not self._view.parties.handle_of(account, "msisdn"):
+        if self._view.store.columns[account, Column.FLAGS] & SHUT or not self._view.parties.handle_of(
+            account, "msisdn"
+        ):
             raise RefusedError(common.REASON_PAYER_NOT_ACTIVE, "account", "it is frozen or closed, or has no phone")
         if self._view.store.columns[stored.consent.payee.account_number, Column.FLAGS] & SHUT:
             raise RefusedError(common.REASON_PAYEE_NOT_ACTIVE, "payee", "it is frozen or closed")

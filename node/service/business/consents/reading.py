@@ -29,9 +29,13 @@ async def list_consents(view: LedgerView, key: Key, request: pb.ListConsentsRequ
             return None
         return stored if is_held_by(key, stored) else None
 
-    listed = windows.appended(view.store, OF_BUSINESS, business_key(key.business, account, request.kind), request.window)
+    listed = windows.appended(
+        view.store, OF_BUSINESS, business_key(key.business, account, request.kind), request.window
+    )
     found, available = await windows.cut(map(matching, listed), request.window)
-    return pb.ListConsentsResponse(consents=[book.reveal(one, book.described(one)) for one in found], available=available)
+    return pb.ListConsentsResponse(
+        consents=[book.reveal(one, book.described(one)) for one in found], available=available
+    )
 
 
 def _require_right(key: Key) -> None:

@@ -33,6 +33,8 @@ class PayKind(OrderKind):
     def _begin(self, draft: Draft, key: Key, operation: pb.Operation) -> Next | None:
         view, pay, transaction = self._view, operation.order.pay, operation.transaction
         is_abroad, has_consent = pay.purpose == pb.PURPOSE_INTERNATIONAL, bool(pay.consent_id or pay.code)
+        if self.consents is not None:
+            pay = self.consents.with_parties(draft, key, pay)
         if is_abroad:
             quotations.take_terms(draft, key, pay, transaction)
         is_own = checks.find_parties(view, key, pay, operation, has_consent=has_consent)

@@ -208,7 +208,7 @@ class Account(_message.Message):
 
     @_builtins.property
     def holder(self) -> Global___Holder:
-        """this and the rest: also for the agent who registered it"""
+        """this and the rest: of the key's own, and of those that its agent registered"""
 
     def __init__(
         self,
@@ -591,7 +591,7 @@ class AskConsent(_message.Message):
     def terms(self) -> _consents_pb2.Terms: ...
     @_builtins.property
     def redeemers(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.Party]:
-        """of a code: who may be paid with it; none = any business that is shown it"""
+        """Of a code: who may be paid with it; a kind without a number = any of that kind; none = any business."""
 
     def __init__(
         self,
@@ -1242,10 +1242,12 @@ class GetPayoutBatchRequest(_message.Message):
     BATCH_ID_FIELD_NUMBER: _builtins.int
     WITH_PAID_FIELD_NUMBER: _builtins.int
     WITH_REJECTED_FIELD_NUMBER: _builtins.int
+    WITH_WAITING_FIELD_NUMBER: _builtins.int
     WINDOW_FIELD_NUMBER: _builtins.int
     batch_id: _builtins.str
     with_paid: _builtins.bool
     with_rejected: _builtins.bool
+    with_waiting: _builtins.bool
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
@@ -1257,11 +1259,12 @@ class GetPayoutBatchRequest(_message.Message):
         batch_id: _builtins.str = ...,
         with_paid: _builtins.bool = ...,
         with_rejected: _builtins.bool = ...,
+        with_waiting: _builtins.bool = ...,
         window: Global___Window | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential", "window", b"window"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_id", b"batch_id", "credential", b"credential", "window", b"window", "with_paid", b"with_paid", "with_rejected", b"with_rejected"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_id", b"batch_id", "credential", b"credential", "window", b"window", "with_paid", b"with_paid", "with_rejected", b"with_rejected", "with_waiting", b"with_waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1297,3 +1300,212 @@ class GetPayoutBatchResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetPayoutBatchResponse: _TypeAlias = GetPayoutBatchResponse  # noqa: Y015
+
+@_typing.final
+class StoredConsent(_message.Message):
+    """--- how the node keeps them ---"""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class Request(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        NUMBER_FIELD_NUMBER: _builtins.int
+        TERMS_FIELD_NUMBER: _builtins.int
+        OPERATION_ID_FIELD_NUMBER: _builtins.int
+        EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
+        number: _builtins.int
+        operation_id: _builtins.bytes
+        expire_time_ns: _builtins.int
+        @_builtins.property
+        def terms(self) -> _consents_pb2.Terms: ...
+        def __init__(
+            self,
+            *,
+            number: _builtins.int = ...,
+            terms: _consents_pb2.Terms | None = ...,
+            operation_id: _builtins.bytes = ...,
+            expire_time_ns: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["terms", b"terms"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["expire_time_ns", b"expire_time_ns", "number", b"number", "operation_id", b"operation_id", "terms", b"terms"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    FORMAT_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
+    BUSINESS_FIELD_NUMBER: _builtins.int
+    IS_OWN_FIELD_NUMBER: _builtins.int
+    IS_PAUSED_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    APPROVE_TIME_NS_FIELD_NUMBER: _builtins.int
+    REQUEST_FIELD_NUMBER: _builtins.int
+    APPROVED_OPERATION_ID_FIELD_NUMBER: _builtins.int
+    DECLINED_OPERATION_ID_FIELD_NUMBER: _builtins.int
+    LAST_DRAW_TIME_NS_FIELD_NUMBER: _builtins.int
+    LAST_DRAW_OPERATION_ID_FIELD_NUMBER: _builtins.int
+    CODE_SALT_FIELD_NUMBER: _builtins.int
+    NOTICE_FIELD_NUMBER: _builtins.int
+    format: _builtins.int
+    business: _builtins.str
+    is_own: _builtins.bool
+    """the account is the business's, so no phone was asked"""
+    is_paused: _builtins.bool
+    number: _builtins.int
+    """under which the phone approved the terms in force"""
+    approve_time_ns: _builtins.int
+    approved_operation_id: _builtins.bytes
+    """the last ones that the phone decided"""
+    declined_operation_id: _builtins.bytes
+    last_draw_time_ns: _builtins.int
+    last_draw_operation_id: _builtins.bytes
+    code_salt: _builtins.int
+    @_builtins.property
+    def consent(self) -> Global___Consent:
+        """EXPIRED and USED_UP follow from the rest, and PAUSED from is_paused"""
+
+    @_builtins.property
+    def request(self) -> Global___StoredConsent.Request:
+        """what waits for the PIN"""
+
+    @_builtins.property
+    def notice(self) -> _consents_pb2.PhoneConsent:
+        """what the phone is told of this version"""
+
+    def __init__(
+        self,
+        *,
+        format: _builtins.int = ...,
+        consent: Global___Consent | None = ...,
+        business: _builtins.str = ...,
+        is_own: _builtins.bool = ...,
+        is_paused: _builtins.bool = ...,
+        number: _builtins.int = ...,
+        approve_time_ns: _builtins.int = ...,
+        request: Global___StoredConsent.Request | None = ...,
+        approved_operation_id: _builtins.bytes = ...,
+        declined_operation_id: _builtins.bytes = ...,
+        last_draw_time_ns: _builtins.int = ...,
+        last_draw_operation_id: _builtins.bytes = ...,
+        code_salt: _builtins.int = ...,
+        notice: _consents_pb2.PhoneConsent | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent", "notice", b"notice", "request", b"request"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["approve_time_ns", b"approve_time_ns", "approved_operation_id", b"approved_operation_id", "business", b"business", "code_salt", b"code_salt", "consent", b"consent", "declined_operation_id", b"declined_operation_id", "format", b"format", "is_own", b"is_own", "is_paused", b"is_paused", "last_draw_operation_id", b"last_draw_operation_id", "last_draw_time_ns", b"last_draw_time_ns", "notice", b"notice", "number", b"number", "request", b"request"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StoredConsent: _TypeAlias = StoredConsent  # noqa: Y015
+
+@_typing.final
+class StoredPhoneConsents(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FORMAT_FIELD_NUMBER: _builtins.int
+    CONSENT_IDS_FIELD_NUMBER: _builtins.int
+    REQUESTS_FIELD_NUMBER: _builtins.int
+    format: _builtins.int
+    requests: _builtins.int
+    """ever"""
+    @_builtins.property
+    def consent_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """all that wait or are in force are among them"""
+
+    def __init__(
+        self,
+        *,
+        format: _builtins.int = ...,
+        consent_ids: _abc.Iterable[_builtins.str] | None = ...,
+        requests: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consent_ids", b"consent_ids", "format", b"format", "requests", b"requests"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StoredPhoneConsents: _TypeAlias = StoredPhoneConsents  # noqa: Y015
+
+@_typing.final
+class StoredBill(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FORMAT_FIELD_NUMBER: _builtins.int
+    BILL_FIELD_NUMBER: _builtins.int
+    format: _builtins.int
+    @_builtins.property
+    def bill(self) -> Global___Bill: ...
+    def __init__(
+        self,
+        *,
+        format: _builtins.int = ...,
+        bill: Global___Bill | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["bill", b"bill"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bill", b"bill", "format", b"format"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StoredBill: _TypeAlias = StoredBill  # noqa: Y015
+
+@_typing.final
+class StoredBatch(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FORMAT_FIELD_NUMBER: _builtins.int
+    PARTS_DONE_FIELD_NUMBER: _builtins.int
+    HAS_BEGUN_FIELD_NUMBER: _builtins.int
+    PAID_ROWS_FIELD_NUMBER: _builtins.int
+    REJECTED_ROWS_FIELD_NUMBER: _builtins.int
+    PAID_MINOR_FIELD_NUMBER: _builtins.int
+    format: _builtins.int
+    parts_done: _builtins.int
+    has_begun: _builtins.bool
+    paid_rows: _builtins.int
+    rejected_rows: _builtins.int
+    """of those that were accepted"""
+    paid_minor: _builtins.int
+    def __init__(
+        self,
+        *,
+        format: _builtins.int = ...,
+        parts_done: _builtins.int = ...,
+        has_begun: _builtins.bool = ...,
+        paid_rows: _builtins.int = ...,
+        rejected_rows: _builtins.int = ...,
+        paid_minor: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "has_begun", b"has_begun", "paid_minor", b"paid_minor", "paid_rows", b"paid_rows", "parts_done", b"parts_done", "rejected_rows", b"rejected_rows"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StoredBatch: _TypeAlias = StoredBatch  # noqa: Y015
+
+@_typing.final
+class StoredBatchPart(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FORMAT_FIELD_NUMBER: _builtins.int
+    ROWS_FIELD_NUMBER: _builtins.int
+    format: _builtins.int
+    @_builtins.property
+    def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___BatchRow]: ...
+    def __init__(
+        self,
+        *,
+        format: _builtins.int = ...,
+        rows: _abc.Iterable[Global___BatchRow] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["format", b"format", "rows", b"rows"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StoredBatchPart: _TypeAlias = StoredBatchPart  # noqa: Y015
