@@ -27,8 +27,10 @@ FRAUD = "fraud"
 EDGE = "edge"
 SMS = "sms"
 REVIEW = "review"
+API = "api"
 PROMETHEUS = "prometheus"
 LOOPBACK = "127.0.0.1"
+_MODULES = {FRAUD: "fraud.serve", EDGE: "ussd_edge", SMS: "ussd_edge.sms", REVIEW: "fraud.review_page", API: "api_edge"}
 # The free port search stays below the range that the kernel gives to outgoing connections.
 _FREE_PORT_LOW, _FREE_PORT_HIGH = 12_000, 30_000
 _FREE_PORT_TRIES_MAX = 200
@@ -62,7 +64,7 @@ class Layout:
     @property
     def services(self) -> tuple[str, ...]:
         """In the order in which they start; they stop in the opposite one."""
-        return (FRAUD, *NODE_IDS, EDGE, SMS, REVIEW, PROMETHEUS)
+        return (FRAUD, *NODE_IDS, EDGE, SMS, REVIEW, API, PROMETHEUS)
 
     def _node_port(self, node_id: str, offset: int) -> int:
         if node_id not in NODE_IDS:
@@ -87,6 +89,8 @@ class Layout:
             return self._address(name, self.port_base + 63)
         if name == REVIEW:
             return self._address(name, self.port_base + 73)
+        if name == API:
+            return self._address(name, self.port_base + 83)
         return self._address(name, self._node_port(name, 3))
 
     @property
@@ -107,6 +111,11 @@ class Layout:
         return f"{LOOPBACK}:{self.port_base + 71}"
 
     @property
+    def api_edge_address(self) -> str:
+        """Where businesses call; loopback always, since it speaks plain HTTP."""
+        return f"{LOOPBACK}:{self.port_base + 81}"
+
+    @property
     def prometheus_address(self) -> str:
         return f"{LOOPBACK}:{self.port_base + 90}"
 
@@ -115,10 +124,11 @@ class Layout:
         addresses = [
             *self.api_addresses,
             *(self.peer_address(node_id) for node_id in NODE_IDS),
-            *(self.metrics_address(name) for name in (*NODE_IDS, FRAUD, EDGE, SMS, REVIEW)),
+            *(self.metrics_address(name) for name in (*NODE_IDS, FRAUD, EDGE, SMS, REVIEW, API)),
             self.fraud_address,
             self.edge_address,
             self.review_address,
+            self.api_edge_address,
             self.prometheus_address,
         ]
         return tuple(host_and_port(address)[1] for address in addresses)
@@ -162,8 +172,7 @@ class Layout:
 
     def command(self, name: str) -> list[str]:
         """How `python -m ...` starts this process (Prometheus is a program of its own)."""
-        modules = {FRAUD: "fraud.serve", EDGE: "ussd_edge", SMS: "ussd_edge.sms", REVIEW: "fraud.review_page"}
-        module = modules.get(name, "node")
+        module = _MODULES.get(name, "node")
         return [*self.launch(name).prefix, self.python, "-m", module, "--config", str(self.config_file(name))]
 
 

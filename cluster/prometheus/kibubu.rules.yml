@@ -138,6 +138,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The analysts' page does not answer; `kibubu fraud queue` still works"
+      - alert: KibubuApiEdgeDown
+        expr: up{job="api_edge"} == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "An API edge does not answer: businesses cannot call it, and callbacks wait unless another one runs"
       - alert: KibubuEdgeDown
         expr: up{job="ussd_edge"} == 0
         for: 10s

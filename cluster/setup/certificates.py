@@ -24,7 +24,7 @@ from cluster.setup.authority import CertificateError as CertificateError
 from kibubu_client.channels import ANY_SERVER, FRAUD, NODE, name_of
 
 TRUST_DOMAIN = "kibubu"
-ROLES = ("edge", "operator", "auditor", "outbox", "review", "analyst", "node", "fraud", "prometheus")
+ROLES = ("edge", "operator", "auditor", "outbox", "review", "analyst", "node", "fraud", "prometheus", "api")
 SERVER_ROLES = (NODE, FRAUD)  # no other certificate can stand for a server
 PIN_KEY_BYTES = 32
 SESSION_KEY_BYTES = 32

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from cluster.layout import CLUSTER_ID, EDGE, FRAUD, LOOPBACK, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout
+from cluster.layout import API, CLUSTER_ID, EDGE, FRAUD, LOOPBACK, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout
 from cluster.setup.certificates import ensure_certificates, ensure_session_key, tls_paths
 from cluster.setup.pin_key import bring_pin_key
 from kibubu_process.settings import host_and_port
@@ -186,5 +186,6 @@ def prometheus_config(layout: Layout) -> str:
         .replace("@EDGE@", json.dumps(layout.metrics_address(EDGE)))
         .replace("@SMS@", json.dumps(layout.metrics_address(SMS)))
         .replace("@REVIEW@", json.dumps(layout.metrics_address(REVIEW)))
+        .replace("@API@", json.dumps(layout.metrics_address(API)))
         .replace("@PROMETHEUS@", json.dumps(layout.prometheus_address))
     )

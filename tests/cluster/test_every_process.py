@@ -18,7 +18,7 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
 from cluster.calls import Caller
 from cluster.ids import new_id
-from cluster.layout import EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout
+from cluster.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout
 from cluster.operations import lifecycle, processes
 from cluster.operations.health import find_leader
 from cluster.setup.certificates import tls_paths
@@ -132,6 +132,7 @@ def test_every_process_serves_its_metrics_with_units_in_the_names(
     leader = find_leader(operator, cluster)
     wanted = dict.fromkeys(NODE_IDS, OF_A_NODE) | {FRAUD: OF_THE_SIDECAR, EDGE: OF_THE_EDGE, SMS: OF_THE_OUTBOX}
     wanted[REVIEW] = OF_THE_REVIEW_PAGE
+    wanted[API] = ()
     wanted[leader] = OF_A_NODE + OF_A_LEADER
     for name, metrics in wanted.items():
         page = metrics_page(cluster, name)
@@ -144,7 +145,7 @@ def test_every_process_serves_its_metrics_with_units_in_the_names(
 
 
 def test_prometheus_scrapes_every_process_and_evaluates_every_rule(cluster: Layout, operator: Caller) -> None:
-    wait_for(lambda: promql(cluster, "count(up == 1)") == len(NODE_IDS) + 5)
+    wait_for(lambda: promql(cluster, "count(up == 1)") == len(NODE_IDS) + 6)
     answer = httpx.get(f"http://{cluster.prometheus_address}/api/v1/rules", timeout=10).json()
     rules = [rule for group in answer["data"]["groups"] for rule in group["rules"]]
     assert len(rules) > 15

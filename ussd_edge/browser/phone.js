@@ -9,6 +9,8 @@ const PEOPLE = [["Wanjiku", "254712000001"], ["Otieno", "254712000002"], ["An ag
 const TAP_MS = 900; // within it, the same key takes the next letter
 const ENTRY_MAX = 160;
 const PERIOD_S = 120, PERIOD_NGN = 6.98; // the Nigerian regulator's price for a period that has begun
+const PAY_A_REQUEST = "9*3"; // the keys of that place in the menu
+const PROMPT_MS = 60_000; // an older request stays among the texts
 const TWICE = new Set("^{}\\[~]|€"); // take two septets
 
 const $ = (id) => document.getElementById(id);
@@ -18,6 +20,7 @@ const code = settings.serviceCode.replace(/^\*|#$/g, "");
 let session = null; // {id, gateway, msisdn, code, tail, inputs, state, startedAt, screens, waiting, ended}
 let entry = "";
 let letters = false;
+const prompted = new Set(); // ids of texts
 let tapped = { key: "", at: 0, turn: 0 };
 
 for (const [digit, small] of KEYS) {
@@ -207,4 +210,15 @@ async function texts() {
     item.dataset.id = sms.id;
     return item;
   }));
+  prompt(found[0]);
+}
+
+// A request to pay opens by itself on a phone that is not in use: it dials the code that the newest text names.
+function prompt(sms) {
+  if (!sms || prompted.has(sms.id) || inSession() || entry || Date.now() - sms.made_ns / 1e6 > PROMPT_MS) return;
+  const dialled = sms.text.match(/\*[\d*]+#/g)?.at(-1);
+  if (!dialled?.startsWith(`*${code}*${PAY_A_REQUEST}*`)) return;
+  prompted.add(sms.id);
+  entry = dialled;
+  call();
 }

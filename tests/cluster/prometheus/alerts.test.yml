@@ -6,6 +6,7 @@ tests:
   - name: a healthy cluster is quiet, and its rates are those of its counters
     interval: 1s
     input_series:
+      - {series: 'up{job="api_edge"}', values: '1x400'}
       - {series: 'up{job="review"}', values: '1x400'}
       - {series: 'kibubu_fraud_matured_rows{job="review"}', values: '99x200 500x200'}
       - {series: 'kibubu_fraud_matured_score_share{job="review"}', values: '0.9x200 0.5x200'}
@@ -92,6 +93,7 @@ tests:
       - {eval_time: 6m, alertname: KibubuManyWrongPins}
       - {eval_time: 6m, alertname: KibubuOperatorLacksMoney}
       - {eval_time: 6m, alertname: KibubuEdgeRefused}
+      - {eval_time: 6m, alertname: KibubuApiEdgeDown}
       - {eval_time: 6m, alertname: KibubuSmsDown}
       - {eval_time: 6m, alertname: KibubuSmsWait}
       - {eval_time: 6m, alertname: KibubuSmsFails}
@@ -100,6 +102,7 @@ tests:
     interval: 1s
     input_series:
       - {series: 'up{job="node",node="n3"}', values: '1x10 0x400'}
+      - {series: 'up{job="api_edge"}', values: '0x400'}
       - {series: 'up{job="review"}', values: '0x400'}
       - {series: 'kibubu_ussd_pins_in_clear_info{job="ussd_edge"}', values: '1x400'}
       - {series: 'kibubu_fraud_matured_rows{job="review"}', values: '150x400'}
@@ -143,6 +146,12 @@ tests:
           - exp_labels: {severity: warning, job: node, node: n3}
             exp_annotations:
               summary: "Node n3 does not answer; the cluster goes on as long as a majority is up"
+      - eval_time: 1m
+        alertname: KibubuApiEdgeDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: api_edge}
+            exp_annotations:
+              summary: "An API edge does not answer: businesses cannot call it, and callbacks wait unless another one runs"
       - eval_time: 6s
         alertname: KibubuNoLeader
         exp_alerts:

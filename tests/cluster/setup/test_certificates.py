@@ -16,7 +16,7 @@ from node.service.calls.auth import role_of
 
 WANTED = [
     ("node", "n1"), ("edge", "edge"), ("operator", "anna"), ("fraud", "fraud"), ("prometheus", "prometheus"),
-    ("auditor", "auditor"), ("outbox", "sms"), ("review", "review"), ("analyst", "amina"),
+    ("auditor", "auditor"), ("outbox", "sms"), ("review", "review"), ("analyst", "amina"), ("api", "api"),
 ]  # fmt: skip
 
 
