@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.common_pb2 import Reason, Refusal
@@ -36,6 +37,12 @@ def status_of(refusal: Refusal) -> int:
 def reason_name(refusal: Refusal) -> str:
     """As `insufficient_funds`; `unspecified` for a reason of a newer release."""
     return _NAMES.get(refusal.reason, "unspecified")
+
+
+def renamed(refusal: Refusal, names: Mapping[str, str]) -> str:
+    """`field: rule`, with a dialect's name for a field of the nodes' messages."""
+    field = names.get(refusal.field, refusal.field)
+    return f"{field}: {refusal.sentence.removeprefix(f'{refusal.field}: ')}" if field else refusal.sentence
 
 
 def refused(reason: Reason.ValueType, field: str, rule: str) -> RefusedError:

@@ -11,6 +11,7 @@ from api_edge.seam import JSON, Route
 
 PREFIX = "/kibubu/v1"
 _ERROR = {"error": "invalid", "error_description": "limit: must be a whole number from 1 to 100", "field": "limit"}
+_ABOUT = "What a business needs beside its dialect. Payments are made in a dialect: choose one above."
 _TYPES = {str: "string", int: "integer", bool: "boolean"}
 _SECURITY = {
     "basic": {"type": "http", "scheme": "basic", "description": "The key's id and its secret."},
@@ -32,40 +33,46 @@ class Endpoint:
     headers: Mapping[str, str] = field(default_factory=dict)  # likewise
     status: int = 200
     body_type: str = JSON
+    required: Sequence[str] = ()  # members of the body, and parameters
 
 
-def document_of(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
+def document_of(
+    endpoints: Sequence[Endpoint], title: str = "Kibubu's own routes", about: str = _ABOUT, error: object = _ERROR
+) -> dict[str, Any]:
+    """A dialect without a published document gives its own title, and an example of its errors."""
     paths: dict[str, dict[str, Any]] = {}
     for endpoint in endpoints:
-        paths.setdefault(endpoint.route.path, {})[endpoint.route.method.lower()] = _operation(endpoint)
-    about = "What a business needs beside its dialect. Payments are made in a dialect: choose one above."
+        paths.setdefault(endpoint.route.path, {})[endpoint.route.method.lower()] = _operation(endpoint, error)
     return {
         "openapi": "3.0.3",
-        "info": {"title": "Kibubu's own routes", "version": "1", "description": about},
+        "info": {"title": title, "version": "1", "description": about},
         "security": [{name: []} for name in _SECURITY],
         "paths": paths,
         "components": {"securitySchemes": _SECURITY},
     }
 
 
-def _operation(endpoint: Endpoint) -> dict[str, Any]:
+def _operation(endpoint: Endpoint, error: object) -> dict[str, Any]:
     in_path = dict.fromkeys(re.findall(r"{(\w+)}", endpoint.route.path), "")
+    required = {*in_path, *endpoint.required}
     operation: dict[str, Any] = {
         "operationId": endpoint.route.operation,
         "tags": [endpoint.tag],
         "summary": endpoint.summary,
         "parameters": [
-            {"name": name, "in": place, "required": place == "path", "description": meaning, "schema": _schema("")}
+            {"name": name, "in": place, "required": name in required, "description": meaning, "schema": _schema("")}
             for place, meanings in (("path", in_path), ("query", endpoint.query), ("header", endpoint.headers))
             for name, meaning in meanings.items()
         ],
         "responses": {
             str(endpoint.status): {"description": "Done.", "content": _content(endpoint.answer)},
-            "default": {"description": "Refused.", "content": _content(_ERROR)},
+            "default": {"description": "Refused.", "content": _content(error)},
         },
     }
     if endpoint.body is not None:
         operation["requestBody"] = {"required": True, "content": _content(endpoint.body, endpoint.body_type)}
+    if isinstance(endpoint.body, dict) and (members := [name for name in endpoint.body if name in required]):
+        operation["requestBody"]["content"][endpoint.body_type]["schema"]["required"] = members
     return operation
 
 

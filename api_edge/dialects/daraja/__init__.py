@@ -1,0 +1,35 @@
+"""Daraja, the API of M-Pesa in Kenya. docs/api/daraja.md says where this one differs."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from kibubu.business.v1.callbacks_pb2 import Event
+
+from api_edge.callbacks.seam import Rendered
+from api_edge.dialects.daraja import c2b, results, stk
+from api_edge.dialects.daraja.codes import refuse
+from api_edge.dialects.daraja.context import context_of
+from api_edge.dialects.daraja.endpoints import ABOUT, ENDPOINTS, ERROR
+from api_edge.own.described import document_of
+from api_edge.seam import Dialect
+
+TITLE = "Daraja (M-Pesa)"
+
+
+def _callback(event: Event) -> Rendered:
+    if not event.HasField("operation"):
+        return c2b.callback(event)
+    is_push = context_of(event.operation).kind == "stk"
+    return stk.callback(event.operation) if is_push else results.callback(event.operation)
+
+
+DIALECT = Dialect(
+    name="daraja",
+    title=TITLE,
+    routes=[endpoint.route for endpoint in ENDPOINTS],
+    refuse=refuse,
+    openapi=partial(document_of, ENDPOINTS, TITLE, ABOUT, ERROR),
+    callback=_callback,
+    validation=c2b.read_validation,
+)

@@ -1,0 +1,97 @@
+"""C2B: a business validates what customers are about to pay it, and hears of what they have paid."""
+
+from __future__ import annotations
+
+import uuid
+
+from kibubu.business.v1.callbacks_pb2 import Event, Registration, Verdict
+from kibubu.payments.v1 import payments_pb2
+
+from api_edge.amounts import amount_text
+from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
+from api_edge.callbacks.seam import Rendered
+from api_edge.dialects.daraja.context import own_account, timestamp
+from api_edge.dialects.daraja.stk import ACCOUNT_KINDS
+from api_edge.fields import Fields
+from api_edge.json_body import read_json
+from api_edge.limits import JSON_VALUES_MAX
+from api_edge.refusals import RefusedError
+from api_edge.request import Request, raise_refusal
+from api_edge.seam import Response, json_bytes, json_response
+
+
+async def register(request: Request) -> Response:
+    fields = request.fields()
+    account = own_account(request, fields, "ShortCode")
+    confirmation_url = fields.text("ConfirmationURL", length_max=URL_CHARACTERS_MAX)
+    validation_url = fields.text("ValidationURL", "", length_max=URL_CHARACTERS_MAX)
+    registration = Registration(
+        dialect=request.dialect,
+        confirmation_url=request.checked_url(confirmation_url, "ConfirmationURL"),
+        validation_url=request.checked_url(validation_url, "ValidationURL"),
+        accepts_by_default=fields.choice("ResponseType", ("Completed", "Cancelled")) == "Completed",
+    )
+    raise_refusal(await request.client.register_addresses(request.credential, account.account_number, registration))
+    return _accepted("Success")
+
+
+async def simulate(request: Request) -> Response:
+    sandbox, fields = request.require_sandbox(), request.fields()
+    kind = ACCOUNT_KINDS[fields.choice("CommandID", ACCOUNT_KINDS, "CustomerPayBillOnline")]
+    account = own_account(request, fields, "ShortCode", kind)
+    if account.kind not in ACCOUNT_KINDS.values():
+        raise fields.invalid("ShortCode", "must be a till or a paybill")
+    is_bill = account.kind == "paybill"
+    payment = payments_pb2.Payment(
+        payment_id=uuid.uuid4().bytes,
+        kind=payments_pb2.PAYMENT_KIND_PAY_BILL if is_bill else payments_pb2.PAYMENT_KIND_PAY_TILL,
+        payer_msisdn=fields.phone("Msisdn", account.currency),
+        payee=account.number,
+        amount_minor=fields.amount_minor("Amount", account.currency),
+        currency=account.currency,
+        reference=fields.text("BillRefNumber", or_number=True) if is_bill else "",
+    )
+    await sandbox.simulate(payment, "Msisdn")
+    return _accepted("Accept the service request successfully.")
+
+
+def _accepted(description: str) -> Response:
+    """The missing letter is Daraja's."""
+    answer = {"OriginatorCoversationID": str(uuid.uuid4()), "ResponseCode": "0", "ResponseDescription": description}
+    return json_response(200, answer)
+
+
+def callback(event: Event) -> Rendered:
+    is_paid = event.HasField("confirmation")
+    payment = event.confirmation if is_paid else event.validation
+    first_name, *other_names = payment.payer_name.split() or [""]
+    body = {
+        "TransactionType": "Pay Bill" if payment.account_key == "paybill" else "Buy Goods",
+        "TransID": payment.receipt or payment.payment_id.hex(),
+        "TransTime": str(timestamp(payment.time_ns, payment.currency)),
+        "TransAmount": amount_text(payment.amount_minor, payment.currency),
+        "BusinessShortCode": payment.short_code,
+        "BillRefNumber": payment.reference,
+        "InvoiceNumber": "",
+        "OrgAccountBalance": amount_text(payment.balance_minor, payment.currency) if is_paid else "",
+        "ThirdPartyTransID": payment.payee_reference,
+        "MSISDN": payment.payer,
+        "FirstName": first_name,
+        "MiddleName": " ".join(other_names[:-1]),
+        "LastName": "".join(other_names[-1:]),
+    }
+    return Rendered(json_bytes(body))
+
+
+def read_validation(body: bytes) -> Verdict | None:
+    try:
+        fields = Fields(read_json(body, JSON_VALUES_MAX))
+        code = fields.text("ResultCode", or_number=True)
+    except RefusedError:
+        return None
+    reference = fields.value("ThirdPartyTransID", "")
+    return Verdict(
+        accepted=not code.strip("0"),
+        reason=code,
+        payee_reference=str(reference) if type(reference) in (str, int) else "",
+    )

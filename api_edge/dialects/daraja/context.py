@@ -1,0 +1,68 @@
+"""What an operation keeps for its callback, and how Daraja writes ids, times and parties."""
+
+from __future__ import annotations
+
+import re
+from typing import Literal
+
+import msgspec
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.common_pb2 import Party
+from kibubu.business.v1.keys_pb2 import KeyAccount
+from kibubu.business.v1.operations_pb2 import Operation
+
+from api_edge.fields import Fields
+from api_edge.refusals import refused
+from api_edge.request import Request
+from kibubu_process.country_clock import HOME, clock_of
+
+Kind = Literal["stk", "b2c", "b2b", "reversal", "enquiry"]
+_ID = re.compile(r"(?:ws_CO|AG_[0-9]{8})_([0-9a-f]{32})")
+
+
+class Context(msgspec.Struct, frozen=True, omit_defaults=True):
+    """It is stored for ever, so a new field needs a default."""
+
+    kind: Kind
+    timeout_url: str = ""
+    occasion: str = ""
+    parameters: dict[str, str | int] = {}  # the answer to an enquiry
+
+
+def context_of(operation: Operation) -> Context:
+    return msgspec.json.decode(operation.context, type=Context)
+
+
+def checkout_id(operation: Operation) -> str:
+    return f"ws_CO_{operation.operation_id.hex()}"
+
+
+def conversation_id(operation: Operation) -> str:
+    return f"AG_{HOME.local(operation.create_time_ns):%Y%m%d}_{operation.operation_id.hex()}"
+
+
+def operation_id_in(text: str) -> bytes:
+    """Of a checkout or conversation id; empty = it is neither."""
+    match = _ID.fullmatch(text)
+    return bytes.fromhex(match[1]) if match else b""
+
+
+def timestamp(time_ns: int, currency: str) -> int:
+    return int(f"{clock_of(currency).local(time_ns):%Y%m%d%H%M%S}")
+
+
+def public_name(party: Party) -> str:
+    return f"{party.number} - {party.name}"
+
+
+def own_account(request: Request, fields: Fields, name: str, preferred_kind: str = "paybill") -> KeyAccount:
+    """Daraja names no currency, so this account gives it. A till and a paybill may have the same number."""
+    number = fields.text(name, or_number=True)
+    accounts = [account for account in request.key.accounts if account.number == number]
+    if not accounts:
+        raise refused(common.REASON_FORBIDDEN, name, "must be a short code of this key")
+    return min(accounts, key=lambda account: account.kind != preferred_kind)
+
+
+def party_of(account: KeyAccount) -> Party:
+    return Party(kind=account.kind, number=account.number)

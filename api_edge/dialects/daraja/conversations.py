@@ -1,0 +1,147 @@
+"""The requests whose result goes to a ResultURL: B2C, B2B, reversal, balance and status."""
+
+from __future__ import annotations
+
+import time
+import uuid
+from collections.abc import Awaitable
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1 import operations_pb2 as operations
+from kibubu.business.v1.accounts_pb2 import GetAccountRequest
+from kibubu.business.v1.common_pb2 import Party
+from kibubu.business.v1.operations_pb2 import Answer, Notice, Operation, Order, Pay, Reverse
+
+from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
+from api_edge.dialects.daraja import results
+from api_edge.dialects.daraja.context import Context, Kind, conversation_id, operation_id_in, own_account, party_of
+from api_edge.dialects.daraja.repeats import given_key, submit_once
+from api_edge.fields import Fields
+from api_edge.refusals import RefusedError
+from api_edge.request import Request, raise_refusal
+from api_edge.seam import Response, json_bytes, json_response
+
+ACCEPTED = {"ResponseCode": "0", "ResponseDescription": "Accept the service request successfully."}
+_B2C_COMMANDS = ("BusinessPayment", "SalaryPayment", "PromotionPayment")
+_B2B_PAYEE_KINDS = {
+    "BusinessPayBill": "paybill",
+    "BusinessBuyGoods": "till",
+    "BusinessPayToBulk": "short_code",
+    "BusinessToBusinessTransfer": "short_code",
+    "DisburseFundsToBusiness": "short_code",
+    "MerchantToMerchantTransfer": "short_code",
+}
+
+
+async def b2c(request: Request) -> Response:
+    fields = request.fields()
+    fields.choice("CommandID", _B2C_COMMANDS)
+    pay = _pay(request, fields, operations.PURPOSE_PAY_OUT, _remarks(fields))
+    pay.payee.CopyFrom(Party(kind="msisdn", number=fields.phone("PartyB", pay.currency)))
+    return await _move(request, fields, "b2c", Order(pay=pay), _terms(pay))
+
+
+async def b2b(request: Request) -> Response:
+    fields = request.fields()
+    kind = _B2B_PAYEE_KINDS[fields.choice("CommandID", _B2B_PAYEE_KINDS)]
+    reference = fields.text("AccountReference", None if kind == "paybill" else _remarks(fields), or_number=True)
+    pay = _pay(request, fields, operations.PURPOSE_MERCHANT_PAYMENT, reference)
+    pay.payee.CopyFrom(Party(kind=kind, number=fields.text("PartyB", or_number=True)))
+    return await _move(request, fields, "b2b", Order(pay=pay), _terms(pay))
+
+
+async def reversal(request: Request) -> Response:
+    fields = request.fields()
+    currency = own_account(request, fields, "ReceiverParty").currency
+    receipt, amount_minor = fields.text("TransactionID").upper(), fields.amount_minor("Amount", currency)
+    order = Order(reverse=Reverse(receipt=receipt, amount_minor=amount_minor, currency=currency))
+    return await _move(request, fields, "reversal", order, [receipt, amount_minor])
+
+
+async def balance(request: Request) -> Response:
+    fields = request.fields()
+    own = own_account(request, fields, "PartyA")
+    answer = await request.client.business_account(
+        GetAccountRequest(
+            credential=request.credential, account=party_of(own), currency=own.currency, needs_balance=True
+        )
+    )
+    raise_refusal(answer)
+    return await _report(request, fields, Order(notice=Notice()), results.of_balance(answer.account, time.time_ns()))
+
+
+async def status(request: Request) -> Response:
+    fields = request.fields()
+    try:
+        original = await _original(request, fields)
+    except RefusedError as error:
+        if error.refusal.reason != common.REASON_NOT_FOUND:
+            raise
+        return await _report(request, fields, Order(refused=error.refusal), {})
+    return await _report(request, fields, Order(notice=Notice()), results.of_status(original))
+
+
+async def _original(request: Request, fields: Fields) -> Operation:
+    reference = fields.text("OriginalConversationID", "") or fields.text("OriginatorConversationID", "")
+    if "TransactionID" in fields or not reference:
+        return await request.operation(receipt=fields.text("TransactionID"))
+    if operation_id := operation_id_in(reference):
+        return await request.operation(operation_id=operation_id)
+    return await request.operation(idempotency_key=reference)
+
+
+def _pay(request: Request, fields: Fields, purpose: operations.Purpose.ValueType, reference: str) -> Pay:
+    account = own_account(request, fields, "PartyA")
+    return Pay(
+        purpose=purpose,
+        payer=party_of(account),
+        amount_minor=fields.amount_minor("Amount", account.currency),
+        currency=account.currency,
+        reference=reference,
+    )
+
+
+def _terms(pay: Pay) -> list[object]:
+    return [pay.payer.number, pay.payee.kind, pay.payee.number, pay.amount_minor, pay.reference]
+
+
+def _remarks(fields: Fields) -> str:
+    return fields.text("Remarks", "", or_number=True)
+
+
+def _result_url(fields: Fields) -> str:
+    return fields.text("ResultURL", length_max=URL_CHARACTERS_MAX)
+
+
+def _context(request: Request, fields: Fields, kind: Kind, parameters: dict[str, str | int]) -> Context:
+    timeout_url = fields.text("QueueTimeOutURL", "", length_max=URL_CHARACTERS_MAX)
+    occasion = fields.text("Occasion" if "Occasion" in fields else "Occassion", "", or_number=True)  # Daraja has both
+    return Context(kind, request.checked_url(timeout_url, "QueueTimeOutURL"), occasion, parameters)
+
+
+async def _move(request: Request, fields: Fields, kind: Kind, order: Order, terms: list[object]) -> Response:
+    """The content leaves out SecurityCredential, which libraries encrypt anew for each try."""
+    url, context = _result_url(fields), _context(request, fields, kind, {})
+    content = json_bytes([kind, *terms, fields.text("CommandID", ""), _remarks(fields), context.occasion, url])
+
+    def submit(key: str) -> Awaitable[Answer]:
+        return request.submit(
+            order, key, callback_url=url, callback_field="ResultURL", context=json_bytes(context), content=content
+        )
+
+    key = given_key(request, fields)
+    return _accepted((await submit(key)).operation if key else await submit_once(request, content, submit))
+
+
+async def _report(request: Request, fields: Fields, order: Order, parameters: dict[str, str | int]) -> Response:
+    """An enquiry moves nothing, so each gets a fresh answer. It is an operation for the sake of its callback."""
+    context = json_bytes(_context(request, fields, "enquiry", parameters))
+    answer = await request.submit(
+        order, str(uuid.uuid4()), callback_url=_result_url(fields), callback_field="ResultURL", context=context
+    )
+    return _accepted(answer.operation)
+
+
+def _accepted(operation: Operation) -> Response:
+    ids = {"ConversationID": conversation_id(operation), "OriginatorConversationID": operation.idempotency_key}
+    return json_response(200, ids | ACCEPTED)

@@ -1,0 +1,105 @@
+"""Daraja's paths, each with an example that the sandbox takes. The OpenAPI document is made of them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from api_edge.dialects.daraja import c2b, conversations, stk
+from api_edge.own.described import Endpoint
+from api_edge.request import Request
+from api_edge.seam import Handler, Response, Route, json_response
+
+ABOUT = (
+    "The consumer key is the key's id. Amounts and numbers may be texts or JSON numbers. Password, Initiator and "
+    "SecurityCredential are not read: the key says who may do what."
+)
+ERROR = {"requestId": "", "errorCode": "400.002.02", "errorMessage": "Bad Request - Invalid Amount: is required"}
+_SHOP, _PHONE, _URL, _ID = "174379", "254700000001", "http://127.0.0.1:7185", "0" * 32
+_PUSH_IDS = {"MerchantRequestID": "order-1", "CheckoutRequestID": f"ws_CO_{_ID}"}
+_CONVERSATION = {"ConversationID": f"AG_20270131_{_ID}", "OriginatorConversationID": "pay-1", **conversations.ACCEPTED}
+_C2B_ANSWER = {"OriginatorCoversationID": "", "ResponseCode": "0", "ResponseDescription": "Success"}
+_RESULT = {"ResultURL": f"{_URL}/result"}
+_NOTES = {"QueueTimeOutURL": f"{_URL}/timeout", "Remarks": "January", "Occasion": ""}
+_KEYED = {"OriginatorConversationID": "", **_NOTES}
+_KEY_HEADER = {"Idempotency-Key": "Your own id of this request. Without one, its content stands for it."}
+_Members = Mapping[str, object]
+
+
+async def _token(request: Request) -> Response:
+    request.query().choice("grant_type", ("client_credentials",))
+    answer = await request.token()
+    return json_response(200, {"access_token": answer.token, "expires_in": answer.token_lifetime_s})
+
+
+def _post(
+    path: str, handler: Handler, tag: str, summary: str, *, needs: _Members, takes: _Members,
+    answer: _Members = _CONVERSATION, is_keyed: bool = False,
+) -> Endpoint:  # fmt: skip
+    route = Route("POST", f"/mpesa/{path}", path.replace("/", "_"), handler)
+    headers = _KEY_HEADER if is_keyed else {}
+    return Endpoint(route, tag, summary, answer, {**needs, **takes}, headers=headers, required=tuple(needs))
+
+
+ENDPOINTS = (
+    Endpoint(
+        Route("GET", "/oauth/v1/generate", "token", _token, is_public=True),
+        "Token", "A token for the key's id and secret, by Basic authentication",
+        {"access_token": "", "expires_in": 3600}, query={"grant_type": "client_credentials"}, required=["grant_type"],
+    ),
+    _post(
+        "stkpush/v1/processrequest", stk.push, "STK push", "Ask a customer to pay",
+        needs={
+            "BusinessShortCode": _SHOP, "Timestamp": "20270131093000", "Amount": "150", "PhoneNumber": _PHONE,
+            "AccountReference": "order-1", "CallBackURL": f"{_URL}/paid",
+        },
+        takes={"TransactionType": "CustomerPayBillOnline", "PartyB": "", "TransactionDesc": "Maize flour"},
+        answer=_PUSH_IDS | stk.ACCEPTED, is_keyed=True,
+    ),
+    _post(
+        "stkpushquery/v1/query", stk.query, "STK push", "What became of a push; 4999 while it waits",
+        needs={"CheckoutRequestID": f"ws_CO_{_ID}"}, takes={},
+        answer=stk.FOUND | _PUSH_IDS | {"ResultCode": "1032", "ResultDesc": "request was declined"},
+    ),
+    *(
+        _post(
+            f"c2b/{version}/registerurl", c2b.register, "C2B", "Say where payments are validated and confirmed",
+            needs={"ShortCode": _SHOP, "ResponseType": "Completed", "ConfirmationURL": f"{_URL}/confirm"},
+            takes={"ValidationURL": f"{_URL}/validate"}, answer=_C2B_ANSWER,
+        )
+        for version in ("v1", "v2")
+    ),
+    *(
+        _post(
+            f"c2b/{version}/simulate", c2b.simulate, "C2B", "Let a phone of the sandbox pay",
+            needs={"ShortCode": _SHOP, "Amount": "150", "Msisdn": _PHONE},
+            takes={"CommandID": "CustomerPayBillOnline", "BillRefNumber": "meter-7"}, answer=_C2B_ANSWER,
+        )
+        for version in ("v1", "v2")
+    ),
+    *(
+        _post(
+            f"b2c/{version}/paymentrequest", conversations.b2c, "Payments", "Pay a phone",
+            needs={"CommandID": "SalaryPayment", "Amount": "150", "PartyA": _SHOP, "PartyB": _PHONE, **_RESULT},
+            takes=_KEYED, is_keyed=True,
+        )
+        for version in ("v1", "v3")
+    ),
+    _post(
+        "b2b/v1/paymentrequest", conversations.b2b, "Payments", "Pay a till or a paybill",
+        needs={"CommandID": "BusinessBuyGoods", "Amount": "150", "PartyA": _SHOP, "PartyB": "600000", **_RESULT},
+        takes={"AccountReference": "invoice-7", **_KEYED}, is_keyed=True,
+    ),
+    _post(
+        "reversal/v1/request", conversations.reversal, "Payments", "Reverse a payment, or a part of it",
+        needs={"TransactionID": "UAV0000000", "Amount": "150", "ReceiverParty": _SHOP, **_RESULT},
+        takes=_KEYED, is_keyed=True,
+    ),
+    _post(
+        "accountbalance/v1/query", conversations.balance, "Enquiries", "Have the balance sent",
+        needs={"PartyA": _SHOP, **_RESULT}, takes=_NOTES,
+    ),
+    _post(
+        "transactionstatus/v1/query", conversations.status, "Enquiries", "Have the state of a payment sent",
+        needs=_RESULT, takes={"TransactionID": "UAV0000000", "OriginalConversationID": "", **_NOTES},
+    ),
+)  # fmt: skip

@@ -1,0 +1,129 @@
+"""What is sent to a ResultURL, or to the QueueTimeOutURL where nobody decided in time."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kibubu.business.v1.accounts_pb2 import Account
+from kibubu.business.v1.common_pb2 import REASON_EXPIRED
+from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_FAILED, STATE_PENDING, Operation, Transaction
+
+from api_edge.amounts import amount_number, amount_text
+from api_edge.callbacks.seam import Rendered
+from api_edge.dialects.daraja.codes import result_of
+from api_edge.dialects.daraja.context import Context, context_of, conversation_id, public_name, timestamp
+from api_edge.seam import json_bytes
+from kibubu_process.country_clock import clock_of
+
+_STATUSES = {STATE_PENDING: "Pending", STATE_COMPLETED: "Completed", STATE_FAILED: "Failed"}
+
+
+def callback(operation: Operation) -> Rendered:
+    context = context_of(operation)
+    code, description = result_of(operation, context.kind)
+    result: dict[str, object] = {
+        "ResultType": 0,
+        "ResultCode": code,
+        "ResultDesc": description,
+        "OriginatorConversationID": operation.idempotency_key,
+        "ConversationID": conversation_id(operation),
+        "TransactionID": operation.transaction.receipt,
+    }
+    if operation.state == STATE_COMPLETED:
+        is_enquiry = context.kind == "enquiry"
+        parameters = context.parameters if is_enquiry else _PARAMETERS[context.kind](operation.transaction)
+        result["ResultParameters"] = {"ResultParameter": _items(parameters)}
+    result["ReferenceData"] = {"ReferenceItem": _references(operation, context)}
+    url = context.timeout_url if operation.refusal.reason == REASON_EXPIRED else ""
+    return Rendered(json_bytes({"Result": result}), url=url)
+
+
+def _items(values: Mapping[str, object]) -> list[dict[str, object]]:
+    return [{"Key": key, "Value": value} for key, value in values.items()]
+
+
+def _references(operation: Operation, context: Context) -> object:
+    """Daraja has a list for B2B, and a single item elsewhere."""
+    item = {"Occasion": context.occasion} if context.occasion else {"QueueTimeoutURL": context.timeout_url}
+    if context.kind == "b2b":
+        return _items({"BillReferenceNumber": operation.order.pay.reference, **item})
+    return _items(item)[0]
+
+
+def _balance_line(name: str, currency: str, current_minor: int, available_minor: int, reserved_minor: int = 0) -> str:
+    amounts = (amount_text(minor, currency) for minor in (current_minor, available_minor, reserved_minor, 0))
+    return "|".join((f"{name} Account", currency, *amounts))
+
+
+def _of_b2c(paid: Transaction) -> dict[str, object]:
+    return {
+        "TransactionAmount": amount_number(paid.amount_minor, paid.currency),
+        "TransactionReceipt": paid.receipt,
+        "ReceiverPartyPublicName": public_name(paid.payee),
+        "TransactionCompletedDateTime": f"{clock_of(paid.currency).local(paid.pay_time_ns):%d.%m.%Y %H:%M:%S}",
+        "B2CUtilityAccountAvailableFunds": amount_number(paid.balance_minor, paid.currency),
+        "B2CWorkingAccountAvailableFunds": amount_number(0, paid.currency),
+        "B2CRecipientIsRegisteredCustomer": "Y",
+        "B2CChargesPaidAccountAvailableFunds": amount_number(0, paid.currency),
+    }
+
+
+def _of_b2b(paid: Transaction) -> dict[str, object]:
+    balance = _balance_line("Utility", paid.currency, paid.balance_minor, paid.balance_minor)
+    return {
+        "Amount": amount_text(paid.amount_minor, paid.currency),
+        "DebitPartyAffectedAccountBalance": balance,
+        "TransCompletedTime": str(timestamp(paid.pay_time_ns, paid.currency)),
+        "DebitPartyCharges": amount_text(paid.fee_minor, paid.currency),
+        "ReceiverPartyPublicName": public_name(paid.payee),
+        "Currency": paid.currency,
+    }
+
+
+def _of_reversal(paid: Transaction) -> dict[str, object]:
+    balance = _balance_line("Utility", paid.currency, paid.balance_minor, paid.balance_minor)
+    return {
+        "DebitAccountBalance": balance if paid.HasField("balance_minor") else "",
+        "Amount": amount_number(paid.amount_minor, paid.currency),
+        "TransCompletedTime": timestamp(paid.pay_time_ns, paid.currency),
+        "OriginalTransactionID": paid.original_receipt,
+        "Charge": amount_number(paid.fee_minor, paid.currency),
+        "CreditPartyPublicName": public_name(paid.payee),
+        "DebitPartyPublicName": public_name(paid.payer),
+    }
+
+
+_PARAMETERS = {"b2c": _of_b2c, "b2b": _of_b2b, "reversal": _of_reversal}
+
+
+def of_balance(account: Account, now_ns: int) -> dict[str, str | int]:
+    """A short code has one account here. It stands where Daraja's payments come in and go out."""
+    currency, balance = account.currency, account.balance
+    lines = (
+        *(_balance_line(name, currency, 0, 0) for name in ("Working", "Float")),
+        _balance_line("Utility", currency, balance.current_minor, balance.available_minor, balance.reserved_minor),
+        *(_balance_line(name, currency, 0, 0) for name in ("Charges Paid", "Organization Settlement")),
+    )
+    return {"AccountBalance": "&".join(lines), "BOCompletedTime": timestamp(now_ns, currency)}
+
+
+def of_status(original: Operation) -> dict[str, str | int]:
+    paid = original.transaction
+    is_reversed = 0 < paid.amount_minor <= paid.returned_minor
+    parameters: dict[str, str | int] = {
+        "ReceiptNo": paid.receipt,
+        "TransactionStatus": "Reversed" if is_reversed else _STATUSES[original.state],
+        "TransactionReason": original.refusal.sentence,
+        "OriginatorConversationID": original.idempotency_key,
+        "ConversationID": conversation_id(original) if original.operation_id else "",
+    }
+    if paid.receipt:
+        parameters |= {
+            "Amount": amount_text(paid.amount_minor, paid.currency),
+            "DebitPartyName": public_name(paid.payer),
+            "CreditPartyName": public_name(paid.payee),
+            "DebitPartyCharges": amount_text(paid.fee_minor, paid.currency),
+            "InitiatedTime": timestamp(original.create_time_ns or paid.pay_time_ns, paid.currency),
+            "FinalisedTime": timestamp(original.end_time_ns or paid.pay_time_ns, paid.currency),
+        }
+    return parameters

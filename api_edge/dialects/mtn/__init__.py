@@ -1,0 +1,22 @@
+"""MTN MoMo's collection, disbursement and remittance. docs/api/mtn.md says where this one differs."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from api_edge.dialects.mtn import payments, users
+from api_edge.dialects.mtn.codes import refuse
+from api_edge.dialects.mtn.endpoints import ABOUT, ENDPOINTS, ERROR
+from api_edge.own.described import document_of
+from api_edge.seam import Dialect
+
+TITLE = "MTN MoMo"
+DIALECT = Dialect(
+    name="mtn",
+    title=TITLE,
+    routes=[endpoint.route for endpoint in ENDPOINTS],
+    refuse=refuse,
+    openapi=partial(document_of, ENDPOINTS, TITLE, ABOUT, ERROR),
+    credential=users.credential,
+    callback=payments.callback,
+)

@@ -1,0 +1,138 @@
+"""Requests to pay or withdraw, transfers, deposits and refunds: each is posted under a UUID, and read under it."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import msgspec
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1 import operations_pb2 as operations
+from kibubu.business.v1.callbacks_pb2 import Event
+from kibubu.business.v1.common_pb2 import Party
+from kibubu.business.v1.operations_pb2 import Operation, Order, Pay, Reverse
+
+from api_edge.callbacks.seam import Rendered
+from api_edge.dialects.mtn.codes import error_of
+from api_edge.dialects.mtn.reading import own_account, party_in, reference_id, uuid_in
+from api_edge.fields import Fields
+from api_edge.refusals import RefusedError, invalid, not_found
+from api_edge.request import Request
+from api_edge.seam import Response, json_bytes, json_response
+from kibubu_client.phones import currency_of_phone, normalised
+
+ReadOrder = Callable[[Request, Fields], Awaitable[Order]]
+_STATUSES = {
+    operations.STATE_PENDING: "PENDING",
+    operations.STATE_COMPLETED: "SUCCESSFUL",
+    operations.STATE_FAILED: "FAILED",
+}
+_NOTES = ("externalId", "payerMessage", "payeeNote")
+
+
+class Context(msgspec.Struct, frozen=True):
+    """It is stored for ever, so a new field needs a default."""
+
+    resource: str  # as collection/requesttopay
+    echo: dict[str, Any]
+
+
+async def request_to_pay(request: Request, fields: Fields) -> Order:
+    order = _pay(request, fields, "payer")
+    order.pay.purpose = operations.PURPOSE_MERCHANT_PAYMENT
+    return order
+
+
+async def request_to_withdraw(request: Request, fields: Fields) -> Order:
+    return _pay(request, fields, "payer", prefers_agent=True)
+
+
+async def transfer(request: Request, fields: Fields) -> Order:
+    return _pay(request, fields, "payee")
+
+
+async def remit(request: Request, fields: Fields) -> Order:
+    order = _pay(request, fields, "payee")
+    pay = order.pay
+    currency = currency_of_phone(normalised(pay.payee.number, pay.currency)) if pay.payee.kind == "msisdn" else ""
+    if currency not in ("", pay.currency):
+        pay.purpose, pay.payee_currency = operations.PURPOSE_INTERNATIONAL, currency
+    return order
+
+
+async def refund(request: Request, fields: Fields) -> Order:
+    currency = own_account(request, fields.text("currency")).currency
+    reverse = Reverse(amount_minor=fields.amount_minor("amount", currency), currency=currency, is_refund=True)
+    reverse.operation_id = (await find(request, fields, "referenceIdToRefund", "collection/requesttopay")).operation_id
+    return Order(reverse=reverse)
+
+
+def _pay(request: Request, fields: Fields, other_side: str, *, prefers_agent: bool = False) -> Order:
+    account = own_account(request, fields.text("currency"), prefers_agent=prefers_agent)
+    own, other = Party(kind=account.kind, number=account.number), party_in(fields.object(other_side), "partyId")
+    payer, payee = (other, own) if other_side == "payer" else (own, other)
+    pay = Pay(
+        payer=payer,
+        payee=payee,
+        amount_minor=fields.amount_minor("amount", account.currency),
+        currency=account.currency,
+        reference=fields.text("externalId", reference_id(request)[:8], or_number=True),  # a paybill needs one
+    )
+    return Order(pay=pay)
+
+
+async def create(resource: str, read_order: ReadOrder, request: Request) -> Response:
+    if request.header("X-Target-Environment").lower() == "sandbox" and not request.is_sandbox:
+        raise invalid("X-Target-Environment", "must not be sandbox, since the money here is real")
+    key, fields, url = reference_id(request), request.fields(), request.header("X-Callback-Url")
+    order = await read_order(request, fields)
+    notes = {name: fields.text(name, "", or_number=True) for name in _NOTES}
+    echo = {"amount": str(fields.value("amount")), "currency": fields.text("currency"), **notes}
+    await request.submit(
+        order, key, callback_url=url, callback_field="X-Callback-Url",
+        context=json_bytes(Context(resource, echo)), content=json_bytes([resource, notes, url]),
+    )  # fmt: skip
+    return Response(202, content_type="text/plain")
+
+
+async def read(resource: str, request: Request) -> Response:
+    return json_response(200, _shown(await find(request, Fields(request.params), "referenceId", resource)))
+
+
+async def find(request: Request, fields: Fields, name: str, resource: str) -> Operation:
+    """Only of this resource: a shop must not take a transfer that it made for a payment that it got."""
+    try:
+        operation = await request.operation(idempotency_key=uuid_in(fields.text(name), name))
+        if context_of(operation).resource == resource:
+            return operation
+    except RefusedError as error:
+        if error.refusal.reason != common.REASON_NOT_FOUND:
+            raise
+    raise not_found(name, f"no {resource} has it")
+
+
+def context_of(operation: Operation) -> Context:
+    return msgspec.json.decode(operation.context, type=Context)
+
+
+def callback(event: Event) -> Rendered | None:
+    return Rendered(json_bytes(_shown(event.operation)), "PUT") if event.HasField("operation") else None
+
+
+def _shown(operation: Operation) -> dict[str, Any]:
+    context = context_of(operation)
+    sides = operation.order.pay if operation.order.HasField("pay") else operation.transaction
+    side, party = ("payer", sides.payer) if context.resource.startswith("collection/") else ("payee", sides.payee)
+    shown = {
+        **context.echo,
+        side: {"partyIdType": "MSISDN" if party.kind == "msisdn" else "PARTY_CODE", "partyId": party.number},
+        "status": _STATUSES[operation.state],
+        "referenceId": operation.idempotency_key,
+        "operationId": operation.operation_id.hex(),
+    }
+    if operation.state == operations.STATE_COMPLETED:
+        shown["financialTransactionId"] = operation.transaction.receipt
+    elif operation.state == operations.STATE_FAILED:
+        error = error_of(operation.refusal)
+        shown |= {"reason": error["code"], "reasonMessage": error["message"]}  # libraries read the reason as a text
+    return shown

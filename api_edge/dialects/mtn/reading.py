@@ -1,0 +1,45 @@
+"""What several of MTN's requests have in common: references, parties, and the account that a currency stands for."""
+
+from __future__ import annotations
+
+import uuid
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.common_pb2 import Party
+from kibubu.business.v1.keys_pb2 import KeyAccount
+
+from api_edge.fields import Fields
+from api_edge.refusals import invalid, refused
+from api_edge.request import Request
+
+_PARTY_KINDS = {"MSISDN": "msisdn", "PARTY_CODE": "short_code"}
+_SANDBOX_CURRENCY = "EUR"  # MTN's sandbox takes no other, so libraries send it by default
+
+
+def uuid_in(text: str, field: str) -> str:
+    """In one spelling, since it is an idempotency key."""
+    try:
+        return str(uuid.UUID(text))
+    except ValueError:
+        raise invalid(field, "must be a UUID") from None
+
+
+def reference_id(request: Request) -> str:
+    return uuid_in(request.header("X-Reference-Id"), "X-Reference-Id")
+
+
+def party_in(fields: Fields, name: str) -> Party:
+    """`name` holds the number, and `name` + Type its kind."""
+    kind = _PARTY_KINDS.get(fields.text(f"{name}Type").upper())
+    if kind is None:
+        raise fields.invalid(f"{name}Type", f"must be one of {', '.join(_PARTY_KINDS)}")
+    return Party(kind=kind, number=fields.text(name, or_number=True))
+
+
+def own_account(request: Request, currency: str = "", *, prefers_agent: bool = False) -> KeyAccount:
+    """MTN names no account, so it is the key's first till or paybill in that currency, else its first agent."""
+    is_any = not currency or (request.is_sandbox and currency == _SANDBOX_CURRENCY)
+    accounts = [account for account in request.key.accounts if is_any or account.currency == currency]
+    if not accounts:
+        raise refused(common.REASON_CURRENCY_NOT_SUPPORTED, "currency", "must be that of an account of this key")
+    return min(accounts, key=lambda account: (account.kind == "agent") != prefers_agent)
