@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import ssl
 from dataclasses import dataclass
+from functools import partial
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, get_args
 
 from msgspec import Meta, field
 
 from api_edge.callbacks.addresses import AddressRules
 from api_edge.dialects import discover
+from api_edge.sandbox.phones import Behaviour
+from api_edge.sandbox.sandbox import Sandbox
 from api_edge.settings import EdgeSettings
-from kibubu_client import TlsFiles
+from kibubu_client import Client, TlsFiles
+from kibubu_client.phones import currency_of_phone
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.https import Https, server_context
@@ -35,6 +39,14 @@ class Development(Table, frozen=True, forbid_unknown_fields=True):
     loopback_callbacks: Annotated[bool, "callbacks may go to this machine, and there by http"] = False
 
 
+class SandboxTable(Table, frozen=True, forbid_unknown_fields=True):
+    tls: Annotated[TlsPaths, "a certificate of the role operator"]
+    pin: Annotated[str, Meta(pattern=r"\A[0-9]{4,6}\Z", title="4 to 6 digits"), "of all its phones"]
+    phones: Annotated[
+        dict[str, Behaviour], Meta(title="a table of phone numbers"), f"each one of {', '.join(get_args(Behaviour))}"
+    ]
+
+
 class ApiFile(Table, frozen=True, forbid_unknown_fields=True):
     nodes: Nodes
     listen: ApiListen
@@ -49,6 +61,7 @@ class ApiFile(Table, frozen=True, forbid_unknown_fields=True):
     ] = field(default_factory=dict)
     callbacks: Callbacks = Callbacks()
     development: Annotated[Development, "never where the money is real"] = Development()
+    sandbox: Annotated[SandboxTable | None, "phones that answer by themselves; needs `development.sandbox`"] = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,12 +103,25 @@ def _check_exposure(file: ApiFile, *, ends_tls: bool) -> None:
         )
 
 
+def _sandbox(file: ApiFile) -> Sandbox | None:
+    table = file.sandbox
+    if table is None:
+        return None
+    if not file.development.sandbox:
+        raise ConfigError("sandbox: needs development.sandbox = true")
+    if not all(map(currency_of_phone, table.phones)):
+        raise ConfigError("sandbox.phones: each must be a mobile number, as 254700000001")
+    tls = TlsFiles(table.tls.ca, table.tls.cert, table.tls.key)
+    return Sandbox(partial(Client, file.nodes, tls), table.pin, table.phones)
+
+
 def _settings(file: ApiFile) -> EdgeSettings:
     if unknown := file.prefixes.keys() - discover().keys():
         raise ConfigError(f"prefixes.{min(unknown)}: unknown; there are {', '.join(discover())}")
     return EdgeSettings(
         callbacks=AddressRules(file.development.loopback_callbacks, file.callbacks.only_hosts),
         is_sandbox=file.development.sandbox,
+        sandbox=_sandbox(file),
         trusted_proxies=tuple(map(ip_network, file.trusted_proxies)),
         prefixes=file.prefixes,
     )

@@ -17,7 +17,8 @@ from api_edge.credentials import usual_credential
 from api_edge.fields import Fields
 from api_edge.json_body import read_json
 from api_edge.limits import JSON_VALUES_MAX
-from api_edge.refusals import RefusedError, invalid, unauthenticated
+from api_edge.refusals import RefusedError, invalid, not_found, unauthenticated
+from api_edge.sandbox.sandbox import Sandbox
 from api_edge.settings import EdgeSettings
 from kibubu_client import Client
 from kibubu_process.addresses import caller_address
@@ -56,6 +57,11 @@ class Request:
     @property
     def is_sandbox(self) -> bool:
         return self.edge.settings.is_sandbox
+
+    def require_sandbox(self) -> Sandbox:
+        if self.edge.settings.sandbox is None:
+            raise not_found("path", "only a sandbox has this operation")
+        return self.edge.settings.sandbox
 
     @property
     def method(self) -> str:
@@ -112,7 +118,8 @@ class Request:
             callback_url=self.checked_url(callback_url, callback_field), context=context, content=content,
             keeps_refusals=keeps_refusals, is_content_whole=is_content_whole,
         )  # fmt: skip
-        answer = await self.edge.client.submit_operation(submission)
+        client, sandbox = self.edge.client, self.edge.settings.sandbox
+        answer = await (client.submit_operation(submission) if sandbox is None else sandbox.submit(client, submission))
         raise_refusal(answer)
         self.has_submitted = True
         return answer

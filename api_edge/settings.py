@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from api_edge.callbacks.addresses import AddressRules
+from api_edge.sandbox.sandbox import Sandbox
 from kibubu_process.addresses import Network
 
 
@@ -13,5 +14,6 @@ from kibubu_process.addresses import Network
 class EdgeSettings:
     callbacks: AddressRules = field(default_factory=AddressRules)
     is_sandbox: bool = False
+    sandbox: Sandbox | None = None
     trusted_proxies: tuple[Network, ...] = ()
     prefixes: Mapping[str, Sequence[str]] = field(default_factory=dict)  # by dialect, beside its own

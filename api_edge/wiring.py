@@ -23,4 +23,6 @@ def build_app(
     """Raises ValueError where two routes have one path."""
     dialects = [own_dialect(), *discover().values()]
     workers: list[Worker] = [Attempts(dialects, registry).run, *more_workers]
+    if settings.sandbox is not None:
+        workers.append(settings.sandbox.run)
     return ApiApp(make_client, dialects, settings, registry, workers)

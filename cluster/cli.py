@@ -14,6 +14,7 @@ from rich.console import Console
 from cluster.calls import Caller, CallError, operator_caller
 from cluster.commands.account import account
 from cluster.commands.api import api
+from cluster.commands.api_listen import line_to_paste
 from cluster.commands.backup import backup, restore
 from cluster.commands.bench import bench
 from cluster.commands.books import balance, feed, receipt, statement, trial_balance
@@ -28,14 +29,14 @@ from cluster.commands.person import AS, ID, caller_as
 from cluster.commands.proposal import proposal
 from cluster.commands.simulate import simulate
 from cluster.ids import new_id
-from cluster.layout import HOME_VARIABLE, NODE_IDS, PROMETHEUS, Layout, LayoutError, layout_from_environment
+from cluster.layout import API, HOME_VARIABLE, NODE_IDS, PROMETHEUS, Layout, LayoutError, layout_from_environment
 from cluster.money import AmountError, currency_of, money, parse_amount_minor
 from cluster.operations import inspection, lifecycle, processes, proposals
 from cluster.operations import rolling as rolling_restart
 from cluster.operations.accounts import AccountNameError, find_account
 from cluster.operations.same_settings import setting_lines
 from cluster.operations.wellness import wait_well
-from cluster.setup import demo
+from cluster.setup import api_edge, demo, sandbox
 from cluster.setup.certificates import CertificateError
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.first_accounts import SeedError
@@ -94,6 +95,8 @@ def _print_addresses(layout: Layout, *, has_demo: bool) -> None:
     click.echo("\nKibubu is up.")
     click.echo(f"  nodes       {'  '.join(layout.api_addresses)}   (gRPC, mutual TLS)")
     click.echo(f"  USSD edge   http://{layout.edge_address}/ussd/africastalking")
+    has_api = processes.find_process(layout.pid_file(API)) is not None
+    click.echo(f"  HTTP APIs   {f'http://{layout.api_edge_address}/docs' if has_api else 'left out'}")
     click.echo(f"  SMS         {layout.sms_file}   (and beside the phone in the browser)")
     has_prometheus = processes.find_process(layout.pid_file(PROMETHEUS)) is not None
     click.echo(f"  a phone     http://{layout.edge_address}/phone   (in the browser; dial {SERVICE_CODE})")
@@ -107,6 +110,10 @@ def _print_addresses(layout: Layout, *, has_demo: bool) -> None:
     if has_prometheus:
         url = f"http://{layout.prometheus_address}/api/v1/query"
         click.echo(f"  curl -s {url} --data-urlencode 'query=kibubu:transfers:rate1m'")
+    if has_api and api_edge.has_sandbox(layout):
+        click.echo(f"\nAs a business (key {sandbox.KEY_ID}, secret {sandbox.SECRET}; docs/api/README.md):")
+        click.echo(f"open http://{layout.edge_address}/phone, paste this, and enter Wanjiku's PIN there.")
+        click.echo(f"  {line_to_paste(layout)}")
 
 
 def _print_demo(layout: Layout) -> None:

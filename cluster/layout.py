@@ -56,6 +56,7 @@ class Layout:
     fraud_model_dir: Path = PROJECT_ROOT / "fraud" / "model"
     hosts: Mapping[str, str] = field(default_factory=dict)  # process: its address, where it is not loopback
     launches: Mapping[str, Launch] = field(default_factory=dict)
+    callback_hosts: tuple[str, ...] = (LOOPBACK,)  # whom the API edge may call; empty = any, as in a person's cluster
 
     @property
     def node_ids(self) -> tuple[str, ...]:
@@ -114,6 +115,11 @@ class Layout:
     def api_edge_address(self) -> str:
         """Where businesses call; loopback always, since it speaks plain HTTP."""
         return f"{LOOPBACK}:{self.port_base + 81}"
+
+    @property
+    def listener_port(self) -> int:
+        """Of `kibubu api listen`."""
+        return self.port_base + 85
 
     @property
     def prometheus_address(self) -> str:
@@ -181,7 +187,7 @@ def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layo
     raw = environment.get(PORT_BASE_VARIABLE) or str(PORT_BASE_DEFAULT)
     if not (raw.isascii() and raw.isdecimal() and 1_024 <= int(raw) <= 65_535 - PORTS_PER_CLUSTER):
         raise LayoutError(f"{PORT_BASE_VARIABLE}: must be 1024..{65_535 - PORTS_PER_CLUSTER}, is {raw!r}")
-    return Layout(home=home, port_base=int(raw))
+    return Layout(home=home, port_base=int(raw), callback_hosts=())
 
 
 def existing_layout() -> Layout:

@@ -17,3 +17,17 @@ class CredentialCalls(Calls):
             keys_pb2_grpc.CredentialsServiceStub, "CheckCredential", request, self._deadline_s
         )
         return response
+
+    async def get_key(self, key_id: str) -> keys_pb2.Key:
+        """For operators. Version 0 = there is none."""
+        response: keys_pb2.GetKeyResponse = await self._leader.call(
+            keys_pb2_grpc.KeysServiceStub, "GetKey", keys_pb2.GetKeyRequest(key_id=key_id), self._deadline_s
+        )
+        return response.key
+
+    async def put_key(self, request: keys_pb2.PutKeyRequest) -> keys_pb2.PutKeyResponse:
+        """For operators."""
+        response: keys_pb2.PutKeyResponse = await self._leader.call(
+            keys_pb2_grpc.KeysServiceStub, "PutKey", request, self._deadline_s
+        )
+        return response

@@ -34,6 +34,12 @@ def region_of(currency: str) -> str:
     return REGION_OF.get(currency, HOME_REGION)
 
 
+def currency_of_phone(msisdn: str) -> str:
+    """Of the country of these E.164 digits; "" = no currency of ours is at home there."""
+    country = country_of(msisdn)
+    return next((currency for currency, region in REGION_OF.items() if region == country), "")
+
+
 def read_phone(text: str, currency: str) -> str:
     """`0712 345 678`, `+254712345678`, `254712345678` -> `254712345678` in KES. Raises MsisdnError."""
     return normalise(text, region_of(currency))

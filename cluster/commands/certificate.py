@@ -7,6 +7,7 @@ import click
 from cluster.commands.person import AS, EXPECTED, caller_as
 from cluster.layout import existing_layout
 from cluster.operations import refused_certificates
+from cluster.setup import api_edge
 from cluster.setup.certificates import SERVER_ROLES, ensure_certificates, renew_authority, tls_paths
 from cluster.setup.config_files import CERTIFIED, OPERATOR
 
@@ -37,9 +38,10 @@ def withdraw(name: str, person: str, *, replace: bool) -> None:
 def renew() -> None:
     """Put off the end of the authority and of all processes' certificates, while they run."""
     try:
-        folder = existing_layout().certificates
+        layout = existing_layout()
+        folder = layout.certificates
         ends = renew_authority(folder)
-        made = ensure_certificates(folder, CERTIFIED)
+        made = ensure_certificates(folder, [*CERTIFIED, *api_edge.certified(layout)])
     except EXPECTED as error:
         raise click.ClickException(str(error)) from error
     click.echo(f"the authority ends on {ends:%Y-%m-%d}; made anew: {', '.join(made) or 'nothing, all last for long'}")

@@ -7,14 +7,14 @@ import os
 import shutil
 from collections.abc import Callable, Collection, Mapping
 
-from cluster.calls import Caller, operator_caller
-from cluster.layout import EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, PROMETHEUS, REVIEW, SMS, Layout
+from cluster.calls import Caller, CallError, operator_caller
+from cluster.layout import API, EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, PROMETHEUS, REVIEW, SMS, Layout
 from cluster.operations import processes
-from cluster.operations.health import checks, listens, node_status, proves_role, wait_healthy
+from cluster.operations.health import answers_http, checks, listens, node_status, proves_role, wait_healthy
 from cluster.operations.wellness import wait_well
 from cluster.packages import ensure_packages
 from cluster.progress import Say
-from cluster.setup import demo, system_accounts
+from cluster.setup import api_edge, demo, sandbox, system_accounts
 from cluster.setup.authority import CertificateError, roles_are_proved
 from cluster.setup.certificates import demand_roles, renew_authority, tls_paths
 from cluster.setup.config_files import OPERATOR, prepare
@@ -35,16 +35,23 @@ def up(
     *,
     with_prometheus: bool = True,
     with_sms: bool = True,
+    with_api: bool | None = None,
     seed: bool = True,
     empty: bool = False,
 ) -> None:
-    """`with_sms`: also what no payment waits for, the texts and the analysts' page. `empty`: see `begin_ledger`."""
+    """`with_sms`: also what no payment waits for, the texts and the analysts' page. `empty`: see `begin_ledger`.
+    `with_api`: the API edge, and in a demo its sandbox; None = as `with_sms`."""
+    is_new_demo = seed and not empty and not layout.data_dir(NODE_IDS[0]).exists()
     if not running(layout):
         with contextlib.suppress(CertificateError):  # there is none yet, or its key is kept elsewhere
             renew_authority(layout.certificates)
     prepare(layout)
     prometheus = with_prometheus and _prometheus_program(say) is not None
     left_out = ({PROMETHEUS} if not prometheus else set()) | ({SMS, REVIEW} if not with_sms else set())
+    # Only the ledger knows whether it has a sandbox. The edge starts beside the nodes with what is likely.
+    with_api = with_sms if with_api is None else with_api
+    if not (with_api and _prepare_api_edge(layout, say, with_sandbox=is_new_demo or api_edge.has_sandbox(layout))):
+        left_out.add(API)
     names = [name for name in layout.services if name not in left_out]
     for name in names:
         if start_service(layout, name):
@@ -55,6 +62,8 @@ def up(
         _wait(layout, names, checks(layout, caller, prometheus=prometheus, sms=with_sms))
         if seed:
             begin_ledger(caller, empty=empty)
+        if API in names:
+            _finish_api_edge(layout, caller, say, seed=seed)
         for ailment in wait_well(layout, caller, WELL_TIMEOUT_S):
             say(str(ailment))
     _demand_roles_once_proved(layout, say)
@@ -67,6 +76,36 @@ def begin_ledger(caller: Caller, *, empty: bool) -> None:
         system_accounts.seed(caller)
     else:
         demo.seed(caller)
+
+
+def _prepare_api_edge(layout: Layout, say: Say, *, with_sandbox: bool) -> bool:
+    """Stops one that runs with another configuration. False where the authority's key is kept elsewhere."""
+    try:
+        if api_edge.prepare(layout, with_sandbox=with_sandbox):
+            processes.stop(layout.pid_file(API))
+    except CertificateError as error:
+        say(f"{'sandbox' if with_sandbox else API}: left out, since it has no certificate: {error}")
+        return False
+    return True
+
+
+def _finish_api_edge(layout: Layout, caller: Caller, say: Say, *, seed: bool) -> None:
+    if seed:
+        _prepare_api_edge(layout, say, with_sandbox=begin_sandbox(caller, say))
+        start_service(layout, API)
+    _wait(layout, [API], {API: lambda: answers_http(f"http://{layout.api_edge_address}/livez")})
+
+
+def begin_sandbox(caller: Caller, say: Say) -> bool:
+    """Whether the ledger has one now. A cluster that cannot get it, as one of older nodes, comes up without."""
+    if not demo.is_there(caller):
+        return False
+    try:
+        sandbox.seed(caller, say)
+    except (CallError, demo.SeedError) as error:
+        say(f"sandbox: left out: {error}")
+        return False
+    return True
 
 
 def _demand_roles_once_proved(layout: Layout, say: Say) -> None:
@@ -155,6 +194,8 @@ def addresses(layout: Layout, name: str) -> tuple[str, ...]:
         return (layout.metrics_address(SMS),)
     if name == REVIEW:
         return (layout.review_address, layout.metrics_address(REVIEW))
+    if name == API:
+        return (layout.api_edge_address, layout.metrics_address(API))
     return (layout.prometheus_address,)
 
 

@@ -69,9 +69,9 @@ def _quoted(value: str | Path) -> str:
     return json.dumps(str(value), ensure_ascii=False)
 
 
-def _tls_table(layout: Layout, role: str, name: str) -> str:
+def tls_table(layout: Layout, role: str, name: str, table: str = "tls") -> str:
     paths = tls_paths(layout.certificates, role, name)
-    return f"[tls]\nca = {_quoted(paths.ca)}\ncert = {_quoted(paths.cert)}\nkey = {_quoted(paths.key)}\n"
+    return f"[{table}]\nca = {_quoted(paths.ca)}\ncert = {_quoted(paths.cert)}\nkey = {_quoted(paths.key)}\n"
 
 
 def node_config(layout: Layout, node_id: str) -> str:
@@ -90,7 +90,7 @@ api = {_quoted(layout.api_address(node_id))}
 peer = {_quoted(layout.peer_address(node_id))}
 metrics = {_quoted(layout.metrics_address(node_id))}
 
-{_tls_table(layout, "node", node_id)}
+{tls_table(layout, "node", node_id)}
 [pin]
 key_file = {_quoted(layout.pin_key_file)}
 
@@ -112,7 +112,7 @@ def fraud_config(layout: Layout) -> str:
 grpc = {_quoted(layout.fraud_address)}
 metrics = {_quoted(layout.metrics_address(FRAUD))}
 
-{_tls_table(layout, "fraud", FRAUD)}"""
+{tls_table(layout, "fraud", FRAUD)}"""
 
 
 def edge_config(layout: Layout) -> str:
@@ -134,7 +134,7 @@ key_file = {_quoted(layout.session_key_file)}
 http = {_quoted(layout.edge_address)}
 metrics = {_quoted(layout.metrics_address(EDGE))}
 
-{_tls_table(layout, "edge", EDGE)}
+{tls_table(layout, "edge", EDGE)}
 [development]
 browser_phone = {"true" if host == LOOPBACK else "false"}
 sms_file = {_quoted(layout.sms_file)}
@@ -157,7 +157,7 @@ file = {_quoted(layout.sms_file)}
 [listen]
 metrics = {_quoted(layout.metrics_address(SMS))}
 
-{_tls_table(layout, "outbox", SMS)}"""
+{tls_table(layout, "outbox", SMS)}"""
 
 
 def review_config(layout: Layout) -> str:
@@ -169,7 +169,7 @@ analysts_file = {_quoted(layout.analysts_file)}
 http = {_quoted(layout.review_address)}
 metrics = {_quoted(layout.metrics_address(REVIEW))}
 
-{_tls_table(layout, "review", REVIEW)}"""
+{tls_table(layout, "review", REVIEW)}"""
 
 
 def prometheus_config(layout: Layout) -> str:

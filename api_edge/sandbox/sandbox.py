@@ -1,0 +1,83 @@
+"""What an edge has only in development: the phones, and keys that callers make for themselves.
+
+It calls the nodes with a certificate of its own, an operator's. That of a USSD edge would be shut out for its many
+wrong PINs, and could make no key.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import Callable, Mapping
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.keys_pb2 import Key, PutKeyRequest
+from kibubu.business.v1.operations_pb2 import Answer, Submission
+from kibubu.payments.v1.payments_pb2 import Payment
+
+from api_edge.refusals import invalid, rate_limited, refused
+from api_edge.sandbox.phones import Behaviour, Phone
+from kibubu_client import Client
+from kibubu_client.errors import KibubuError
+from kibubu_client.phones import currency_of_phone, normalised
+
+BUSINESS = "sandbox"  # only its keys make others
+SIMULATIONS_AT_ONCE_MAX = 100
+
+
+class Sandbox:
+    def __init__(self, make_client: Callable[[], Client], pin: str, behaviours: Mapping[str, Behaviour]) -> None:
+        self._make_client, self._pin, self._behaviours = make_client, pin, behaviours
+        self._phones: dict[str, Phone] = {}
+        self._simulations = 0
+
+    async def run(self, _edge: object) -> None:
+        async with self._make_client() as self._client, asyncio.TaskGroup() as self._tasks:
+            for msisdn, behaviour in self._behaviours.items():
+                self._phones[msisdn] = Phone(self._client, msisdn, currency_of_phone(msisdn), self._pin, behaviour)
+                self._tasks.create_task(self._phones[msisdn].run())
+            await asyncio.Future()
+
+    async def submit(self, client: Client, submission: Submission) -> Answer:
+        """Submits through the edge's own client, and lets the phones that may be concerned look at once."""
+        order = submission.order
+        payer = self._phones.get(normalised(order.pay.payer.number, order.pay.currency))
+        async with payer.turn() if payer else contextlib.nullcontext():
+            answer = await client.submit_operation(submission)
+        if not order.HasField("pay") and not answer.operation.ended_at_once:
+            for phone in self._phones.values():
+                phone.ring()
+        return answer
+
+    async def simulate(self, payment: Payment, phone_field: str) -> None:
+        """A phone pays unasked. Nobody waits for the outcome, since the caller's own server may have to validate it."""
+        phone = self._phones.get(payment.payer_msisdn)
+        if phone is None or phone.behaviour != "pays":
+            paying = ", ".join(msisdn for msisdn, behaviour in self._behaviours.items() if behaviour == "pays")
+            raise invalid(phone_field, f"must be a phone of the sandbox that pays: {paying}")
+        quote = await self._client.quote(payment)
+        if quote.status:
+            field = "reference" if quote.status_name == "reference_malformed" else "amount_minor"
+            raise invalid(field, quote.status_name.replace("_", " "))
+        if self._simulations >= SIMULATIONS_AT_ONCE_MAX:
+            raise rate_limited(f"{SIMULATIONS_AT_ONCE_MAX} simulated payments are under way.", 1)
+        self._simulations += 1
+        self._tasks.create_task(self._pay(phone, payment))
+
+    async def _pay(self, phone: Phone, payment: Payment) -> None:
+        with contextlib.suppress(KibubuError):  # it has no confirmation then, as when a real phone gets no answer
+            await phone.pay(payment)
+        self._simulations -= 1
+
+    async def copy_key(self, original: Key, key_id: str, field: str) -> str:
+        """Makes a key that may do what the original may, or gives such a copy a new secret. Returns the secret."""
+        before = await self._client.get_key(key_id)
+        holder = f"copy of {original.key_id}"
+        if original.business != BUSINESS or (before.version and before.holder != holder):
+            raise refused(common.REASON_FORBIDDEN, field, "only the sandbox's keys are copied, and only to a new id")
+        request = PutKeyRequest(key=original, secret=secrets.token_hex(16))
+        request.key.key_id, request.key.holder, request.key.version = key_id, holder, before.version
+        if (await self._client.put_key(request)).proposal_id:
+            raise refused(common.REASON_FORBIDDEN, field, "in this cluster a key needs two operators")
+        return request.secret

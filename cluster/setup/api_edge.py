@@ -1,0 +1,65 @@
+"""The certificates and the configuration of a local cluster's API edge, with or without the sandbox."""
+
+from __future__ import annotations
+
+import json
+
+from cluster.layout import API, Layout
+from cluster.setup import sandbox
+from cluster.setup.certificates import ensure_certificates, tls_paths
+from cluster.setup.config_files import OPERATOR, tls_table
+from cluster.setup.demo import DEMO_PIN
+
+_OWN, _OF_SANDBOX = ("api", API), (OPERATOR, "sandbox")
+
+
+def has_sandbox(layout: Layout) -> bool:
+    return "\n[sandbox]\n" in _written(layout)
+
+
+def certified(layout: Layout) -> list[tuple[str, str]]:
+    """Role and name of those of its certificates that were made."""
+    return [one for one in (_OWN, _OF_SANDBOX) if tls_paths(layout.certificates, *one).cert.exists()]
+
+
+def prepare(layout: Layout, *, with_sandbox: bool) -> bool:
+    """Returns whether the configuration has changed. Raises CertificateError."""
+    ensure_certificates(layout.certificates, [_OWN, _OF_SANDBOX] if with_sandbox else [_OWN])
+    text = _config(layout) + (_sandbox_tables(layout) if with_sandbox else "")
+    if text == _written(layout):
+        return False
+    layout.config_file(API).write_text(text, encoding="utf-8")
+    return True
+
+
+def _written(layout: Layout) -> str:
+    file = layout.config_file(API)
+    return file.read_text(encoding="utf-8") if file.exists() else ""
+
+
+def _config(layout: Layout) -> str:
+    return f"""nodes = {json.dumps(layout.api_addresses)}
+
+[listen]
+http = "{layout.api_edge_address}"
+metrics = "{layout.metrics_address(API)}"
+
+{tls_table(layout, *_OWN)}
+[callbacks]
+only_hosts = {json.dumps(layout.callback_hosts)}
+"""
+
+
+def _sandbox_tables(layout: Layout) -> str:
+    phones = "".join(f'{msisdn} = "{behaviour}"\n' for msisdn, behaviour in sandbox.PHONES.items())
+    return f"""
+[development]
+sandbox = true
+loopback_callbacks = true
+
+[sandbox]
+pin = "{DEMO_PIN}"
+
+{tls_table(layout, *_OF_SANDBOX, table="sandbox.tls")}
+[sandbox.phones]
+{phones}"""

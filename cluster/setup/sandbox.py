@@ -1,0 +1,113 @@
+"""The sandbox of the HTTP APIs: a business with its keys, and phones that answer by themselves. Only a ledger with the
+demo's people gets it. Every id is fixed, so seeding twice changes nothing."""
+
+from __future__ import annotations
+
+from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
+from kibubu.config.v1 import config_pb2, config_pb2_grpc
+
+from cluster.calls import Caller
+from cluster.ids import fixed_id
+from cluster.progress import Say
+from cluster.setup.demo import DEMO_PIN
+from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, look_up
+from cluster.vocabulary import AccountKind
+
+BUSINESS = "sandbox"
+CURRENCY = "KES"
+OPENING_MINOR = 100_000_000_000  # 4,000 payments of the largest amount that has a price; no tier limits them
+# Libraries for MTN's API take no other id than a UUID of version 4.
+KEY_ID, SECRET = "00000000-0000-4000-8000-000000000001", "kibubu-sandbox-secret"
+APPROVER_KEY_ID, APPROVER_SECRET = "00000000-0000-4000-8000-000000000002", "kibubu-sandbox-approver"
+PAYBILL, TILL, AGENT = "174379", "600000", "60001"
+PAYS, WRONG_PIN, CANCELS, NO_ANSWER, TOO_LITTLE_MONEY = (f"25470000000{last}" for last in range(1, 6))
+PHONES = {
+    PAYS: "pays",
+    WRONG_PIN: "wrong_pin",
+    CANCELS: "cancels",
+    NO_ANSWER: "no_answer",
+    TOO_LITTLE_MONEY: "too_little_money",
+    "254708374149": "pays",  # the number in Daraja's examples
+}
+
+
+def _customer(msisdn: str, behaviour: str) -> FirstAccount:
+    name, opening_minor = behaviour.replace("_", " ").title(), 0 if behaviour == "too_little_money" else OPENING_MINOR
+    return FirstAccount(
+        f"Sandbox {name}", "msisdn", msisdn, AccountKind.CUSTOMER, pin=DEMO_PIN, opening_minor=opening_minor
+    )
+
+
+def _business(name: str, kind: AccountKind, number: str, phone: str) -> FirstAccount:
+    return FirstAccount(name, kind.name.lower(), number, kind, pin=DEMO_PIN, opening_minor=OPENING_MINOR, phone=phone)
+
+
+BUSINESS_ACCOUNTS = (
+    _business("Sandbox Shop", AccountKind.PAYBILL, PAYBILL, "254700000101"),
+    _business("Sandbox Kiosk", AccountKind.TILL, TILL, "254700000102"),
+    _business("Sandbox Agent", AccountKind.AGENT, AGENT, "254700000103"),
+)
+ACCOUNTS = (*BUSINESS_ACCOUNTS, *(_customer(*phone) for phone in PHONES.items()))
+KEYS = (
+    (KEY_ID, SECRET, "developer", keys_pb2.Right.values()[1:]),
+    (APPROVER_KEY_ID, APPROVER_SECRET, "approver", [keys_pb2.RIGHT_READ, keys_pb2.RIGHT_APPROVE]),
+)
+
+
+def seed(caller: Caller, say: Say) -> None:
+    """A key that an operator has changed or withdrawn stays so. Raises SeedError and CallError."""
+    missing = [key for key in KEYS if not _has_key(caller, key[0])]
+    if missing:
+        _check_room(caller)
+        create_accounts(caller, list(ACCOUNTS))
+    rules = _document(caller, "fraud_rules")
+    if not rules.found:
+        _put_fraud_rules(caller)
+    elif PAYS.encode() not in rules.document.body:
+        say("sandbox: your fraud_rules do not list its phones as allowed, so its payments may be held")
+    for key in missing:
+        _put_key(caller, *key)
+
+
+def fraud_rules() -> bytes:
+    """A test's traffic looks like a swindler's. It is scored all the same, and then let through."""
+    entries = "".join(
+        f'    {{msisdn = "{account.phone or account.value}", verdict = "allow", until = 2100-01-01}},\n'
+        for account in ACCOUNTS
+        if account.phone or account.key == "msisdn"
+    )
+    return f"# The sandbox of the HTTP APIs.\nlists = [\n{entries}]\n".encode()
+
+
+def _check_room(caller: Caller) -> None:
+    """In a ledger that is older than the sandbox, a key that everybody knows must not get somebody else's account."""
+    handles = [(one.key, one.value, one.name) for one in ACCOUNTS]
+    handles += [("msisdn", one.phone, one.name) for one in ACCOUNTS if one.phone]
+    for (key, value, name), found in zip(handles, look_up(caller, [one[:2] for one in handles]), strict=True):
+        if found.account_number and found.name != name:
+            raise SeedError(f"{key} {value} is somebody else's")
+    if _document(caller, "two_persons").document.body.strip():
+        raise SeedError("its money and its keys would need a second person")
+
+
+def _document(caller: Caller, kind: str) -> config_pb2.GetDocumentResponse:
+    request = config_pb2.GetDocumentRequest(kind=kind, key="all")
+    return caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetDocument, request)
+
+
+def _put_fraud_rules(caller: Caller) -> None:
+    request = config_pb2.PutDocumentRequest(
+        request_id=fixed_id("sandbox rules"), kind="fraud_rules", body=fraud_rules(), author="demo", replaces_version=0
+    )
+    caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
+
+
+def _has_key(caller: Caller, key_id: str) -> bool:
+    request = keys_pb2.GetKeyRequest(key_id=key_id)
+    return caller.leader(lambda c: keys_pb2_grpc.KeysServiceStub(c).GetKey, request).HasField("key")
+
+
+def _put_key(caller: Caller, key_id: str, secret: str, holder: str, rights: list[keys_pb2.Right.ValueType]) -> None:
+    accounts = [keys_pb2.KeyAccount(kind=one.key, number=one.value, currency=CURRENCY) for one in BUSINESS_ACCOUNTS]
+    key = keys_pb2.Key(key_id=key_id, business=BUSINESS, holder=holder, accounts=accounts, rights=rights)
+    caller.leader(lambda c: keys_pb2_grpc.KeysServiceStub(c).PutKey, keys_pb2.PutKeyRequest(key=key, secret=secret))
