@@ -30,6 +30,6 @@ DIALECT = Dialect(
     routes=[endpoint.route for endpoint in ENDPOINTS],
     refuse=refuse,
     openapi=partial(document_of, ENDPOINTS, TITLE, ABOUT, ERROR),
-    callback=_callback,
-    validation=c2b.read_validation,
+    render_callback=_callback,
+    read_validation=c2b.read_validation,
 )

@@ -18,5 +18,5 @@ DIALECT = Dialect(
     refuse=refuse,
     openapi=partial(document_of, ENDPOINTS, TITLE, ABOUT, ERROR),
     credential=users.credential,
-    callback=payments.callback,
+    render_callback=payments.callback,
 )
