@@ -7,6 +7,7 @@ import click
 from cluster.commands.api_approvals import approval
 from cluster.commands.api_callbacks import callback
 from cluster.commands.api_keys import business_account, keys
+from cluster.commands.api_listen import listen
 
 
 @click.group()
@@ -17,4 +18,5 @@ def api() -> None:
 api.add_command(approval)
 api.add_command(callback)
 api.add_command(keys)
+api.add_command(listen)
 api.add_command(business_account)

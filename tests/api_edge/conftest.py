@@ -10,6 +10,7 @@ import pytest
 
 if TYPE_CHECKING:
     from tests.api_edge.running import Api
+    from tests.api_edge.shop import Shop
 
 
 @pytest.fixture
@@ -18,3 +19,11 @@ async def api(tmp_path: Path) -> AsyncIterator[Api]:
 
     async with running_api(tmp_path) as running:
         yield running
+
+
+@pytest.fixture
+async def shop(api: Api) -> AsyncIterator[Shop]:
+    from tests.api_edge.shop import open_shop
+
+    async with open_shop(api) as opened:
+        yield opened

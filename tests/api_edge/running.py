@@ -15,6 +15,7 @@ import grpc
 import httpx
 import uvicorn
 from kibubu.business.v1.common_pb2 import Credential
+from kibubu.ledger.v1 import ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2_grpc
 from prometheus_client import CollectorRegistry
 
@@ -32,6 +33,8 @@ from node.service.calls.reads import ReadBarrier
 from node.service.calls.tls import load_server_credentials
 from node.service.payments.requests_servicer import PayRequestsServicer
 from node.service.payments.servicer import PaymentsServicer
+from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
+from node.service.transfers.servicer import LedgerServicer
 from tests.consensus.certs import Authority
 from tests.service.keys.made import put_key
 from tests.service.one_node import PIN_KEY
@@ -96,6 +99,9 @@ class Api:
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(payments, services)
         requests = PayRequestsServicer(node.store, view, pipeline, admission, barrier, guard)
         payments_pb2_grpc.add_PayRequestsServiceServicer_to_server(requests, services)
+        transfers = TransferPipeline(node.store, admission, None, self.leader.metrics, ScoringPolicy())
+        ledger = LedgerServicer(node.store, admission, barrier, guard, PIN_KEY, transfers)
+        ledger_pb2_grpc.add_LedgerServiceServicer_to_server(ledger, services)
         tls = self.tls("node", "n1")
         port = server.add_secure_port("127.0.0.1:0", load_server_credentials(tls.ca, tls.cert, tls.key))
         self.node_address = f"127.0.0.1:{port}"

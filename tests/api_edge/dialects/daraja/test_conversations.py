@@ -1,0 +1,43 @@
+"""What reaches a ResultURL."""
+
+from __future__ import annotations
+
+from node.ledger.columns import AccountKind
+from tests.api_edge.running import auth_of
+from tests.api_edge.shop import Shop
+
+STATUS, REVERSAL = "transactionstatus/v1/query", "reversal/v1/request"
+
+
+async def test_a_pay_out_its_status_and_the_balance(shop: Shop) -> None:
+    accepted, paid = (await shop.converse()).json(), await shop.result()
+    assert (paid["TransactionAmount"], paid["B2CUtilityAccountAvailableFunds"]) == (50, 999_950)
+    for name in ("ConversationID", "OriginatorConversationID"):
+        await shop.converse(STATUS, OriginalConversationID=accepted[name])
+        assert (await shop.result())["ReceiptNo"] == paid["TransactionReceipt"]
+    await shop.converse(STATUS, TransactionID="NOSUCH0000")
+    assert (await shop.result())["ResultCode"] == "R000002"
+    await shop.converse("accountbalance/v1/query")
+    assert "&Utility Account|KES|999950.00|999950.00|0.00|0.00&" in (await shop.result())["AccountBalance"]
+    await shop.converse(REVERSAL, TransactionID=paid["TransactionID"])  # the phone agrees
+    assert ((await shop.result())["ResultCode"], shop.gained_minor) == (0, 0)
+
+
+async def test_a_payment_is_reversed_once(shop: Shop) -> None:
+    await shop.push()
+    receipt = (await shop.push_result())["CallbackMetadata"]["Item"][1]["Value"]
+    await shop.converse(REVERSAL, TransactionID=receipt)
+    result = await shop.result()
+    assert (result["OriginalTransactionID"], result["CreditPartyPublicName"][:12]) == (receipt, shop.phone)
+    await shop.converse(REVERSAL, TransactionID=receipt, Remarks="again")
+    assert ((await shop.result())["ResultCode"], shop.gained_minor) == ("R000001", 0)
+    await shop.converse(STATUS, TransactionID=receipt)
+    assert (await shop.result())["TransactionStatus"] == "Reversed"
+
+
+async def test_what_no_second_person_decides_goes_to_the_timeout_url(shop: Shop) -> None:
+    (till,) = shop.town.parties([AccountKind.TILL], shillings=100)
+    shop.http.auth = auth_of(shop.api.key([till], "careful", approval_above_minor=0))
+    await shop.converse(PartyA=till.number)
+    shop.town.pass_time(shop.api.leader, 30 * 86_400)
+    assert ((await shop.result("/late"))["ResultCode"], shop.gained_minor) == (1019, 0)
