@@ -14,6 +14,7 @@ from pathlib import Path
 DEBIAN_PACKAGES = {"prometheus": "prometheus"}  # program: package
 EDGE_TEST_PACKAGES = {"redis-server": "redis-server", "chromium": "chromium", "chromedriver": "chromium-driver"}
 TEST_PACKAGES = {  # above all what `kibubu chaos` uses, and leaves out with a reason where it is not there
+    "curl": "curl",
     "faketime": "faketime",
     "gcc": "build-essential",
     "ip": "iproute2",

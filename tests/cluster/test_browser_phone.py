@@ -13,9 +13,11 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import Select, WebDriverWait
 
 from cluster.calls import Caller
+from cluster.commands.api_listen import line_to_paste
 from cluster.layout import Layout
 from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
 from cluster.setup.demo import DEMO_PIN
+from tests.cluster import first_steps
 from tests.cluster.phone import Customer, balance_minor
 from tests.ussd_edge.phone import KES
 from ussd_edge.catalogues import load_words
@@ -205,3 +207,15 @@ def test_it_shows_every_language(phone: Phone, customer: Customer) -> None:
     for key, language in enumerate(LANGUAGES, 1):
         phone.send("6")
         assert f"\n4 {words_of[language]('Buy airtime')}\n" in phone.send(str(key))
+
+
+def test_the_line_that_up_prints_rings_this_phone(
+    phone: Phone, cluster: Layout, operator: Caller, tmp_path: Path
+) -> None:
+    first_steps.prepare(cluster, tmp_path)
+    with first_steps.pasted(line_to_paste(cluster), cluster, tmp_path) as shell:
+        assert '"ResponseCode":"0"' in shell.stdout.readline()
+        assert "waiting" in shell.stdout.readline()
+        phone.wait(lambda: "KES 150.00" in phone.text and "PIN" in phone.text)
+        assert phone.send(DEMO_PIN).startswith("Paid KES 150.00 to Sandbox Shop")
+        assert '"ResultCode":0,' in first_steps.output_of(shell).partition("signature verified")[2]

@@ -210,11 +210,11 @@ async function texts() {
     item.dataset.id = sms.id;
     return item;
   }));
-  prompt(found[0]);
+  ring(found[0]);
 }
 
 // A request to pay opens by itself on a phone that is not in use: it dials the code that the newest text names.
-function prompt(sms) {
+function ring(sms) {
   if (!sms || prompted.has(sms.id) || inSession() || entry || Date.now() - sms.made_ns / 1e6 > PROMPT_MS) return;
   const dialled = sms.text.match(/\*[\d*]+#/g)?.at(-1);
   if (!dialled?.startsWith(`*${code}*${PAY_A_REQUEST}*`)) return;

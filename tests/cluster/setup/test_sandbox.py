@@ -1,0 +1,68 @@
+"""Which ledgers get the sandbox, and what the API edge is told of it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
+
+from api_edge.config import load_config
+from cluster.calls import Caller
+from cluster.layout import API, Layout
+from cluster.operations.lifecycle import begin_ledger, begin_sandbox
+from cluster.setup import api_edge, config_files, sandbox
+from cluster.setup.first_accounts import FirstAccount, create_accounts
+from cluster.vocabulary import AccountKind
+from kibubu_process.config import ConfigError
+from node.service.calls.admission import Admission
+from node.service.calls.auth import RoleChecks
+from node.service.calls.reads import ReadBarrier
+from node.service.keys.keys import Keys
+from node.service.keys.servicer import KeysServicer
+from tests.cluster.setup.test_system_accounts import Served, everybody
+from tests.service.one_node import PIN_KEY
+from tests.service.served import running
+
+
+@pytest.fixture
+async def caller(tmp_path: Path) -> AsyncIterator[Caller]:
+    served = Served(tmp_path)
+    node, admission = served.node, Admission(served.node, served.metrics, leader_address=lambda: "")
+    keys, barrier = Keys(node.store, PIN_KEY, time.time_ns), ReadBarrier(node, lambda: "")
+    servicer = KeysServicer(keys, node.store, admission, barrier, served.guard, time.time_ns)
+    keys_pb2_grpc.add_KeysServiceServicer_to_server(servicer, RoleChecks(served.server))
+    async with running(served):
+        with served.caller() as caller:
+            yield caller
+
+
+@pytest.mark.parametrize("empty", [True, False])
+async def test_no_sandbox_in_an_operators_ledger_or_on_somebody_elses_till(caller: Caller, empty: bool) -> None:
+    def check() -> None:
+        begin_ledger(caller, empty=empty)
+        create_accounts(caller, [FirstAccount("Zawadi", "till", sandbox.TILL, AccountKind.TILL)])
+        before, lines = everybody(caller), []
+        assert not begin_sandbox(caller, lines.append)
+        assert lines == ([] if empty else ["sandbox: left out: till 600000 is somebody else's"])
+        assert everybody(caller) == before
+        assert not caller.leader(lambda c: keys_pb2_grpc.KeysServiceStub(c).ListKeys, keys_pb2.ListKeysRequest()).keys
+
+    await asyncio.to_thread(check)
+
+
+def test_the_edge_reads_what_is_written(tmp_path: Path) -> None:
+    layout = Layout(home=tmp_path, port_base=23_000)
+    config_files.prepare(layout)
+    file = layout.config_file(API)
+    for wanted in (False, True):
+        assert [api_edge.prepare(layout, with_sandbox=wanted) for _ in range(2)] == [True, False]
+        settings = load_config(file).settings
+        assert {settings.is_sandbox, settings.callbacks.allow_loopback, bool(settings.sandbox)} == {wanted}
+        assert (api_edge.has_sandbox(layout), len(api_edge.certified(layout))) == (wanted, 1 + wanted)
+    file.write_text(file.read_text().replace("sandbox = true", ""))
+    with pytest.raises(ConfigError, match="sandbox: needs development"):
+        load_config(file)
