@@ -33,6 +33,7 @@ class Shop:
         self.phone = self.customers["pays"].phone
         self.credential = api.key([self.paybill, self.till, self.agent], BUSINESS)
         self.auth = auth_of(self.credential)
+        self._seen: set[str] = set()
 
     async def start(self) -> None:
         make_client = partial(Client, [self.api.node_address], self.api.tls("operator"), deadline_s=60)
@@ -46,7 +47,10 @@ class Shop:
         return self.town.balance(self.customers["pays"].account) - OPENING_MINOR
 
     async def callback(self, path: str = "/", method: str = "POST") -> Any:
-        received = await self.receiver.next()
+        """The next new one. One comes twice where the clock jumps before its delivery is noted."""
+        while (received := await self.receiver.next()).headers["webhook-id"] in self._seen:
+            pass
+        self._seen.add(received.headers["webhook-id"])
         assert (received.method, received.path) == (method, path)
         return json.loads(received.body, parse_float=Decimal)
 
