@@ -1,0 +1,83 @@
+"""A phone allows and cancels, through the client and a node's real service."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+from kibubu.business.v1.accounts_pb2 import Consent
+from kibubu.business.v1.operations_pb2 import Submission
+from prometheus_client import CollectorRegistry
+
+from tests.api_edge.running import Api, running_api
+from tests.service.business.instruments import CODE, LINK, MANDATE, asking
+from tests.service.one_node import PIN
+from tests.ussd_edge import wires
+from tests.ussd_edge.edge import KEY, OPEN, serving
+from ussd_edge.app import EdgeSettings, UssdApp
+from ussd_edge.limits import SCREEN_SEPTETS_MIN
+from ussd_edge.menu.texts import LANGUAGES
+from ussd_edge.septets import length
+from ussd_edge.store import EmbeddedStore
+
+ALLOW, CANCEL = ("9", "11", "1"), ("9", "11", "2")
+
+
+@pytest.fixture
+async def api(tmp_path: Path) -> AsyncIterator[Api]:
+    async with running_api(tmp_path) as running:
+        yield running
+
+
+@pytest.fixture
+async def edge(api: Api) -> AsyncIterator[httpx.AsyncClient]:
+    settings = EdgeSettings("KES", wires.CODE, OPEN, KEY, 10_000)
+    async with serving(UssdApp(lambda: api.phone, EmbeddedStore, settings, CollectorRegistry())) as http:
+        yield http
+
+
+async def ask(api: Api, kind: int, **terms: Any) -> Consent:
+    submission = Submission(credential=api.credential, idempotency_key="1", order=asking(api.customer, kind, **terms))
+    return (await api.business.operations.submit_all([submission]))[0].operation.consent
+
+
+async def test_a_mandate_is_read_allowed_and_cancelled(api: Api, edge: httpx.AsyncClient) -> None:
+    await ask(api, MANDATE, amount_max_minor=50_000, frequency={"months": 1}, payments_max=12)
+    first, second, third = (wires.AfricasTalking(session=name, msisdn=api.customer.phone) for name in "abc")
+    assert (await first.journey(edge, *ALLOW)).text.startswith("101: Till 15 500.00 (new)\nEnter its number")
+    assert (await first.type(edge, "101")).text.startswith(
+        "Till 15 700015 may take up to KES 500.00 each time without your PIN, plus the fee. "
+        "Monthly from 24/11/2026. Payments: at most 12.\nAllow it?\nEnter PIN"
+    )
+    assert (await first.type(edge, "1111")).text.startswith("Wrong PIN. 2 tries left.")
+    assert (await first.type(edge, PIN)).text == "It is allowed. You can cancel it under My account."
+    assert "Cancel it?\n1 Yes" in (await second.journey(edge, *CANCEL, "101")).text
+    assert (await second.type(edge, "1")).text == "Done. The business does not have this permission."
+    assert (await third.journey(edge, *CANCEL)).text == "No business has your permission."
+
+
+async def test_only_the_pin_shows_a_code(api: Api, edge: httpx.AsyncClient) -> None:
+    code = (await ask(api, CODE)).code
+    for session in "ab":
+        phone = wires.Arkesel(session=session, msisdn=api.customer.phone)
+        assert code not in (await phone.dial(edge)).text
+        for key in (*ALLOW, "101"):
+            shown = await phone.type(edge, key)
+        assert "may take ANY amount once" in shown.text
+        assert code in (await phone.type(edge, PIN)).text
+
+
+async def test_the_longest_terms_are_shown_whole_on_the_smallest_screen(api: Api, edge: httpx.AsyncClient) -> None:
+    await ask(
+        api, LINK, may_pull=True, may_read=True, amount_max_minor=10**8, frequency={"days": 14}, end_date="2030-01-31"
+    )
+    for key in range(1, len(LANGUAGES) + 1):
+        phone = wires.Nalo(session=f"s{key}", msisdn=api.customer.phone)
+        pages = [(await phone.journey(edge, "6", str(key), *ALLOW, "101")).text]
+        while "\n98 " in pages[-1]:
+            pages.append((await phone.type(edge, "98")).text)
+        assert max(map(length, pages)) <= SCREEN_SEPTETS_MIN
+        assert all(term in " ".join(pages) for term in ("1,000,000.00", "14", "31/01/2030"))
