@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import copy
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.payments.requests_servicer import PayRequestsServicer
 from tests.service.keys.made import put_key
+from tests.service.leader import Leader
 from tests.service.one_node import PIN
 from tests.service.town import CURRENCY, HANDLES, KES, Party, Town
 
@@ -75,13 +77,21 @@ class Shop:
         self._numbers = count(1)
         self.elect()
 
-    def elect(self) -> None:
+    def elect(self, engine: Any = None, fraud: Any = None) -> None:
         """A leader that knows only what the ledger has."""
-        self.leader = leader = self.town.leader()
-        parts = leader.view, leader.pipeline, leader.admission, ReadBarrier(self.node, str)
-        guard = Guard(self.node, leader.metrics, str)
+        engine = engine or self.node
+        self.leader = leader = Leader(engine, tariffs=self.town.tariffs, fraud=fraud or self.town.check)
+        leader.now_ns = self.town.now_ns
+        parts = leader.view, leader.pipeline, leader.admission, ReadBarrier(engine, str)
+        guard = Guard(engine, leader.metrics, str)
         self.business = Business(*parts, guard)
         self.requests = PayRequestsServicer(self.store, *parts, guard)
+
+    def led_by(self, engine: Any, fraud: Any) -> Shop:
+        """The same ledger as another node serves it."""
+        other = copy(self)
+        other.elect(engine, fraud)
+        return other
 
     def key(self, accounts: list[Party] | None = None, business: str = "duka", **terms: Any) -> common.Credential:
         numbers = [one.account for one in accounts or (self.till, self.paybill, self.agent)]
