@@ -45,6 +45,10 @@ class Draft:
         body = self.read(KIND, operation_id.hex()) if len(operation_id) == ID_BYTES else None
         return decoded(body) if body is not None else None
 
+    def may_be_open(self, operation_id: bytes) -> bool:
+        """False where it is known to have ended without reading it."""
+        return True
+
     def is_claimed_by_another(self, number: int) -> bool:
         return number in self._claims and number not in self._claimed
 

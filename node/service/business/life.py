@@ -3,7 +3,7 @@ here waits: each step writes to the draft of a round."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
@@ -25,12 +25,16 @@ _MALFORMED = frozenset({common.REASON_INVALID, common.REASON_MISSING, common.REA
 class Round(Draft):
     """A draft with what it does to operations."""
 
-    def __init__(self, store: LedgerStore, now_ns: int, claims: set[int]) -> None:
+    def __init__(self, store: LedgerStore, now_ns: int, claims: set[int], open_before: Container[bytes]) -> None:
         super().__init__(store, now_ns, claims)
         self.created: dict[tuple[str, int], list[bytes]] = {}  # by business and account
-        self.opened: list[bytes] = []
+        self.opened: dict[bytes, None] = {}
         self.ended: set[bytes] = set()
         self.steps: dict[bytes, tuple[str, Next]] = {}  # each with its business
+        self._open_before = open_before
+
+    def may_be_open(self, operation_id: bytes) -> bool:
+        return operation_id in self._open_before or operation_id in self.opened
 
 
 class Life:
@@ -59,7 +63,7 @@ class Life:
         draft.put(stored.KIND, operation_id.hex(), operation.SerializeToString())
         draft.created.setdefault((key.business, operation.account_number), []).append(operation_id)
         if not is_final:
-            draft.opened.append(operation_id)
+            draft.opened[operation_id] = None
             draft.steps[operation_id] = key.business, step
 
     def _begin(self, draft: Round, key: Key, operation: Operation) -> Next:

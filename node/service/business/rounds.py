@@ -97,7 +97,7 @@ class Rounds:
             await self._take_over()
             # What falls due between two looks goes along with a round, and gets none of its own.
             while self._calls or self.agenda.has_due(self._look_ns):
-                await self._round(Round(self._view.store, self._view.time_ns(), self._claims))
+                await self._round(Round(self._view.store, self._view.time_ns(), self._claims, self._open))
                 await self._take_over()
         except Exception as error:
             self._give_up(error)
@@ -124,7 +124,7 @@ class Rounds:
             taken = self._take_calls(draft)
             for (business, account), operation_ids in draft.created.items():
                 listing.add(draft, business, account, operation_ids)
-            page = self._open.write(draft, draft.opened, draft.ended) if draft.opened or draft.ended else None
+            page = self._open.write(draft, [*draft.opened], draft.ended) if draft.opened or draft.ended else None
             await self._commit(draft, has_callers=bool(taken))
         except NotAppliedError:
             for operation_id in draft.steps:

@@ -45,6 +45,14 @@ def _document(key: bytes, value: bytes) -> Document:
     return Document(kind, name, version, bytes(value[body_at:]), author, position, timestamp_ns)
 
 
+def newest(txn: Any, database: Any, kind: str, key: str) -> Document | None:
+    """Every document that is written is looked for first, so this does no more than it must."""
+    prefix, cursor = _of_key(kind, key), txn.cursor(database)
+    if not cursor.set_range(prefix) or not (found := bytes(cursor.key())).startswith(prefix):
+        return None
+    return _document(found, unseal("documents", found, cursor.value()))
+
+
 def versions(txn: Any, database: Any, kind: str, key: str, before_version: int = 0) -> Iterator[Document]:
     """Of one document, newest first; before_version 0 = from the newest."""
     prefix = _of_key(kind, key)

@@ -359,7 +359,7 @@ class LedgerDb:
 
     def document(self, kind: str, key: str) -> Document | None:
         with self._env.begin() as txn:
-            return next(documents.versions(txn, self._db["documents"], kind, key), None)
+            return documents.newest(txn, self._db["documents"], kind, key)
 
     def documents(self, kind: str, after_key: str, limit: int) -> list[Document]:
         with self._env.begin() as txn:

@@ -19,19 +19,35 @@ def ask(draft: Draft, requests: PayRequests, operation: Operation) -> None:
         sentence = "another request to this customer is being written; nothing was applied"
         raise RefusedError(REASON_UNAVAILABLE, "payer", sentence, retry_after_s=1)
     version, body = draft.newest(OPEN, str(account))
-    askers = _still_open(draft, requests, body) if body else {}
-    if len(askers) >= OPEN_REQUESTS_MAX or [*askers.values()].count(operation.business) >= REQUESTS_OF_BUSINESS_MAX:
-        raise RefusedError(REASON_PAYER_BUSY, "payer", "too many requests wait for this customer's answer")
-    listed = OpenPayRequests(pay_request_ids=[*askers, operation.operation_id])
+    askers = _others(draft, requests, OpenPayRequests.FromString(body), operation.business) if body else {}
+    askers[operation.operation_id] = operation.business
+    listed = OpenPayRequests(pay_request_ids=[*askers], businesses=[*askers.values()])
     draft.append(OPEN, str(account), listed.SerializeToString())
     operation.wait, operation.request_number = WAIT_CUSTOMER, version + 1
     operation.expire_time_ns = draft.now_ns + (operation.order.pay.expire_s or ANSWER_S_DEFAULT) * NS
 
 
-def _still_open(draft: Draft, requests: PayRequests, listed: bytes) -> dict[bytes, str]:
+def _others(draft: Draft, requests: PayRequests, listed: OpenPayRequests, business: str) -> dict[bytes, str]:
+    """What stays on the list. The requests themselves are read only where the list does not show that there is room."""
+    if (businesses := listed.businesses[:]) and all(businesses):
+        pairs = zip(listed.pay_request_ids[:], businesses, strict=True)
+        askers = {request_id: asker for request_id, asker in pairs if draft.may_be_open(request_id)}
+        if _has_room(askers, business):
+            return askers
+    askers = _still_open(draft, requests, listed)
+    if not _has_room(askers, business):
+        raise RefusedError(REASON_PAYER_BUSY, "payer", "too many requests wait for this customer's answer")
+    return askers
+
+
+def _has_room(askers: dict[bytes, str], business: str) -> bool:
+    return len(askers) < OPEN_REQUESTS_MAX and [*askers.values()].count(business) < REQUESTS_OF_BUSINESS_MAX
+
+
+def _still_open(draft: Draft, requests: PayRequests, listed: OpenPayRequests) -> dict[bytes, str]:
     """Each with the business that asks; a request that was made without the API has none."""
     askers = {}
-    for request_id in OpenPayRequests.FromString(listed).pay_request_ids:
+    for request_id in listed.pay_request_ids:
         if (operation := draft.operation(request_id)) is not None:
             if operation.wait == WAIT_CUSTOMER and draft.now_ns < operation.expire_time_ns:
                 askers[request_id] = operation.business

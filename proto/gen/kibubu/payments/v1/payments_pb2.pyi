@@ -1401,16 +1401,22 @@ class OpenPayRequests(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     PAY_REQUEST_IDS_FIELD_NUMBER: _builtins.int
+    BUSINESSES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def pay_request_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
+    @_builtins.property
+    def businesses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """none, or one for each id: who asks through the API, else empty"""
+
     def __init__(
         self,
         *,
         pay_request_ids: _abc.Iterable[_builtins.bytes] | None = ...,
+        businesses: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["pay_request_ids", b"pay_request_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["businesses", b"businesses", "pay_request_ids", b"pay_request_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
