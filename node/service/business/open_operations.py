@@ -35,7 +35,7 @@ class OpenOperations:
                     loaded.apply(OpenOperationsPage.FromString(document.body))
         return loaded
 
-    def __contains__(self, operation_id: bytes) -> bool:
+    def __contains__(self, operation_id: object) -> bool:
         return operation_id in self._named
 
     def __iter__(self) -> Iterator[bytes]:

@@ -33,7 +33,7 @@ def require(key: Key, right: Right.ValueType) -> None:
 
 
 def own_account(key: Key, account_number: int) -> KeyAccount | None:
-    for account in key.accounts:
+    for account in key.accounts[:]:  # protobuf is much quicker to slice than to iterate
         if account.account_number == account_number:
             return account
     return None

@@ -6,13 +6,13 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_READ, Key
 
+from node.ledger.records import answered_id
 from node.service.business import approvals, parties, stored
 from node.service.business.listing import Listing
 from node.service.business.operation_limits import OPERATIONS_PAGE_DEFAULT, OPERATIONS_PAGE_MAX
 from node.service.business.refusals import RefusedError
 from node.service.business.transactions import Transactions
 from node.service.keys.limits import BUSINESS_FORM
-from node.service.payments.past import id_of
 from node.service.payments.view import LedgerView
 
 _FOR_EVER_NS = 1 << 63
@@ -29,8 +29,9 @@ class Reading:
             raise RefusedError(common.REASON_NOT_FOUND, lookup.WhichOneof("by") or "operation_id", "nothing has it")
         if operation.key_id != key.key_id:
             parties.require(key, RIGHT_READ)
-        if (payment := self._view.past.named(operation.transaction.payment_id)) is not None:
-            operation.transaction.returned_minor = self._view.past.returned_minor(id_of(payment))
+        if operation.state == pb.STATE_COMPLETED and (number := stored.number_of(operation.transaction.payment_id)):
+            ids = number, answered_id(number)  # after a question of the fraud check the ledger knows it by the second
+            operation.transaction.returned_minor = sum(map(self._view.past.returned_minor, ids))
         return operation
 
     def find(self, key: Key, lookup: pb.Lookup) -> pb.Operation | None:

@@ -57,14 +57,26 @@ _STATUSES: dict[tuple[Reason.ValueType, str], tuple[P, ...]] = {
     (common.REASON_EXPIRED, ""): (P.REQUEST_EXPIRED,),
     (common.REASON_REFUSED, ""): (P.REFUSED_BY_FRAUD_CHECK, P.PROVIDER_REFUSED),
 }  # fmt: skip
-_REASONS = {status: reason for reason, statuses in _STATUSES.items() for status in statuses}
+_SENTENCES: dict[int, str] = {  # where the name of the status does not say it to a business
+    P.AMOUNT_OUTSIDE_TARIFF: "the tariff has no price for this amount",
+    P.CURRENCY_DIFFERS: "this payment cannot be made in this currency",
+    P.PIN_LOCKED: "the payer's PIN is locked, or its holder has blocked the account",
+    P.PIN_WRONG: "the customer entered a wrong PIN",
+    P.PIN_WRONG_AND_NOW_LOCKED: "the customer entered a wrong PIN",
+    P.QUOTE_MALFORMED: "the quotation was for other parties or another amount",
+    P.RATE_MISSING: "the other currency is not sold at the moment",
+    P.REQUEST_EXPIRED: "the customer did not answer in time",
+    P.REQUEST_WAS_DECLINED: "the customer declined",
+    P.REVERSALS_EXCEED_ORIGINAL: "it is more than is left of the original payment",
+}
+_REASONS = {int(status): reason for reason, statuses in _STATUSES.items() for status in statuses}
 
 
 def refused_by(status: int) -> RefusedError:
     """For a status of a payment. One that neither the business nor its customer can cause is the operator's fault."""
     rule = P(status).name.lower()
-    reason, field = _REASONS.get(P(status), (common.REASON_OPERATOR_FAULT, ""))
-    error = RefusedError(reason, field, rule.replace("_", " ").replace("pin ", "PIN "))
+    reason, field = _REASONS.get(status, (common.REASON_OPERATOR_FAULT, ""))
+    error = RefusedError(reason, field, _SENTENCES.get(status) or rule.replace("_", " "))
     error.refusal.rule = rule
     error.refusal.gsma_category, error.refusal.gsma_code = gsma_error(status)
     return error

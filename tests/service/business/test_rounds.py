@@ -194,6 +194,31 @@ async def test_each_operation_ends_once_and_as_the_ledger_says(
     assert not caplog.records
 
 
+async def test_what_another_leader_has_refused_is_not_paid_from_an_old_queue(tmp_path: Path) -> None:
+    world = World(tmp_path, 0)
+    (first, second), shop = world.members, world.shop
+    first.may_score.clear()
+    ahead = asyncio.create_task(first.shop.leader.pay(900, payer_msisdn=shop.friend.phone, payee=shop.customer.phone))
+    operation = (await first.shop.submit(pay(shop.paybill, shop.friend, 5_000))).operation
+    assert first.shop.leader.pipeline.queue_length == 2
+
+    world.term, world.leading, shop.node.immediate = 2, second, False
+    shop.town.fund([(shop.paybill.account, -1_000_000)])
+    await second.shop.business.operations.rounds.look()
+    await shop.node.until_waiting()
+    shop.node.lose_next(but_apply=True)  # the refusal is in the log, and the operation's end is not
+
+    world.term, world.leading, shop.node.immediate = 3, first, True
+    shop.town.fund([(shop.paybill.account, 1_000_000)])
+    first.may_score.set()
+    await ahead
+    while first.shop.leader.pipeline.queue_length:
+        await asyncio.sleep(0)
+    assert ending(await first.shop.later(operation)) == "insufficient_funds"
+    assert shop.town.available(shop.paybill.account) == 1_000_000
+    shop.store.close()
+
+
 async def test_a_payment_from_an_earlier_term_would_be_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     submit = admission.Admission.submit
     monkeypatch.setattr(admission.Admission, "submit", lambda self, **given: submit(self, **given | {"term": None}))

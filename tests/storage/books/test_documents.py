@@ -82,6 +82,18 @@ def test_the_version_counter_moves_with_documents_alone(tmp_path: Path) -> None:
     store.close()
 
 
+def test_a_document_leaves_the_counters_of_other_kinds_and_of_profiles(tmp_path: Path) -> None:
+    store = open_store(tmp_path)
+    put(store, "a", kind="tariff")
+    tariffs, profiles = store.kind_version("tariff"), store.profiles_version
+    put(store, "a", kind="operation")
+    assert (store.kind_version("tariff"), store.profiles_version) == (tariffs, profiles)
+    store.checkpoint(wait=True)
+    put(store, "a", kind="tariff")
+    assert store.kind_version("tariff") not in (0, tariffs)
+    store.close()
+
+
 def test_an_older_folder_is_refused_by_name(tmp_path: Path) -> None:
     open_store(tmp_path).close()
     with lmdb.open(str(tmp_path), max_dbs=20, map_size=1 << 26) as env, env.begin(write=True) as txn:

@@ -19,7 +19,9 @@ from node.service.payments.view import LedgerView
 
 
 def content_hash_of(operation: Operation) -> int:
-    return payment_hash(request_of(operation), 0)
+    if operation.request_number:  # as any request's, by which the feed finds what a refused payment was for
+        return payment_hash(request_of(operation), 0)
+    return int.from_bytes(operation.operation_id[:8], "big")
 
 
 def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:

@@ -99,6 +99,7 @@ async def test_a_question_of_the_fraud_check_does_not_end_it(shop: Shop) -> None
     done = await shop.later(operation)
     assert (ending(done), done.transaction.payment_id) == ("completed", raw(777))
     assert ending(await shop.run(pb.Order(reverse=pb.Reverse(operation_id=done.operation_id)))) == "completed"
+    assert (await shop.get(operation_id=done.operation_id)).operation.transaction.returned_minor == 15_000
 
 
 async def test_it_does_not_expire_while_its_payment_is_on_the_way(shop: Shop) -> None:
