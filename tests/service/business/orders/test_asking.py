@@ -102,6 +102,17 @@ async def test_a_question_of_the_fraud_check_does_not_end_it(shop: Shop) -> None
     assert (await shop.get(operation_id=done.operation_id)).operation.transaction.returned_minor == 15_000
 
 
+async def test_an_old_leader_does_not_pay_what_the_next_has_put_a_question_to(shop: Shop) -> None:
+    await shop.run(pay(shop.customer, shop.paybill))
+    fields = {"kind": int(PaymentKind.PAY_REQUEST), "payer_msisdn": shop.customer.phone, "pay_request_number": 1}
+    queued = order_of(shop.leader.view, 777, payments_pb2.Payment(currency="KES", **fields))
+    shop.town.check.decision = FraudDecision.CHALLENGE
+    assert (await shop.town.leader().pay(777, amount_minor=0, **fields)).status_name == "payment_challenged"
+    shop.town.check.decision = FraudDecision.ALLOW
+    await shop.leader.pipeline.rounds.run([queued], [PIN], lambda order: False)
+    assert (shop.gained(shop.customer), await waiting(shop)) == (0, [1])
+
+
 async def test_it_does_not_expire_while_its_payment_is_on_the_way(shop: Shop) -> None:
     operation = await shop.run(pay(shop.customer, shop.till))
     shop.node.immediate = False
