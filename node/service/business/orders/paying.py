@@ -77,9 +77,6 @@ class Paying:
                 await self._pipeline.decide(replace(order, signer_account=turn_account, signing=signing), "")
 
     def _last_look(self, operation: Operation, check: Check) -> PaymentStatus:
-        """Another leader may have decided the payment, or ended the operation, while it waited here. One that was
-        refused has used no leg's id, so the ledger would take this one."""
-        if self._view.store.payment_reference(stored.number_of(operation.operation_id)):
-            return PaymentStatus.REFUSED_BY_LEDGER
+        """Another leader may have ended it while the payment waited here."""
         now = stored.read(self._view.store, operation.operation_id)
         return PaymentStatus.REQUEST_EXPIRED if now is None or stored.is_final(now) else check(operation)

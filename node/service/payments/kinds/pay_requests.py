@@ -70,16 +70,12 @@ def _of_operation(view: LedgerView, requests: PayRequests, request: Request, due
     def problem() -> PaymentStatus:
         return problem_of(requests.state(due)) or OK
 
-    def last_look() -> PaymentStatus:
-        is_decided = view.store.payment_reference(request.payment_id)  # by another leader, while it waited here
-        return PaymentStatus.REQUEST_ALREADY_PAID if is_decided else problem()
-
     if request.payment.amount_minor not in (0, due.amount_minor):
         order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
     if request.is_quote:
         return order.refused(problem())
     number = stored.number_of(due.pay_request_id)
-    return replace(order, signing=Signing(alone_on=number, last_look=last_look, if_refused=partial(_ending, number)))
+    return replace(order, signing=Signing(alone_on=number, last_look=problem, if_refused=partial(_ending, number)))
 
 
 def _ending(number: int, status: PaymentStatus) -> raft_pb2.Command | None:

@@ -12,7 +12,7 @@ from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, PaymentKind
 from node.service.business.operation_limits import ANSWER_S_DEFAULT, REFERENCE_CHARACTERS_MAX, REQUESTS_OF_BUSINESS_MAX
-from node.service.calls.errors import QueueFullError
+from node.service.calls.errors import QueueFullError, UnknownOutcomeError
 from node.service.feed.events import FeedReader
 from node.service.payments.stages.who import order_of
 from tests.service.business.shop import Context, Shop, ending, pay
@@ -109,7 +109,8 @@ async def test_an_old_leader_does_not_pay_what_the_next_has_put_a_question_to(sh
     shop.town.check.decision = FraudDecision.CHALLENGE
     assert (await shop.town.leader().pay(777, amount_minor=0, **fields)).status_name == "payment_challenged"
     shop.town.check.decision = FraudDecision.ALLOW
-    await shop.leader.pipeline.rounds.run([queued], [PIN], lambda order: False)
+    with pytest.raises(UnknownOutcomeError):
+        await shop.leader.pipeline.rounds.run([queued], [PIN], lambda order: False)
     assert (shop.gained(shop.customer), await waiting(shop)) == (0, [1])
 
 
