@@ -25,7 +25,8 @@ from cluster.bench.decisions import decisions
 from cluster.bench.measured import Run, summary
 from cluster.bench.meters import Meter
 from cluster.bench.people import People, Size, make_people
-from cluster.bench.run import CLIENT_DEADLINE_S, Pace, check_books, line_of, load_of, run_once, warm_up
+from cluster.bench.repeats import CLIENT_DEADLINE_S, Pace, run_once, warm_up
+from cluster.bench.run import check_books, line_of, load_of
 from cluster.bench.settings import PAYMENTS, Setting
 from cluster.calls import Caller, operator_caller
 from cluster.clients import operator_client

@@ -42,6 +42,7 @@ class Bare:
 
     per_second: float
     p50_ms: float
+    cpu_us_each: float = 0.0  # of that server; 0 = not measured
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +62,7 @@ class Measured:
     foreign_cores: Spread  # CPU that other programs took meanwhile
     load_average_before: float
     load_average_after: float
-    bare: Bare | None = None  # of settings with one transfer a call
+    bare: Bare | None = None  # of settings with one transfer a call, and of requests to pay
 
     @property
     def ratio_to_reference(self) -> float:

@@ -43,10 +43,10 @@ class Meter:
         self._client = psutil.Process(os.getpid())
 
     @classmethod
-    def of_cluster(cls, layout: Layout, leader_id: str) -> Meter:
+    def of_cluster(cls, layout: Layout, leader_id: str, api_edge: psutil.Process | None = None) -> Meter:
         roles = {FRAUD: SIDECAR, EDGE: EDGE, **dict.fromkeys(NODE_IDS, FOLLOWERS), leader_id: LEADER}
         found = ((role, processes.find_process(layout.pid_file(name))) for name, role in roles.items())
-        return cls([(role, process) for role, process in found if process is not None])
+        return cls([(role, process) for role, process in (*found, (EDGE, api_edge)) if process is not None])
 
     def read(self) -> Reading:
         cpu_s, written = dict.fromkeys(ROLES, 0.0), 0

@@ -21,7 +21,8 @@ from cluster.bench.measured import Measured, Run, summary
 from cluster.bench.meters import Meter
 from cluster.bench.people import Size, make_people
 from cluster.bench.reference import synced_records_per_second
-from cluster.bench.run import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, check_books, line_of, run_once
+from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_once
+from cluster.bench.run import check_books, line_of
 from cluster.bench.settings import TRANSFERS, Setting
 from cluster.calls import operator_caller
 from cluster.clients import operator_client

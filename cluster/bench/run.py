@@ -5,22 +5,25 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import Counter
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 
 import uvloop
 
 from cluster.bench import unary
+from cluster.bench.api.rows import ApiRows
 from cluster.bench.bare import only_answering
 from cluster.bench.decisions import decisions
 from cluster.bench.feed import TransferFeed
 from cluster.bench.load import CallLoad, Load, payment_call, transfer_call
 from cluster.bench.measured import Bare, Measured, Run, summary
 from cluster.bench.memory import Footprint, Peak, footprint, largest, node_memory
-from cluster.bench.meters import NOISE_CORES, ROLES, Meter, cost
+from cluster.bench.meters import NOISE_CORES, ROLES, Meter
 from cluster.bench.people import People, Size, fill, grow, make_people
 from cluster.bench.reference import synced_records_per_second
+from cluster.bench.repeats import CLIENT_DEADLINE_S, Pace, run_once, warm_up
 from cluster.bench.restart import Restart, measure_restart
-from cluster.bench.settings import PAYMENTS, TRANSFERS, UNARY, USSD, Setting
+from cluster.bench.settings import API_ROWS, PAYMENTS, TRANSFERS, UNARY, USSD, Setting
 from cluster.bench.ussd import UssdLoad
 from cluster.calls import Caller, operator_caller
 from cluster.clients import operator_client
@@ -30,23 +33,12 @@ from cluster.operations.health import find_leader
 from cluster.progress import Say
 from kibubu_client import Client
 
-WARM_UP_S = 1.0
-WARM_UPS_MAX = 10
 UNARY_WARM_UP_TIMES = 3  # Node.js compiles what has run some thousand times
-CLIENT_DEADLINE_S = 30.0
-ANSWER_S_MAX = 45.0  # behind the end of a repeat: a load that hangs ends the run
 SIZE = Size()
 
 
 class WrongBooksError(RuntimeError):
     """The ledger is not right after the run: its figures are worth nothing."""
-
-
-@dataclass(frozen=True, slots=True)
-class Pace:
-    seconds: float  # of one repeat
-    repeats: int
-    warm_up_s: float = WARM_UP_S
 
 
 @dataclass(slots=True)
@@ -63,11 +55,11 @@ def measure(
     """Everything at each size of the ledger. Raises WrongBooksError when the books are not right afterwards."""
     results = Results()
     present = available(wanted, say)
-    with operator_caller(layout, deadline_s=60) as caller:
+    with operator_caller(layout, deadline_s=60) as caller, closing(ApiRows(layout, caller, pace)) as api:
         people = make_people(layout, caller, present, size, say)
         is_large = size.accounts > len(people.accounts)
         if is_large:  # the baseline for the large ledger's speed
-            _measure_all(layout, caller, present, people, pace, say, results)
+            _measure_all(layout, caller, present, people, pace, say, results, api)
             grow(layout, people, size.accounts, say)
             present = [replace(setting, accounts=size.accounts) for setting in present]
         results.memory += people.memory
@@ -75,7 +67,7 @@ def measure(
             fill(layout, people, stored, say)
             results.memory.append(footprint(largest(node_memory(layout)), size.accounts, stored))
             say(results.memory[-1].line())
-            _measure_all(layout, caller, present, people, pace, say, results)
+            _measure_all(layout, caller, present, people, pace, say, results, api)
             if restart:
                 results.restarts += _restarts(layout, caller, people, pace.repeats, say)
         check_books(layout, caller, say)
@@ -83,11 +75,12 @@ def measure(
 
 
 def _measure_all(
-    layout: Layout, caller: Caller, wanted: list[Setting], people: People, pace: Pace, say: Say, results: Results
-) -> None:
+    layout: Layout, caller: Caller, wanted: list[Setting], people: People, pace: Pace, say: Say, results: Results,
+    api: ApiRows,
+) -> None:  # fmt: skip
     for setting in wanted:
         with Peak(layout) as peak:
-            row = measure_one(layout, caller, replace(setting, stored=people.stored), people, pace, say)
+            row = measure_one(layout, caller, replace(setting, stored=people.stored), people, pace, say, api)
         results.rows.append(row)
         results.peaks.append(peak.anonymous_bytes)
 
@@ -116,14 +109,19 @@ def check_books(layout: Layout, caller: Caller, say: Say) -> None:
         raise WrongBooksError("the books are not right: " + "; ".join(verdict.problems))
 
 
-def measure_one(layout: Layout, caller: Caller, setting: Setting, people: People, pace: Pace, say: Say) -> Measured:
+def measure_one(
+    layout: Layout, caller: Caller, setting: Setting, people: People, pace: Pace, say: Say, api: ApiRows | None = None
+) -> Measured:
     reference = synced_records_per_second(layout.home, setting.batch)
     load_average_before = os.getloadavg()[0]
     leader_id = find_leader(caller, layout)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         before = decisions(layout, leader_id) if setting.fraud_in_path else Counter[str]()
-        runs = runner.run(_repeats(layout, leader_id, setting, people, pace))
-        bare = runner.run(_bare(layout, setting, people, pace)) if _is_a_call_each(setting) else None
+        if setting.what in API_ROWS and api is not None and people.payers is not None:
+            runs, bare = runner.run(api.measure(setting, people.payers))
+        else:
+            runs = runner.run(_repeats(layout, leader_id, setting, people, pace))
+            bare = runner.run(_bare(layout, setting, people, pace)) if _is_a_call_each(setting) else None
     if find_leader(caller, layout) != leader_id:
         say(f"{setting.name}: the leader changed meanwhile; the parts of leader and followers are mixed")
     if setting.fraud_in_path:
@@ -143,6 +141,7 @@ def line_of(measured: Measured) -> str:
         others += f"; {setting.clients / measured.per_second.median * 1_000:.0f} ms are its phones' own turns"
     if measured.bare is not None:
         others += f"; a server that only answers: {measured.bare.per_second:,.0f}/s, p50 {measured.bare.p50_ms:.1f} ms"
+        others += f", {measured.bare.cpu_us_each:.2f} us CPU each" if measured.bare.cpu_us_each else ""
     return (
         f"{measured.setting.name}: {measured.per_second.median:,.0f}/s, {measured.cpu_us_each.median:.2f} us CPU each "
         f"({parts}), p50 {measured.p50_ms.median:.1f} ms, p99 {measured.p99_ms.median:.1f} ms{others}{disturbed}"
@@ -177,22 +176,6 @@ async def _repeats(layout: Layout, leader_id: str, setting: Setting, people: Peo
             return [await run_once(load, meter, pace.seconds) for _ in range(pace.repeats)]
         finally:
             await load.close()
-
-
-async def warm_up(load: Load, seconds: float) -> None:
-    """Repeats until something succeeds: after a start the sidecar may answer late, and nodes then skip it for a
-    while."""
-    for _ in range(WARM_UPS_MAX):
-        async with asyncio.timeout(seconds + ANSWER_S_MAX):
-            if (await load.run(seconds)).done:
-                return
-
-
-async def run_once(load: Load, meter: Meter, seconds: float) -> Run:
-    before = meter.read()
-    async with asyncio.timeout(seconds + ANSWER_S_MAX):
-        tally = await load.run(seconds)
-    return Run(seconds, tally, cost(before, meter.read()), os.getloadavg()[0])
 
 
 async def load_of(layout: Layout, address: str, client: Client, setting: Setting, people: People) -> Load:

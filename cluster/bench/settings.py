@@ -13,9 +13,11 @@ ACCOUNTS = 10_000
 CUSTOMERS = 20_000
 REPLICAS = 3
 SESSIONS = 500  # at the edge at the same time
+RECEIVERS = 4  # businesses, each with a server for its callbacks
 THINK_S = 0.5  # people take about three seconds, so this is the load of six times as many sessions
 
 TRANSFERS, PAYMENTS, UNARY, USSD = "transfers", "payments", "unary", "ussd"
+API_ROWS = API_CALLBACKS, API_REQUESTS, API_TIMETABLE = "api callbacks", "api requests", "api timetable"
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +32,7 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    what: str  # transfers | payments | unary (transfers, a call each, from Node.js) | ussd (screens at the edge)
+    what: str  # transfers | payments | unary (transfers, a call each, from Node.js) | ussd (screens) | API_ROWS
     batch: int
     clients: int  # calls, or phones, at work at the same time
     fraud_in_path: bool = False
@@ -64,8 +66,12 @@ TABLE = (
     Setting(USSD, 1, SESSIONS, fraud_in_path=True, target=Target(p99_ms=100), think_s=THINK_S),
     # Whoever never thinks is served in turn: 500 phones wait 100 ms at 5,000 screens a second, however short each is.
     Setting(USSD, 1, SESSIONS, fraud_in_path=True, target=Target(per_second=5_000)),
+    # Requests to pay come last: nobody answers them, so the leader ends them all five minutes later.
+    Setting(API_CALLBACKS, 1, RECEIVERS, target=Target(per_second=2_000)),
+    Setting(API_REQUESTS, 1, 256, target=Target(per_second=3_000)),
+    Setting(API_TIMETABLE, 1, 256, target=Target(p99_ms=100)),
 )
-QUICK = tuple(one for one in TABLE if (one.what, one.batch) != (UNARY, 1) and one.batch != 100)
+QUICK = tuple(one for one in TABLE if one.what not in (UNARY, *API_ROWS) and one.batch != 100)
 GRID = (
     *(Setting(TRANSFERS, batch, clients) for batch in BATCHES for clients in CLIENTS),
     Setting(PAYMENTS, 1, 64, fraud_in_path=True),

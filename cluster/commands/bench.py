@@ -88,7 +88,8 @@ def _measure(wanted: list[Any], options: dict[str, Any]) -> None:
     from cluster.bench import report
     from cluster.bench.overload import overloads, with_overload
     from cluster.bench.people import Size
-    from cluster.bench.run import Pace, WrongBooksError, measure
+    from cluster.bench.repeats import Pace
+    from cluster.bench.run import WrongBooksError, measure
 
     chosen = wanted
     if options["overload"]:
@@ -135,7 +136,8 @@ def _fraud_cost(options: dict[str, Any]) -> None:
     from cluster.bench import report
     from cluster.bench.fraud_cost import measure_fraud_cost
     from cluster.bench.people import Size
-    from cluster.bench.run import Pace, WrongBooksError
+    from cluster.bench.repeats import Pace
+    from cluster.bench.run import WrongBooksError
     from cluster.operations.lifecycle import ClusterError
     from kibubu_process.small_calls import read_calls_where_they_are_taken
 
@@ -155,7 +157,8 @@ def _fraud_cost(options: dict[str, Any]) -> None:
 def _beside_peer(only: tuple[str, ...], options: dict[str, Any]) -> None:
     from cluster.bench import peer_run, report
     from cluster.bench.postgresql import PeerError
-    from cluster.bench.run import Pace, WrongBooksError
+    from cluster.bench.repeats import Pace
+    from cluster.bench.run import WrongBooksError
 
     wanted = _named(peer_run.SETTINGS, only)
     pace = Pace(options["seconds"], options["repeats"])

@@ -14,7 +14,7 @@ from cluster.bench import postgresql
 from cluster.bench.feed import TransferFeed
 from cluster.bench.meters import CLIENT, FOLLOWERS, LEADER, Meter
 from cluster.bench.peer_run import PEER, PeerLoad, arguments, ratios
-from cluster.bench.run import run_once
+from cluster.bench.repeats import run_once
 from cluster.bench.settings import Setting
 from cluster.packages import ensure_packages
 from tests.cluster.bench.conftest import Make

@@ -16,7 +16,8 @@ from cluster.bench.fraud_cost import ROWS, measure_fraud_cost
 from cluster.bench.measured import Measured
 from cluster.bench.meters import CLIENT, FOLLOWERS, LEADER
 from cluster.bench.people import Size
-from cluster.bench.run import Pace, Results, WrongBooksError, check_books, measure
+from cluster.bench.repeats import Pace
+from cluster.bench.run import Results, WrongBooksError, check_books, measure
 from cluster.bench.settings import Setting
 from cluster.calls import operator_caller
 from cluster.layout import EDGE, PROJECT_ROOT, Layout, free_port_base

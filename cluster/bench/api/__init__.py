@@ -1,0 +1,1 @@
+"""The rows of `kibubu bench` that measure an API edge, as businesses meet it over HTTP."""

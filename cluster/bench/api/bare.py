@@ -1,0 +1,27 @@
+"""`python -m cluster.bench.api.bare PORT`: the edge's framework and server, with an endpoint that only answers."""
+
+from __future__ import annotations
+
+import sys
+
+import falcon.asgi
+
+from api_edge.limits import CONNECTIONS_MAX
+from cluster.layout import LOOPBACK
+from kibubu_process import http
+from kibubu_process.small_calls import rest_collector
+
+
+class _Endpoint:
+    async def on_get(self, request: falcon.asgi.Request, response: falcon.asgi.Response, path: str) -> None:
+        response.data = b"{}"
+
+    async def on_post(self, request: falcon.asgi.Request, response: falcon.asgi.Response, path: str) -> None:
+        response.status, response.data = 202, await request.stream.read()
+
+
+if __name__ == "__main__":
+    app = falcon.asgi.App()
+    app.add_route("/{path:path}", _Endpoint())
+    rest_collector()
+    http.serve(app, (LOOPBACK, int(sys.argv[1])), connections_max=CONNECTIONS_MAX)

@@ -1,0 +1,120 @@
+"""Measures the three rows: requests to pay as fast as they go, the same by a timetable, and callbacks."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import statistics
+import time
+
+from kibubu.business.v1.callbacks_pb2 import Registration
+
+from cluster.bench.api.receivers import Received, receiving, url_of
+from cluster.bench.api.senders import HttpLoad
+from cluster.bench.api.servers import Server, another_edge, bare_endpoint
+from cluster.bench.api.shops import Shop, check_requests, open_shop, pay_shops, requests_to_pay
+from cluster.bench.load import Payers, Tally
+from cluster.bench.measured import Bare, Run
+from cluster.bench.meters import Meter, cost
+from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_once, warm_up
+from cluster.bench.settings import API_CALLBACKS, API_TIMETABLE, RECEIVERS, Setting
+from cluster.calls import Caller
+from cluster.clients import operator_client
+from cluster.layout import EDGE, LOOPBACK, Layout
+from cluster.operations.health import find_leader
+from kibubu_client import Client
+
+RECEIVER_DELAY_S = 0.05
+WAITING_PER_S = 2_000  # callbacks that are made beforehand for each second of a repeat and of its warm-up
+FIRST_TILL = 910_001
+_LOOK_S = 0.01
+
+
+class ApiRows:
+    """Nothing is made or started before the first of them, so that the other rows meet a ledger without businesses."""
+
+    def __init__(self, layout: Layout, caller: Caller, pace: Pace) -> None:
+        self._layout, self._caller, self._pace = layout, caller, pace
+        self._listeners: list[socket.socket] = []
+        self._shops: list[Shop] = []
+        self._best_per_s = 0.0
+
+    def close(self) -> None:
+        for listener in self._listeners:
+            listener.close()
+
+    async def measure(self, setting: Setting, payers: Payers) -> tuple[list[Run], Bare | None]:
+        """Raises RuntimeError where the figures would mean nothing."""
+        for number in range(len(self._shops), RECEIVERS):
+            self._listeners.append(socket.create_server((LOOPBACK, 0)))
+            self._shops.append(open_shop(self._caller, str(FIRST_TILL + number), url_of(self._listeners[-1])))
+        async with operator_client(self._layout, deadline_s=CLIENT_DEADLINE_S) as client:
+            if setting.what == API_CALLBACKS:
+                return [await self._callbacks(client, payers) for _ in range(self._pace.repeats)], None
+            if setting.what != API_TIMETABLE:
+                return await self._requests(client, setting, payers), await self._bare(setting, payers)
+            if not self._best_per_s:
+                await self._requests(client, setting, payers)
+            return await self._requests(client, setting, payers, self._best_per_s / 2), None
+
+    async def _requests(self, client: Client, setting: Setting, payers: Payers, per_second: float = 0.0) -> list[Run]:
+        before = await check_requests(client, self._shops)
+        async with receiving(self._listeners, RECEIVER_DELAY_S):
+            with another_edge(self._layout) as edge:
+                runs = await self._repeats(edge, setting, payers, per_second)
+        if await check_requests(client, self._shops) - before < sum(run.tally.done for run in runs):
+            raise RuntimeError("the ledger has fewer requests to pay than the edge has accepted")
+        if not per_second:
+            self._best_per_s = statistics.median(run.tally.done / run.seconds for run in runs)
+        return runs
+
+    async def _bare(self, setting: Setting, payers: Payers) -> Bare:
+        with bare_endpoint(self._layout) as server:
+            runs = await self._repeats(server, setting, payers)
+        return Bare(
+            statistics.median(run.tally.done / run.seconds for run in runs),
+            statistics.median(run.tally.latencies.quantile_ms(0.5) for run in runs),
+            statistics.median(run.cost.cpu_s[EDGE] * 1e6 / max(run.tally.done, 1) for run in runs),
+        )
+
+    async def _repeats(self, server: Server, setting: Setting, payers: Payers, per_second: float = 0.0) -> list[Run]:
+        meter = self._meter(server)
+        load = HttpLoad(server.address, requests_to_pay(self._shops, payers), setting.clients, per_second)
+        try:
+            await warm_up(load, self._pace.warm_up_s)
+            return [await run_once(load, meter, self._pace.seconds) for _ in range(self._pace.repeats)]
+        finally:
+            await load.close()
+
+    async def _callbacks(self, client: Client, payers: Payers) -> Run:
+        """Customers pay while no edge runs, and then one sends all confirmations. A callback's time is how long after
+        the warm-up it was answered."""
+        for shop in self._shops:
+            registration = Registration(dialect="daraja", confirmation_url=shop.callback_url)
+            await client.register_addresses(shop.credential, shop.account_number, registration)
+        whole_s = self._pace.warm_up_s + self._pace.seconds
+        paid = await pay_shops(client, self._shops, payers, int(WAITING_PER_S * whole_s))
+        async with receiving(self._listeners, RECEIVER_DELAY_S) as received:
+            with another_edge(self._layout) as edge:
+                meter = self._meter(edge)
+                await _until_received(received, int(paid * self._pace.warm_up_s / whole_s))
+                before, first, start_s = meter.read(), len(received.times_s), time.perf_counter()
+                await _until_received(received, paid)
+                seconds, spent = time.perf_counter() - start_s, cost(before, meter.read())
+        tally = Tally(done=len(received.times_s) - first)
+        for time_s in received.times_s[first:]:
+            tally.latencies.record(time_s - start_s)
+        tally.others["sent again"] = received.repeats
+        return Run(seconds, tally, spent, os.getloadavg()[0])
+
+    def _meter(self, server: Server) -> Meter:
+        return Meter.of_cluster(self._layout, find_leader(self._caller, self._layout), server.process)
+
+
+async def _until_received(received: Received, count: int) -> None:
+    start_s = time.perf_counter()
+    while len(received.times_s) < count:
+        if time.perf_counter() - max([start_s, *received.times_s[-1:]]) > ANSWER_S_MAX:
+            raise RuntimeError(f"{len(received.times_s):,} of {count:,} callbacks have arrived, and no more come")
+        await asyncio.sleep(_LOOK_S)

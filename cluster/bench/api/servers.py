@@ -1,0 +1,60 @@
+"""An API edge beside a cluster, without the sandbox's phones; and the bare endpoint that it is compared with."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, replace
+
+import psutil
+import tomli_w
+
+from cluster.layout import API, LOOPBACK, PROJECT_ROOT, Layout, free_port_base
+from cluster.operations import processes
+from cluster.operations.health import answers_http, wait_healthy
+from cluster.setup.certificates import tls_paths
+
+START_TIMEOUT_S = 60.0
+_EDGE, _BARE = "another-api", "bare-api"
+
+
+@dataclass(frozen=True, slots=True)
+class Server:
+    address: str
+    process: psutil.Process
+
+
+def another_edge(layout: Layout) -> AbstractContextManager[Server]:
+    """Its callbacks go to this machine and nowhere else."""
+    ports, tls = replace(layout, port_base=free_port_base()), tls_paths(layout.certificates, API, API)
+    settings = {
+        "nodes": list(layout.api_addresses),
+        "listen": {"http": ports.api_edge_address, "metrics": ports.metrics_address(API)},
+        "tls": {"ca": str(tls.ca), "cert": str(tls.cert), "key": str(tls.key)},
+        "callbacks": {"only_hosts": [LOOPBACK]},
+        "development": {"loopback_callbacks": True},
+    }
+    file = layout.config_file(_EDGE)
+    file.write_text(tomli_w.dumps(settings), encoding="utf-8")
+    return _running(layout, _EDGE, ["api_edge", "--config", str(file)], ports.api_edge_address)
+
+
+def bare_endpoint(layout: Layout) -> AbstractContextManager[Server]:
+    address = replace(layout, port_base=free_port_base()).api_edge_address
+    return _running(layout, _BARE, ["cluster.bench.api.bare", address.rpartition(":")[2]], address)
+
+
+@contextmanager
+def _running(layout: Layout, name: str, module: Sequence[str], address: str) -> Iterator[Server]:
+    """Raises RuntimeError when it does not come up."""
+    pid_file, log_file = layout.pid_file(name), layout.log_file(name)
+    try:
+        processes.start(name, [layout.python, "-m", *module], pid_file=pid_file, log_file=log_file, cwd=PROJECT_ROOT)
+        check = {name: lambda: answers_http(f"http://{address}/healthz")}
+        problems = wait_healthy(check, START_TIMEOUT_S, lambda _: processes.find_process(pid_file) is None)
+        process = processes.find_process(pid_file)
+        if problems or process is None:
+            raise RuntimeError(f"{name} does not come up:\n{processes.log_tail(log_file)}")
+        yield Server(address, process)
+    finally:
+        processes.stop(pid_file)
