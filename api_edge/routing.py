@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 import falcon
 import falcon.asgi
@@ -41,7 +42,7 @@ class _Path:
 
 
 def add_routes(
-    app: falcon.asgi.App, frame: Frame, dialects: Sequence[Dialect], configured: Mapping[str, Sequence[str]]
+    app: falcon.asgi.App[Any, Any], frame: Frame, dialects: Sequence[Dialect], configured: Mapping[str, Sequence[str]]
 ) -> None:
     """The first dialect answers for paths that are nobody's. Raises ValueError where two routes have one path."""
     paths: dict[str, _Path] = {}
@@ -57,9 +58,9 @@ def add_routes(
     for number, (template, path) in enumerate(paths.items(), 1):
         app.add_route(template, path, compile=number == len(paths))
 
-    async def without_route(request: falcon.asgi.Request, response: falcon.asgi.Response, **_: object) -> None:
-        beginning = max(filter(f"{request.path}/".startswith, owners), key=len, default="")
-        write(frame.without_route(request, owners.get(beginning, dialects[0])), response)
+    async def without_route(req: falcon.asgi.Request, resp: Any, **_: object) -> None:
+        beginning = max(filter(f"{req.path}/".startswith, owners), key=len, default="")
+        write(frame.without_route(req, owners.get(beginning, dialects[0])), resp)
 
     app.add_sink(without_route)
 

@@ -41,7 +41,9 @@ class _Page:
         write(Response(200, self._make(), _HEADERS, self._content_type), response)
 
 
-def add_pages(app: falcon.asgi.App, dialects: Sequence[Dialect], configured: Mapping[str, Sequence[str]]) -> None:
+def add_pages(
+    app: falcon.asgi.App[Any, Any], dialects: Sequence[Dialect], configured: Mapping[str, Sequence[str]]
+) -> None:
     for path, file in _FILES.items():
         app.add_route(path, _Page(file.read_bytes, f"{_TYPES[file.suffix]}; charset=utf-8"))
     index = [{"name": one.name, "title": one.title, "url": f"/openapi/{one.name}.json"} for one in dialects]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import sys
 from pathlib import Path
@@ -93,3 +94,22 @@ async def test_a_node_of_an_older_release_is_passed_over(api: Api, leader_is_new
         response = await http.get("/kibubu/v1/key", auth=api.auth)
     await older.stop(None)
     assert (response.status_code, "older release" in response.text) == ((200, False) if leader_is_new else (503, True))
+
+
+async def test_odd_bytes_on_the_wire_are_the_callers_mistake(api: Api) -> None:
+    port = int((await api.listen()).rpartition(":")[2])
+    for line, headers, status in (
+        (b"GET /kibubu/v1/approvals?limit=\xff", b"", 400),
+        (b"GET /kibubu/v1/approvals?limit=%ff%00%", b"", 400),
+        (b"GET /kibubu/v1/approvals?limit=1&limit=2", b"", 400),
+        (b"GET /kibubu/v1/operations/%ed%a0%80%00", b"", 400),
+        (b"POST /kibubu/v1/token", b"Content-Length: -1\r\n", 400),
+        (b"POST /kibubu/v1/token", b"Content-Length: 99999999999999999\r\n\r\nx", 413),
+        (b"HEAD /kibubu/v1/key", b"", 405),
+        (b"OPTIONS *", b"", 404),
+    ):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(b"%b HTTP/1.1\r\nX-API-Key: %b\r\n%b\r\n" % (line, api.credential.secret.encode(), headers))
+        answer = await reader.readline()
+        writer.close()
+        assert int(answer.split()[1]) == status, line
