@@ -12,7 +12,7 @@ import tomli_w
 from cluster.layout import API, LOOPBACK, PROJECT_ROOT, Layout, free_port_base
 from cluster.operations import processes
 from cluster.operations.health import answers_http, wait_healthy
-from cluster.setup.certificates import tls_paths
+from cluster.setup.certificates import ensure_certificates, tls_paths
 
 START_TIMEOUT_S = 60.0
 _EDGE, _BARE = "another-api", "bare-api"
@@ -26,6 +26,7 @@ class Server:
 
 def another_edge(layout: Layout) -> AbstractContextManager[Server]:
     """Its callbacks go to this machine and nowhere else."""
+    ensure_certificates(layout.certificates, [(API, API)])
     ports, tls = replace(layout, port_base=free_port_base()), tls_paths(layout.certificates, API, API)
     settings = {
         "nodes": list(layout.api_addresses),
