@@ -18,6 +18,8 @@ _NUMBER = re.compile(_TEXT.pattern + r"(?:E[+-][0-9]{1,2})?")
 def amount_minor(value: object, currency: str, field: str, *, may_be_zero: bool = False) -> int:
     """Nothing is rounded. Raises RefusedError."""
     text = str(value) if type(value) in (str, int, Decimal) else ""
+    if usual_minor := currency_of(currency).minor_of(text):  # nearly all, without the cost of a Decimal
+        return usual_minor
     if not (_NUMBER if type(value) is Decimal else _TEXT).fullmatch(text):
         raise invalid(field, "must be an amount such as 150 or 150.50, without sign or separators")
     exponent = currency_of(currency).exponent

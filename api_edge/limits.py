@@ -8,6 +8,7 @@ TEXT_CHARACTERS_MAX = 256  # unless a field names its own
 LIST_ITEMS_MAX = 100  # likewise
 AMOUNT_MINOR_MAX = 2**63 - 1
 CREDENTIAL_CHARACTERS_MAX = 512  # of the header that holds it
+URLS_REMEMBERED_MAX = 4_096
 
 CONNECTIONS_MAX = 8_192
 REQUESTS_AT_ONCE_MAX = 2_048  # fewer than connections, so that the refusal has the dialect's shape, not the server's

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -12,11 +13,12 @@ from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key
 from kibubu.business.v1.operations_pb2 import Answer, Lookup, Operation, Order, Submission
 
+from api_edge.callbacks.addresses import URL_CHARACTERS_MAX, AddressRules
 from api_edge.callers import Callers
 from api_edge.credentials import usual_credential
 from api_edge.fields import Fields
 from api_edge.json_body import read_json
-from api_edge.limits import JSON_VALUES_MAX
+from api_edge.limits import JSON_VALUES_MAX, URLS_REMEMBERED_MAX
 from api_edge.refusals import RefusedError, invalid, not_found, unauthenticated
 from api_edge.sandbox.sandbox import Sandbox
 from api_edge.settings import EdgeSettings
@@ -25,6 +27,7 @@ from kibubu_process.addresses import caller_address
 from kibubu_process.readiness import Readiness
 
 _NO_CREDENTIAL, _NO_KEY = Credential(), Key()
+_url_problem = lru_cache(URLS_REMEMBERED_MAX)(AddressRules.problem)  # most businesses always name the same address
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +100,7 @@ class Request:
 
     def checked_url(self, url: str, field: str) -> str:
         """An address that this edge may call back; the empty one passes."""
-        if url and (rule := self.edge.settings.callbacks.problem(url)):
+        if url and (rule := _url_problem(self.edge.settings.callbacks, url[: URL_CHARACTERS_MAX + 1])):
             raise invalid(field, rule)
         return url
 

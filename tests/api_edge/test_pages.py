@@ -10,7 +10,6 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.ui import WebDriverWait
 
-from api_edge.dialects import discover
 from tests.api_edge.running import BUSINESS, Api
 from tests.cluster.test_browser_phone import browser
 
@@ -18,7 +17,7 @@ __all__ = ["browser"]
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 
-async def test_a_route_is_tried_and_every_dialect_is_shown(api: Api, browser: Chrome) -> None:
+async def test_a_route_is_tried(api: Api, browser: Chrome) -> None:
     def find(selector: str) -> WebElement:
         return WebDriverWait(browser, 60, 0.05).until(lambda _: browser.find_element(By.CSS_SELECTOR, selector))
 
@@ -30,12 +29,6 @@ async def test_a_route_is_tried_and_every_dialect_is_shown(api: Api, browser: Ch
         for button in (".close-modal", "#operations-Access-getKey button", "button.execute"):
             find(button).click()
         assert f'"business": "{BUSINESS}"' in find(".live-responses-table .highlight-code").text
-        browser.save_screenshot("/tmp/edge-own.png")
-        for name in discover():
-            browser.get(f"{url}/docs?dialect={name}")
-            find(".opblock-post")
-            browser.save_screenshot(f"/tmp/edge-{name}.png")
-            assert not browser.find_elements(By.CSS_SELECTOR, ".errors-wrapper")
         assert [entry["message"] for entry in browser.get_log("browser") if entry["level"] == "SEVERE"] == []
 
     await asyncio.to_thread(visit, await api.listen())

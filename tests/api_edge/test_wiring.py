@@ -76,7 +76,8 @@ async def test_every_dialect_refuses_in_its_own_shape(api: Api, monkeypatch: pyt
             await api.http.post(path, content=bytes(route.body_bytes_max + 1), headers=headers),
             await api.http.post(path, headers=headers),
         ]
-        assert [answer.status_code for answer in answers] == [404, 405, 413, 429], dialect.name
+        too_large = 400 if dialect.name == "gsma" else 413  # its specification has lengthError for that
+        assert [answer.status_code for answer in answers] == [404, 405, too_large, 429], dialect.name
         assert answers[-1].headers["Retry-After"] == "1"
         shapes.append(frozenset.intersection(*(frozenset(answer.json()) for answer in answers)))
     assert all(shapes)
