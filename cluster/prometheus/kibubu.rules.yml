@@ -354,7 +354,7 @@ groups:
     interval: 1m
     rules:
       - alert: KibubuCallbacksWithoutEdge
-        expr: sum(kibubu_callbacks_pending) > 0 and sum(increase(kibubu_callback_claims_total[2m])) == 0
+        expr: sum(kibubu_callback_queue_length) > 0 and sum(increase(kibubu_callback_claims_total[2m])) == 0
         for: 2m
         labels: {severity: critical}
         annotations:

@@ -16,7 +16,7 @@ class CallbackMetrics:
             for name, state in DeliveryState.items()
             if state > DELIVERY_STATE_PENDING
         }
-        self.pending = Gauge("kibubu_callbacks_pending", "Deliveries that have not ended", registry=registry)
+        self.pending = Gauge("kibubu_callback_queue_length", "Deliveries that have not ended", registry=registry)
         self.claims = Counter("kibubu_callback_claims", "Times that an edge asked for callbacks", registry=registry)
         self.validations = Counter(
             "kibubu_validations", "Payments that their payee was to be asked about", ["outcome"], registry=registry

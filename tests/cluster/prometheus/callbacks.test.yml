@@ -6,7 +6,7 @@ tests:
   - name: one business's dead receiver is not the operator's matter
     interval: 1m
     input_series:
-      - {series: 'kibubu_callbacks_pending{node="n1"}', values: '500x20'}
+      - {series: 'kibubu_callback_queue_length{node="n1"}', values: '500x20'}
       - {series: 'kibubu_callback_claims_total{node="n1"}', values: '0+30x20'}
       - {series: 'kibubu_callbacks_ended_total{node="n1",state="delivered"}', values: '0+50x20'}
       - {series: 'kibubu_validations_total{node="n1",outcome="no_verdict"}', values: '0+5x20'}
@@ -17,7 +17,7 @@ tests:
   - name: no edge asks, one reaches nobody and cannot render, and deliveries are given up
     interval: 1m
     input_series:
-      - {series: 'kibubu_callbacks_pending{node="n1"}', values: '5x20'}
+      - {series: 'kibubu_callback_queue_length{node="n1"}', values: '5x20'}
       - {series: 'kibubu_callback_claims_total{node="n1"}', values: '7x20'}
       - {series: 'kibubu_callbacks_ended_total{node="n1",state="failed"}', values: '0+10x20'}
       - {series: 'kibubu_validations_total{node="n1",outcome="no_edge"}', values: '0+1x20'}

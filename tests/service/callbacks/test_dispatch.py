@@ -163,7 +163,7 @@ async def test_a_new_leader_reads_as_little_of_a_long_queue_as_of_a_short_one(of
     assert await reads_after(300) == await reads_after(3_000)
     (receiver,) = office.callbacks.dispatch().schedule.outbox("shop").receivers.values()
     assert len(receiver.queues[0].due) == limits.PAGE_DELIVERIES_MAX - limits.WINDOW_MIN
-    assert office.leader.metrics.registry.get_sample_value("kibubu_callbacks_pending") == 3_300
+    assert office.leader.metrics.registry.get_sample_value("kibubu_callback_queue_length") == 3_300
 
 
 async def test_the_log_is_read_no_faster_than_it_is_written(office: Office, monkeypatch: pytest.MonkeyPatch) -> None:

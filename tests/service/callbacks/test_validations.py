@@ -6,10 +6,11 @@ import asyncio
 
 import pytest
 from kibubu.business.v1 import callbacks_pb2 as pb
-from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_TILL
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, PAYMENT_KIND_PAY_TILL, PayRequest
 
 from node.service.callbacks import limits
 from node.service.calls.errors import NotAppliedError, QueueFullError
+from node.service.payments.requests import PayRequests
 from tests.service.callbacks.office import Context, Office
 
 CHECK = "https://shop.example/check"
@@ -92,3 +93,18 @@ async def test_a_flood_does_not_pass_by_default(office: Office, monkeypatch: pyt
         await office.pay(2)
     await office.report([parcel], verdict=YES)
     assert ((await paying).status_name, office.leader.pipeline.queue_length) == ("ok", 0)
+
+
+async def test_a_request_that_is_declined_meanwhile_is_not_paid(office: Office) -> None:
+    await office.register(validation_url=CHECK)
+    requests = PayRequests(office.leader.view)
+    due = PayRequest(
+        pay_request_id=b"r" * 16, merchant=office.paybill.number, payer_msisdn=office.customer.phone,
+        amount_minor=50_000, currency="KES", reference="A-17", expire_time_ns=office.town.now_ns + 60 * 10**9,
+    )  # fmt: skip
+    await office.leader.admission.submit(commands=requests.commands(due, office.customer.account))
+    paying = asyncio.create_task(office.pay(kind=PAYMENT_KIND_PAY_REQUEST, original_payment_id=due.pay_request_id))
+    parcel = await question(office)
+    await office.leader.admission.submit(commands=[requests.decline(due)])
+    await office.report([parcel], verdict=YES)
+    assert (await paying).status_name == "request_was_declined"
