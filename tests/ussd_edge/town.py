@@ -6,14 +6,18 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, NoReturn
 
+from kibubu.consents.v1.consents_pb2 import EndConsentRequest, ListPhoneConsentsRequest
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.raft.v1 import raft_pb2
 
 from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
 from node.payments.pin import verifier
+from node.service.business.consents.servicer import ConsentsServicer
+from node.service.business.operations import Operations
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.customers.servicer import CustomersServicer
+from node.service.keys.keys import Keys
 from node.service.payments.requests_servicer import PayRequestsServicer
 from node.service.payments.servicer import PaymentsServicer
 from node.service.runners.stops import StopRunner
@@ -26,7 +30,7 @@ _AS_THEY_ARE = {
     "set_language": "SetLanguage", "stop_payment": "StopPayment", "forget_biller": "ForgetBiller",
     "dispute_reversal": "DisputeReversal", "request_payment": "RequestPayment", "register": "Register",
     "check_pin": "CheckPin", "check_id_number": "CheckIdNumber", "set_pin": "SetPin",
-    "cancel_registration_or_reset": "Cancel",
+    "cancel_registration_or_reset": "Cancel", "approve_consent": "ApproveConsent",
 }  # fmt: skip
 
 
@@ -47,7 +51,10 @@ class DirectClient:
 
     def __init__(self, node: OneNode, leader: Leader) -> None:
         guard, barrier = Guard(node, leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
+        keys = Keys(node.store, PIN_KEY, leader.view.time_ns)
+        operations = Operations(leader.view, keys, leader.pipeline.claims, leader.admission, barrier, guard)
         self._servicers = (
+            ConsentsServicer(leader.view, leader.pipeline, operations, barrier, guard),
             PaymentsServicer(leader.view, leader.pipeline, barrier, guard, leader.admission, PIN_KEY),
             PayRequestsServicer(node.store, leader.view, leader.pipeline, leader.admission, barrier, guard),
             CustomersServicer(leader.view, leader.pipeline, barrier, guard, leader.admission),
@@ -98,6 +105,13 @@ class DirectClient:
 
     async def waiting(self, msisdn: str, currency: str) -> Any:
         return await self._call("ListWaiting", p.ListWaitingRequest(msisdn=msisdn, currency=currency))
+
+    async def phone_consents(self, msisdn: str, currency: str) -> Any:
+        request = ListPhoneConsentsRequest(msisdn=msisdn, currency=currency)
+        return (await self._call("ListPhoneConsents", request)).consents
+
+    async def end_consent(self, msisdn: str, currency: str, number: int) -> Any:
+        return await self._call("EndConsent", EndConsentRequest(msisdn=msisdn, currency=currency, number=number))
 
     async def decline_pay_request(self, _: bytes, msisdn: str, *, number: int, currency: str) -> Any:
         request = p.DeclinePayRequestRequest(payer_msisdn=msisdn, number=number, currency=currency)

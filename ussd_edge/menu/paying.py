@@ -16,7 +16,7 @@ from ussd_edge.menu.answers import (
     Answer,
     Offer,
 )
-from ussd_edge.menu.asks import AskAnswer, AskDigest, AskDispute, Asking, AskMade, AskPay, AskStop
+from ussd_edge.menu.asks import AskAnswer, AskDigest, AskDispute, Asking, AskMade, AskPay, AskQuote, AskStop
 from ussd_edge.menu.marks import Challenged, Mark, StaleQuote, Stoppable, Turn
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import View
@@ -29,6 +29,7 @@ _STOP_KEYS = (GO_ON, "1")  # right behind the PIN, 1 has always meant it
 # A thumb types the PIN behind the amount, also where that was refused. Asking the ledger whether four digits are the
 # PIN would give a thief free tries, so only a round sum is taken there as it is.
 _ROUND_UNITS = 50
+_REQUEST_IS_OVER = ("request_was_declined", "request_expired")
 _DISPUTED = N_("You said it is yours. It stays reserved. We decide by {day}, by SMS.")
 
 
@@ -70,6 +71,9 @@ def view(at: Walk, order: Order) -> Asking[View]:
         return View((at.notice, questions.shown(at.question, words)), outcome="question")
     if at.tries_left is None:
         return (yield from quoting.view(at, order))
+    if order.request and (yield AskQuote(order, len(at.path))).status in _REQUEST_IS_OVER:  # one by the API has one try
+        ended = refused(words, Answer("request_expired"))
+        return last_view(f"{words.wrong_pin(at.tries_left)} {ended}", "pin_wrong")
     # If the screen is forgotten, those digits may have been a corrected amount: so it says what the next PIN pays.
     what = (
         "" if at.offer or not order.payee else payment_texts.about(words, payment_texts.NOT_PAID_YET, order, Answer(""))

@@ -14,6 +14,7 @@ from prometheus_client import CollectorRegistry
 
 from tests.api_edge.running import Api, running_api
 from tests.service.business.instruments import CODE, LINK, MANDATE, asking
+from tests.service.business.shop import pay
 from tests.service.one_node import PIN
 from tests.ussd_edge import wires
 from tests.ussd_edge.edge import KEY, OPEN, serving
@@ -81,3 +82,10 @@ async def test_the_longest_terms_are_shown_whole_on_the_smallest_screen(api: Api
             pages.append((await phone.type(edge, "98")).text)
         assert max(map(length, pages)) <= SCREEN_SEPTETS_MIN
         assert all(term in " ".join(pages) for term in ("1,000,000.00", "14", "31/01/2030"))
+
+
+async def test_no_second_pin_is_asked_for_a_request_that_had_one_try(api: Api, edge: httpx.AsyncClient) -> None:
+    submission = Submission(credential=api.credential, idempotency_key="1", order=pay(api.customer, api.shop))
+    await api.business.operations.submit_all([submission])
+    shown = await wires.AfricasTalking(msisdn=api.customer.phone).journey(edge, "9", "3", "1", "1111")
+    assert (shown.text, shown.ends) == ("Wrong PIN. 2 tries left. The request has ended. Nothing was paid.", True)

@@ -14,6 +14,7 @@ from kibubu.business.v1.keys_pb2 import Key
 from kibubu.consents.v1 import consents_pb2 as pb
 
 from kibubu_process.country_clock import clock_of
+from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.service.business import records
 from node.service.business.draft import Draft
@@ -93,7 +94,15 @@ class ConsentBook:
             return pb.CONSENT_STATE_USED_UP
         if 0 < expire_time_ns(stored) <= self.draft.now_ns:
             return pb.CONSENT_STATE_EXPIRED
+        if consent.kind == pb.CONSENT_KIND_CODE and stored.number and self._has_newer_pin(stored):
+            return pb.CONSENT_STATE_CANCELLED  # a thief who had the phone and its PIN may have noted it
         return pb.CONSENT_STATE_PAUSED if stored.is_paused and consent.state in IN_FORCE else consent.state
+
+    def _has_newer_pin(self, stored: StoredConsent) -> bool:
+        return self._pin_set_ns(stored) != stored.pin_set_time_ns
+
+    def _pin_set_ns(self, stored: StoredConsent) -> int:
+        return int(self._view.store.columns[stored.consent.account.account_number, Column.PIN_SET_NS])
 
     def waits(self, stored: StoredConsent) -> bool:
         """For the PIN: the consent itself, or new terms of it."""
@@ -181,6 +190,7 @@ class ConsentBook:
         stored.consent.terms.CopyFrom(request.terms)
         stored.consent.state, stored.approve_time_ns = pb.CONSENT_STATE_ACTIVE, self.draft.now_ns
         stored.number, stored.approved_operation_id = request.number, request.operation_id
+        stored.pin_set_time_ns = self._pin_set_ns(stored)
         stored.ClearField("request")
         self.save(stored, self.for_phone(stored))
 

@@ -139,10 +139,9 @@ class ChangeConsentKind(_ConsentKind):
         order.consent_id, operation.account_number = consent.consent_id, consent.payee.account_number
         if stored.HasField("request"):
             self._wake(stored.request.operation_id)
-        if order.state == pb.CONSENT_STATE_CANCELLED and consent.state == order.state:
-            pass
-        elif book.state(stored) not in OPEN:
-            raise RefusedError(common.REASON_WRONG_STATE, "consent_id", book.obstacle(stored))
+        if (state := book.state(stored)) not in OPEN:
+            if not state == order.state == pb.CONSENT_STATE_CANCELLED:
+                raise RefusedError(common.REASON_WRONG_STATE, "consent_id", book.obstacle(stored))
         elif order.state == pb.CONSENT_STATE_CANCELLED:
             book.cancel(stored)
         elif (wider := _change(book, stored, order)) is not None:

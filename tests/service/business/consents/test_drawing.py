@@ -177,3 +177,11 @@ async def test_wrong_codes_shut_out_only_who_sent_them_also_under_a_new_leader(s
     )
     shop.town.pass_time(shop.leader, refused.refusal.retry_after_s)
     assert ending(await shop.run(pay(shop.customer, shop.till, code=first))) == "completed"
+
+
+async def test_a_new_pin_ends_codes_and_leaves_mandates(shop: Shop) -> None:
+    code, mandate = (await granted(shop, CODE)).code, await granted(shop)
+    shop.town.pass_time(shop.leader, 1)
+    shop.node.set_pin(shop.customer.account, "7391")
+    assert ending(await shop.run(pay(shop.customer, shop.till, code=code))) == "no_consent"
+    assert await draw(shop, mandate) == "completed"

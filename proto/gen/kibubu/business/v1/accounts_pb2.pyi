@@ -1348,6 +1348,7 @@ class StoredConsent(_message.Message):
     LAST_DRAW_OPERATION_ID_FIELD_NUMBER: _builtins.int
     CODE_SALT_FIELD_NUMBER: _builtins.int
     NOTICE_FIELD_NUMBER: _builtins.int
+    PIN_SET_TIME_NS_FIELD_NUMBER: _builtins.int
     format: _builtins.int
     business: _builtins.str
     is_own: _builtins.bool
@@ -1362,6 +1363,8 @@ class StoredConsent(_message.Message):
     last_draw_time_ns: _builtins.int
     last_draw_operation_id: _builtins.bytes
     code_salt: _builtins.int
+    pin_set_time_ns: _builtins.int
+    """of the PIN that approved it"""
     @_builtins.property
     def consent(self) -> Global___Consent:
         """EXPIRED and USED_UP follow from the rest, and PAUSED from is_paused"""
@@ -1391,10 +1394,11 @@ class StoredConsent(_message.Message):
         last_draw_operation_id: _builtins.bytes = ...,
         code_salt: _builtins.int = ...,
         notice: _consents_pb2.PhoneConsent | None = ...,
+        pin_set_time_ns: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent", "notice", b"notice", "request", b"request"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["approve_time_ns", b"approve_time_ns", "approved_operation_id", b"approved_operation_id", "business", b"business", "code_salt", b"code_salt", "consent", b"consent", "declined_operation_id", b"declined_operation_id", "format", b"format", "is_own", b"is_own", "is_paused", b"is_paused", "last_draw_operation_id", b"last_draw_operation_id", "last_draw_time_ns", b"last_draw_time_ns", "notice", b"notice", "number", b"number", "request", b"request"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["approve_time_ns", b"approve_time_ns", "approved_operation_id", b"approved_operation_id", "business", b"business", "code_salt", b"code_salt", "consent", b"consent", "declined_operation_id", b"declined_operation_id", "format", b"format", "is_own", b"is_own", "is_paused", b"is_paused", "last_draw_operation_id", b"last_draw_operation_id", "last_draw_time_ns", b"last_draw_time_ns", "notice", b"notice", "number", b"number", "pin_set_time_ns", b"pin_set_time_ns", "request", b"request"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
