@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from kibubu.business.v1 import accounts_pb2, operations_pb2
 from kibubu.customers.v1 import customers_pb2
+from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
@@ -16,14 +17,14 @@ from node.service import limits
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.customers.servicer import CustomersServicer
-from node.service.customers.suspensions import takeovers
+from node.service.transfers.servicer import LedgerServicer
 from tests.service.business.instruments import (
     notices,
     order,
     read,
 )
 from tests.service.business.shop import Context, Shop, ending, named
-from tests.service.one_node import raw
+from tests.service.one_node import PIN_KEY, raw
 
 NEW = {"kind": "msisdn", "number": "254722000001"}
 OPEN, FROZEN = accounts_pb2.ACCOUNT_STATUS_OPEN, accounts_pb2.ACCOUNT_STATUS_FROZEN
@@ -48,6 +49,16 @@ async def choose_pin(shop: Shop) -> str:
     return (
         await counter.SetPin(customers_pb2.SetPinRequest(permit=shown.permit, new_pin="7391", **own), Context())
     ).status_name
+
+
+async def freeze_as_operator(shop: Shop) -> None:
+    no_transfers: Any = None
+    barrier, guard = ReadBarrier(shop.node, str), Guard(shop.node, shop.leader.metrics, str)
+    ledger = LedgerServicer(shop.store, shop.leader.admission, barrier, guard, PIN_KEY, no_transfers)
+    request = ledger_pb2.UpdateAccountsRequest()
+    update = request.updates.add(request_id=raw(shop.town.new_id()), account_number=shop.till.account)
+    update.change_flags.add = AccountFlag.FROZEN
+    await ledger.UpdateAccounts(request, Context("operator"))
 
 
 async def change(shop: Shop, **fields: Any) -> operations_pb2.Operation:
@@ -97,10 +108,7 @@ async def test_a_business_thaws_only_what_it_alone_has_frozen(shop: Shop) -> Non
         assert ending(await change(shop, account=named(foreign), status=FROZEN)) == "forbidden"
     for status in (FROZEN, OPEN, FROZEN):
         assert (await change(shop, account=named(shop.till), status=status)).account.status == status
-    frozen = [
-        raft_pb2.Command(change_flags=raft_pb2.ChangeFlags(account_number=shop.till.account, add=AccountFlag.FROZEN))
-    ]
-    shop.town.commands([*frozen, *takeovers(shop.store, frozen)])
+    await freeze_as_operator(shop)
     await change(shop, account=named(shop.till), status=FROZEN)
     assert ending(await change(shop, account=named(shop.till), status=OPEN)) == "forbidden"
     for more, expected in enumerate(("completed", "invalid")):
