@@ -17,15 +17,16 @@ from api_edge.dialects.gsma.readers import reader
 from api_edge.dialects.gsma.resources.transactions import CALLERS_REFERENCE, visible_reference
 from api_edge.dialects.gsma.states import dates_of, has_failed
 from api_edge.dialects.gsma.times import time_ns_of, time_text
-from api_edge.dialects.gsma.values import minor_of, party_of, reference_of
+from api_edge.dialects.gsma.values import identifiers_of, minor_of, party_of, present, reference_of
 from api_edge.refusals import RefusedError
 from api_edge.request import raise_refusal
 from api_edge.seam import Response, json_bytes, json_response
 
 ROWS_MAX = 10_000
+ORDER_BYTES_MAX = 1_024 * 1_024  # a batch travels to the nodes in one message
 BATCH_BYTES_MAX = 8 * 1_024 * 1_024
 BATCH_VALUES_MAX = 40 * ROWS_MAX
-_ROW_ECHO = (CALLERS_REFERENCE, "debitParty", "creditParty", "customData")
+_REFERENCE = "ref"  # in a row's context
 _CHANGES = {"batchStatus": reader({"enum": ["approved", "rejected"]})}
 
 
@@ -64,12 +65,20 @@ async def list_rejections(call: Call) -> Response:
 
 
 def _order(body: Json) -> Order:
-    rows = map(_row, body["transactions"])
-    return Order(submit_batch=pb.SubmitBatch(rows=rows, start_time_ns=time_ns_of(body.get("scheduledStartDate"))))
+    batch = pb.SubmitBatch(
+        rows=map(_row, body["transactions"]), start_time_ns=time_ns_of(body.get("scheduledStartDate"))
+    )
+    if batch.ByteSize() > ORDER_BYTES_MAX:
+        rule = f"must take at most {ORDER_BYTES_MAX} bytes when stored, and take {batch.ByteSize()}: split the batch"
+        raise malformed("transactions", rule, "lengthError")
+    return Order(submit_batch=batch)
 
 
 def _row(transaction: Json) -> pb.BatchRow:
-    context = json_bytes({name: transaction[name] for name in _ROW_ECHO if name in transaction})
+    """Its context has only what the row itself cannot tell, so that thousands fit one message."""
+    reference, echo = visible_reference(transaction), present(customData=transaction.get("customData"))
+    if transaction.get(CALLERS_REFERENCE, "") != reference:
+        echo[_REFERENCE] = transaction.get(CALLERS_REFERENCE, "")
     try:
         if transaction["type"] not in ("disbursement", "transfer"):
             raise refused(common.REASON_NOT_ALLOWED, "type", "must be disbursement or transfer in a batch")
@@ -78,11 +87,18 @@ def _row(transaction: Json) -> pb.BatchRow:
             currency=transaction["currency"],
             payer=party_of(transaction["debitParty"], "debitParty"),
             payee=party_of(transaction["creditParty"], "creditParty"),
-            reference=visible_reference(transaction),
-            context=context,
+            reference=reference,
+            context=json_bytes(echo) if echo else None,
         )
     except RefusedError as error:
-        return pb.BatchRow(refusal=error.refusal, context=context)
+        echo |= {side: transaction[side] for side in ("debitParty", "creditParty")}
+        return pb.BatchRow(refusal=error.refusal, reference=reference, context=json_bytes(echo))
+
+
+def _row_echo(row: pb.BatchRow) -> Json:
+    echo: Json = msgspec.json.decode(row.context or b"{}")
+    reference = present(**{CALLERS_REFERENCE: echo.pop(_REFERENCE, row.reference)})
+    return {"debitParty": identifiers_of(row.payer), "creditParty": identifiers_of(row.payee), **reference, **echo}
 
 
 async def _rows(call: Call, *, are_paid: bool) -> pb.GetPayoutBatchResponse:
@@ -103,7 +119,7 @@ async def _rows(call: Call, *, are_paid: bool) -> pb.GetPayoutBatchResponse:
 
 def _completion(row: pb.BatchRow) -> Json:
     return {
-        **msgspec.json.decode(row.context),
+        **_row_echo(row),
         "transactionReference": row.receipt,
         "completionDate": time_text(row.end_time_ns),
         "link": f"/transactions/{row.receipt}",
@@ -113,7 +129,7 @@ def _completion(row: pb.BatchRow) -> Json:
 def _rejection(row: pb.BatchRow) -> Json:
     error = error_object(row.refusal, row.end_time_ns)
     return {
-        **msgspec.json.decode(row.context),
+        **_row_echo(row),
         "rejectionReason": f"{error['errorCode']}: {error['errordescription']}"[:TEXT_CHARACTERS_MAX],
         "rejectionDate": error["errorDateTime"],
     }
