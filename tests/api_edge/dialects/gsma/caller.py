@@ -81,6 +81,7 @@ def fault(error: Json) -> tuple[str, str]:
 class Caller:
     def __init__(self, api: Api) -> None:
         self.api = api
+        api.town.document("tiers", "tiers", TIERS_FILE.read_bytes())  # agents may register
         self.succeeded: set[str] = set()  # operations of the specification; a 202 counts once it has completed
         self.separator = "/"  # or "@": the two ways to name an account in a path
         self._accepted: dict[str, str] = {}
