@@ -23,6 +23,7 @@ from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, MakePaymen
 from api_edge.dialects.gsma import PREFIXES
 from api_edge.dialects.gsma.callbacks import render_callback
 from api_edge.dialects.gsma.interface import ENDPOINTS, SCHEMAS, Json
+from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
 from tests.api_edge.running import Api
 from tests.service.one_node import PIN
 from tests.service.town import CURRENCY, Party
@@ -81,7 +82,8 @@ def fault(error: Json) -> tuple[str, str]:
 class Caller:
     def __init__(self, api: Api) -> None:
         self.api = api
-        api.town.document("tiers", "tiers", TIERS_FILE.read_bytes())  # agents may register
+        api.town.document("tiers", "tiers", TIERS_FILE.read_bytes())
+        api.town.document("customers", "KES", CUSTOMERS_FILE.read_bytes())  # agents may register
         self.succeeded: set[str] = set()  # operations of the specification; a 202 counts once it has completed
         self.separator = "/"  # or "@": the two ways to name an account in a path
         self._accepted: dict[str, str] = {}
