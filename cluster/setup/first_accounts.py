@@ -39,6 +39,7 @@ class FirstAccount:
     tier: int = 0
     phone: str = ""  # from which an agent or a business dials
     ledger: int = LEDGER_KES
+    wallet_id: str = ""
 
 
 def look_up(caller: Caller, handles: Sequence[tuple[str, str]]) -> Sequence[ledger_pb2.Account]:
@@ -71,15 +72,15 @@ def _new_account(account: FirstAccount) -> ledger_pb2.NewAccount:
         kind=int(account.kind),
         flags=account.flags,
         name=account.name,
-        handles=[ledger_pb2.Handle(key=key, value=value) for key, value in _handles(account)],
+        handles=[ledger_pb2.Handle(key=key, value=value) for key, value in handles_of(account)],
         pin=account.pin,
         tier=account.tier,
     )
 
 
-def _handles(account: FirstAccount) -> list[tuple[str, str]]:
-    own = [(account.key, account.value)]
-    return [*own, ("msisdn", account.phone)] if account.phone else own
+def handles_of(account: FirstAccount) -> list[tuple[str, str]]:
+    handles = [(account.key, account.value), ("msisdn", account.phone), ("walletid", account.wallet_id)]
+    return [(key, value) for key, value in handles if value]
 
 
 def _set_missing_pins(caller: Caller, accounts: list[FirstAccount], numbers: dict[str, int]) -> None:

@@ -3,14 +3,17 @@ demo's people gets it. Every id is fixed, so seeding twice changes nothing."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.calls import Caller
 from cluster.ids import fixed_id
 from cluster.progress import Say
+from cluster.setup import sandbox_history
 from cluster.setup.demo import DEMO_PIN
-from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, look_up
+from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, handles_of, look_up
 from cluster.vocabulary import AccountKind
 
 BUSINESS = "sandbox"
@@ -19,6 +22,7 @@ OPENING_MINOR = 100_000_000_000  # 4,000 payments of the largest amount that has
 # Libraries for MTN's API take no other id than a UUID of version 4.
 KEY_ID, SECRET = "00000000-0000-4000-8000-000000000001", "kibubu-sandbox-secret"
 APPROVER_KEY_ID, APPROVER_SECRET = "00000000-0000-4000-8000-000000000002", "kibubu-sandbox-approver"
+REQUESTS_PER_S_MAX = 5_000  # test suites run in parallel, and expect no 429
 PAYBILL, TILL, AGENT = "174379", "600000", "60001"
 PAYS, WRONG_PIN, CANCELS, NO_ANSWER, TOO_LITTLE_MONEY = (f"25470000000{last}" for last in range(1, 6))
 PHONES = {
@@ -42,10 +46,18 @@ def _business(name: str, kind: AccountKind, number: str, phone: str) -> FirstAcc
     return FirstAccount(name, kind.name.lower(), number, kind, pin=DEMO_PIN, opening_minor=OPENING_MINOR, phone=phone)
 
 
+# The examples of GSMA's client libraries read these accounts, a page of their statements, and this bill.
+EXAMPLE_ACCOUNTS = (
+    replace(_business("Sandbox Water", AccountKind.PAYBILL, "1", "254700000104"), wallet_id="1"),
+    _business("Sandbox Bakery", AccountKind.TILL, "2000", "254700000105"),
+    _business("Sandbox Mill", AccountKind.TILL, "2999", "254700000106"),
+)
+EXAMPLE_BILL = "REF-000001"
 BUSINESS_ACCOUNTS = (
     _business("Sandbox Shop", AccountKind.PAYBILL, PAYBILL, "254700000101"),
     _business("Sandbox Kiosk", AccountKind.TILL, TILL, "254700000102"),
     _business("Sandbox Agent", AccountKind.AGENT, AGENT, "254700000103"),
+    *EXAMPLE_ACCOUNTS,
 )
 ACCOUNTS = (*BUSINESS_ACCOUNTS, *(_customer(*phone) for phone in PHONES.items()))
 KEYS = (
@@ -59,7 +71,8 @@ def seed(caller: Caller, say: Say) -> None:
     missing = [key for key in KEYS if not _has_key(caller, key[0])]
     if missing:
         _check_room(caller)
-        create_accounts(caller, list(ACCOUNTS))
+        numbers = create_accounts(caller, list(ACCOUNTS))
+        sandbox_history.trade(caller, [numbers[account.value] for account in EXAMPLE_ACCOUNTS])
     rules = _document(caller, "fraud_rules")
     if not rules.found:
         _put_fraud_rules(caller)
@@ -67,6 +80,8 @@ def seed(caller: Caller, say: Say) -> None:
         say("sandbox: your fraud_rules do not list its phones as allowed, so its payments may be held")
     for key in missing:
         _put_key(caller, *key)
+    if missing:
+        sandbox_history.present_bill(caller, SECRET, EXAMPLE_ACCOUNTS[0].value, PAYS, EXAMPLE_BILL)
 
 
 def fraud_rules() -> bytes:
@@ -81,8 +96,7 @@ def fraud_rules() -> bytes:
 
 def _check_room(caller: Caller) -> None:
     """In a ledger that is older than the sandbox, a key that everybody knows must not get somebody else's account."""
-    handles = [(one.key, one.value, one.name) for one in ACCOUNTS]
-    handles += [("msisdn", one.phone, one.name) for one in ACCOUNTS if one.phone]
+    handles = [(key, value, one.name) for one in ACCOUNTS for key, value in handles_of(one)]
     for (key, value, name), found in zip(handles, look_up(caller, [one[:2] for one in handles]), strict=True):
         if found.account_number and found.name != name:
             raise SeedError(f"{key} {value} is somebody else's")
@@ -110,4 +124,5 @@ def _has_key(caller: Caller, key_id: str) -> bool:
 def _put_key(caller: Caller, key_id: str, secret: str, holder: str, rights: list[keys_pb2.Right.ValueType]) -> None:
     accounts = [keys_pb2.KeyAccount(kind=one.key, number=one.value, currency=CURRENCY) for one in BUSINESS_ACCOUNTS]
     key = keys_pb2.Key(key_id=key_id, business=BUSINESS, holder=holder, accounts=accounts, rights=rights)
+    key.requests_per_s_max = REQUESTS_PER_S_MAX
     caller.leader(lambda c: keys_pb2_grpc.KeysServiceStub(c).PutKey, keys_pb2.PutKeyRequest(key=key, secret=secret))

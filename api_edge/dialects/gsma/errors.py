@@ -104,8 +104,8 @@ def error_object(refusal: Refusal, time_ns: int, fields: Mapping[str, str] = FIE
     field, sentence = refusal.field, refusal.sentence
     if refusal.rule or not refusal.gsma_code:  # else `refused` has made it, with the specification's name
         field = fields.get(field.rpartition(".")[2], field)
-    if sentence.startswith(f"{refusal.field}: "):
-        sentence = field + sentence.removeprefix(refusal.field)
+    if field:
+        sentence = f"{field}: " + sentence.removeprefix(f"{refusal.field}: ")
     return {
         "errorCategory": category,
         "errorCode": code,

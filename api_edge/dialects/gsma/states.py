@@ -8,7 +8,7 @@ from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.operations_pb2 import Operation
 
 from api_edge.dialects.gsma.context import Context, context_of
-from api_edge.dialects.gsma.errors import FIELDS, error_object
+from api_edge.dialects.gsma.errors import FIELDS, TEXT_CHARACTERS_MAX, error_object
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.times import time_text
 from api_edge.dialects.gsma.values import reference_of, value_of
@@ -72,7 +72,7 @@ def first_state(operation: Operation, context: Context) -> Json:
         "serverCorrelationId": reference_of(operation.operation_id),
         "status": "pending",
         "notificationMethod": "callback" if operation.callback_url else "polling",
-        "objectReference": object_reference(operation, context)[:256],
+        "objectReference": object_reference(operation, context)[:TEXT_CHARACTERS_MAX],
         "pollLimit": POLL_LIMIT,
     }
 

@@ -78,6 +78,8 @@ def code_object(consent: Consent) -> Json:
     """It shows only what is enforced: no money is held for a code, and the ledger knows no channels."""
     code = consent_object(consent)
     code.pop("redemptionChannels", None)
+    if code.get("redemptionAccountIdentifiers"):
+        code.pop("redemptionTransactionTypes", None)
     return code | {
         "authorisationCode": consent.code or consent_reference(consent),
         "codeState": _STATE_NAMES.get(consent.state, "cancelled"),

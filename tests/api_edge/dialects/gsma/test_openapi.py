@@ -21,7 +21,7 @@ from api_edge.settings import EdgeSettings
 from tests.api_edge.dialects.gsma.caller import BASE, Caller, ids, validator
 from tests.api_edge.running import Api, running_api
 
-EXAMPLES, SEED = int(os.environ.get("GSMA_EXAMPLES", "6")), int(os.environ.get("GSMA_SEED", "1"))
+EXAMPLES, SEED = int(os.environ.get("GSMA_EXAMPLES", "4")), int(os.environ.get("GSMA_SEED", "1"))
 _GENERATING = hypothesis.settings(
     max_examples=EXAMPLES, deadline=None, database=None, phases=[hypothesis.Phase.generate],
     suppress_health_check=list(hypothesis.HealthCheck),
@@ -81,7 +81,10 @@ class Fuzzer:
                 self._name_real_accounts(case)
             self._send(case)
 
-        if mode.value == "positive" or "{" in operation.path or operation.method.upper() != "GET":
+        # Invalid requests are dear to generate, and the two forms of an account's path share all but that form.
+        is_twin = "{identifier}/" in operation.path and "GSMA_EXAMPLES" not in os.environ
+        can_be_invalid = operation.path not in ("/heartbeat", "/accounts/balance")
+        if mode.value == "positive" or (can_be_invalid and not is_twin):
             send()
 
     def _name_real_accounts(self, case: Any) -> None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import socket
 from uuid import uuid4
 
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT
 from kibubu.business.v1.operations_pb2 import Operation
 
 from api_edge.dialects.gsma.resources.batches import ORDER_BYTES_MAX, ROWS_MAX
@@ -98,6 +100,23 @@ async def test_an_operation_keeps_no_code_and_nothing_that_resets_a_pin(gsma: Ca
         stored = (await gsma.stored(await gsma.begin(path, request))).SerializeToString()
         assert b"Atieno" in stored
         assert not [secret for secret in (b"918273645500", b"23456789", b"1990-12-31") if secret in stored]
+
+
+async def test_the_heartbeat_says_when_no_node_answers(gsma: Caller, api: Api) -> None:
+    with socket.socket() as unanswered:
+        unanswered.bind(("127.0.0.1", 0))
+        api.node_address = f"127.0.0.1:{unanswered.getsockname()[1]}"
+        _, api.http = await api.new_edge(deadline_s=0.05)
+        assert await gsma.get("/heartbeat") == {"serviceStatus": "unavailable"}
+        assert await gsma.refusal("GET", "/accounts/balance") == (503, "genericError", "")
+
+
+async def test_a_key_that_only_collects_manages_its_own_mandate(gsma: Caller, api: Api) -> None:
+    api.auth = auth_of(api.key(rights=[RIGHT_COLLECT]))
+    path = f"{gsma.path(api.customer)}/debitmandates"
+    mandate = await gsma.approved(path, {"startDate": "2020-01-01"})
+    await gsma.done(f"{path}/{mandate['mandateReference']}", patch(mandateStatus="inactive"))
+    assert (await gsma.send("GET", "/accounts/balance")).status_code == 401
 
 
 def test_a_context_of_version_1_is_read_also_with_members_of_a_later_one() -> None:

@@ -104,7 +104,8 @@ async def mandates(gsma: Caller, api: Api) -> None:
     path = f"{gsma.path(api.customer)}/debitmandates/{reference}"
     draw = payment(api.customer, api.shop) | {"debitParty": named("mandateReference", reference)}
     await gsma.done("/transactions/type/merchantpay", draw)
-    await gsma.done(path, patch(mandateStatus="inactive", numberOfPayments="5", frequencyType="lastfriday"))
+    await gsma.approved(path, patch(frequencyType="lastfriday"))
+    await gsma.done(path, patch(mandateStatus="inactive", numberOfPayments="5"))
     changed = {"mandateStatus": "inactive", "numberOfPayments": 5, "frequencyType": "lastfriday"}
     assert (await gsma.get(path)).items() >= (terms | changed).items()
     assert await gsma.failed("/transactions/type/merchantpay", draw) == ("noMandateAuthority", "debitParty")
