@@ -117,9 +117,9 @@ def _registration(body: Json, msisdn: str) -> Order:
 async def _change(call: Call, changes: Json) -> Response:
     change = pb.ChangeAccount(
         account=call.party,
-        status=_NEW_STATUSES.get(changes.get("accountStatus", "")),
+        status=_NEW_STATUSES.get(changes.get("accountStatus", ""), pb.ACCOUNT_STATUS_UNSPECIFIED),
         status_note=changes.get("accountSubStatus"),
-        id_check=_ID_CHECKS.get(changes.get("kycVerificationStatus", "")),
+        id_check=_ID_CHECKS.get(changes.get("kycVerificationStatus", ""), pb.ID_CHECK_UNSPECIFIED),
         checked_by=changes.get("kycVerificationEntity"),
         tier=changes.get("kycLevel"),
         holder_note=changes.get("identityStatus"),

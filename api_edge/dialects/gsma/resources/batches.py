@@ -88,7 +88,7 @@ def _row(transaction: Json) -> pb.BatchRow:
             payer=party_of(transaction["debitParty"], "debitParty"),
             payee=party_of(transaction["creditParty"], "creditParty"),
             reference=reference,
-            context=json_bytes(echo) if echo else None,
+            context=json_bytes(echo) if echo else b"",
         )
     except RefusedError as error:
         echo |= {side: transaction[side] for side in ("debitParty", "creditParty")}

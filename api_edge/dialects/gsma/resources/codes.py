@@ -58,7 +58,7 @@ def _ask(body: Json) -> AskConsent:
     terms = pb.Terms(
         amount_max_minor=minor_of(body),
         is_amount_exact="amount" in body and body.get("amountType") != "maximum",
-        lifetime_s=body.get("codeLifetime"),
+        lifetime_s=body.get("codeLifetime", 0),
     )
     return AskConsent(terms=terms, redeemers=_redeemers(body))
 

@@ -71,7 +71,7 @@ class Instrument(NamedTuple):
         change = pb.ChangeConsent(
             account=call.party,
             consent_id=consent.consent_id,
-            state=_NEW_STATES.get(status),
+            state=_NEW_STATES.get(status, consents.CONSENT_STATE_UNSPECIFIED),
             terms=consents.Terms(**terms),
             changed_terms=terms,
         )

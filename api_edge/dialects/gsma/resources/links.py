@@ -47,7 +47,7 @@ def _terms(mode: str) -> Json:
 
 
 def link_object(consent: Consent) -> Json:
-    link = {"sourceAccountIdentifiers": identifiers_of(consent.payee)} | consent_object(consent)
+    link: Json = {"sourceAccountIdentifiers": identifiers_of(consent.payee)} | consent_object(consent)
     if consent.state:
         link["mode"] = ("both" if consent.terms.may_push else "pull") if consent.terms.may_pull else "push"
     return link | {"linkReference": consent_reference(consent), "status": activity_of(consent)}
