@@ -55,13 +55,20 @@ def _balance_line(name: str, currency: str, current_minor: int, available_minor:
     return "|".join((f"{name} Account", currency, *amounts))
 
 
+def _balance_after(paid: Transaction) -> str:
+    """Empty for a key that may not read it."""
+    is_known = paid.HasField("balance_minor")
+    return _balance_line("Utility", paid.currency, paid.balance_minor, paid.balance_minor) if is_known else ""
+
+
 def _of_b2c(paid: Transaction) -> dict[str, object]:
+    funds = amount_number(paid.balance_minor, paid.currency) if paid.HasField("balance_minor") else ""
     return {
         "TransactionAmount": amount_number(paid.amount_minor, paid.currency),
         "TransactionReceipt": paid.receipt,
         "ReceiverPartyPublicName": public_name(paid.payee),
         "TransactionCompletedDateTime": f"{clock_of(paid.currency).local(paid.pay_time_ns):%d.%m.%Y %H:%M:%S}",
-        "B2CUtilityAccountAvailableFunds": amount_number(paid.balance_minor, paid.currency),
+        "B2CUtilityAccountAvailableFunds": funds,
         "B2CWorkingAccountAvailableFunds": amount_number(0, paid.currency),
         "B2CRecipientIsRegisteredCustomer": "Y",
         "B2CChargesPaidAccountAvailableFunds": amount_number(0, paid.currency),
@@ -69,10 +76,9 @@ def _of_b2c(paid: Transaction) -> dict[str, object]:
 
 
 def _of_b2b(paid: Transaction) -> dict[str, object]:
-    balance = _balance_line("Utility", paid.currency, paid.balance_minor, paid.balance_minor)
     return {
         "Amount": amount_text(paid.amount_minor, paid.currency),
-        "DebitPartyAffectedAccountBalance": balance,
+        "DebitPartyAffectedAccountBalance": _balance_after(paid),
         "TransCompletedTime": str(timestamp(paid.pay_time_ns, paid.currency)),
         "DebitPartyCharges": amount_text(paid.fee_minor, paid.currency),
         "ReceiverPartyPublicName": public_name(paid.payee),
@@ -81,9 +87,8 @@ def _of_b2b(paid: Transaction) -> dict[str, object]:
 
 
 def _of_reversal(paid: Transaction) -> dict[str, object]:
-    balance = _balance_line("Utility", paid.currency, paid.balance_minor, paid.balance_minor)
     return {
-        "DebitAccountBalance": balance if paid.HasField("balance_minor") else "",
+        "DebitAccountBalance": _balance_after(paid),
         "Amount": amount_number(paid.amount_minor, paid.currency),
         "TransCompletedTime": timestamp(paid.pay_time_ns, paid.currency),
         "OriginalTransactionID": paid.original_receipt,

@@ -44,11 +44,17 @@ async def request_to_pay(request: Request, fields: Fields) -> Order:
 
 
 async def request_to_withdraw(request: Request, fields: Fields) -> Order:
-    return _pay(request, fields, "payer", prefers_agent=True)
+    order = _pay(request, fields, "payer", prefers_agent=True)
+    is_agent = order.pay.payee.kind == "agent"
+    order.pay.purpose = operations.PURPOSE_WITHDRAWAL if is_agent else operations.PURPOSE_MERCHANT_PAYMENT
+    return order
 
 
 async def transfer(request: Request, fields: Fields) -> Order:
-    return _pay(request, fields, "payee")
+    order = _pay(request, fields, "payee")
+    if order.pay.payer.kind == "agent":
+        order.pay.purpose = operations.PURPOSE_DEPOSIT
+    return order
 
 
 async def remit(request: Request, fields: Fields) -> Order:

@@ -18,6 +18,7 @@ from tests.api_edge.shop import Shop
 
 WRONG = (None, True, -1, 10**30, 1.005, [], {"a": 1}, "7", "\x00", "\ud800", "٣😀", "x" * 200, "9" * 3_000)
 WRONG_TEXTS = ("7", "é", "x" * 300)
+ALIASES = "/v[23]|/deposit"  # another path has the same handler
 PARAMETERS = {"accountHolderIdType": "msisdn", "accountHolderId": "254700000001", "currency": "KES"}
 
 
@@ -53,13 +54,13 @@ async def test_no_fault_and_no_answer_outside_the_document(shop: Shop, dialect: 
     unnamed = set()
     for path, methods in discover()[dialect].openapi()["paths"].items():
         ((method, operation),) = methods.items()
-        for field, body, changes in () if re.search("/v[23]", path) else cases(shop, operation):  # those are as v1
+        for field, body, changes in () if re.search(ALIASES, path) else cases(shop, operation):
             answer = await send(shop, method, path, body, changes)
-            assert answer.status_code in (200, 201, 202, 400, 403, 404, 409), (path, body, changes, answer.text)
+            assert answer.status_code in (200, 201, 202, 400, 403, 404, 409, 413), (path, body, changes, answer.text)
             content = operation["responses"]["default" if answer.is_error else str(answer.status_code)]["content"]
             if content:
                 schema = content["application/json"]["schema"] | {"additionalProperties": False}
                 jsonschema_rs.validate(schema, answer.json())
-            if answer.status_code == 400 and field not in answer.text:
+            if answer.status_code in (400, 413) and field not in answer.text:
                 unnamed.add((path, field, [*answer.json().values()][-1]))
     assert [one for one in unnamed if "body: " not in one[-1]] == []

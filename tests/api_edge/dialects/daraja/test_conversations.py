@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT
+
 from node.ledger.columns import AccountKind
 from tests.api_edge.running import auth_of
 from tests.api_edge.shop import Shop
@@ -21,6 +23,13 @@ async def test_a_pay_out_its_status_and_the_balance(shop: Shop) -> None:
     assert "&Utility Account|KES|999950.00|999950.00|0.00|0.00&" in (await shop.result())["AccountBalance"]
     await shop.converse(REVERSAL, TransactionID=paid["TransactionID"])  # the phone agrees
     assert ((await shop.result())["ResultCode"], shop.gained_minor) == (0, 0)
+
+
+async def test_a_key_that_may_not_read_hears_no_balance(shop: Shop) -> None:
+    shop.http.auth = auth_of(shop.api.key([shop.paybill], "sandbox", rights=[RIGHT_PAY_OUT]))
+    await shop.converse()
+    assert (await shop.result())["B2CUtilityAccountAvailableFunds"] == ""
+    assert (await shop.converse("accountbalance/v1/query")).status_code == 403
 
 
 async def test_a_payment_is_reversed_once(shop: Shop) -> None:
