@@ -20,6 +20,7 @@ from kibubu_client.records import pack_transfer
 
 Behaviour = Literal["pays", "wrong_pin", "cancels", "no_answer", "too_little_money"]
 POLL_S = 5.0  # for what did not come through this edge
+CONSENTS_KEPT_MAX = 40  # fewer than an account may have: the owner ends the oldest, so there is always room
 _CODE_OPERATOR = 1_001  # as of `kibubu transfer`
 _log = logging.getLogger("kibubu.api")
 
@@ -55,11 +56,11 @@ class Phone:
                 async with asyncio.timeout(POLL_S):
                     await self._rings.wait()
 
-    async def pay(self, payment: Payment) -> None:
+    async def pay(self, payment: Payment) -> payments_pb2.Outcome:
         payment.payment_id, payment.payer_msisdn, payment.currency = id_bytes(new_id()), self.msisdn, self.currency
         if self.behaviour == "too_little_money" and payment.kind != payments_pb2.PAYMENT_KIND_REVERSAL:
             await self._empty_account()
-        await self._client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=await self._typed_pin()))
+        return await self._client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=await self._typed_pin()))
 
     async def _answer_all(self) -> None:
         if self.behaviour == "no_answer":
@@ -69,13 +70,17 @@ class Phone:
             await self._answer_request(request.pay_request_id)
         for reversal in waiting.reversals if self.behaviour in ("pays", "too_little_money") else ():
             await self.pay(Payment(kind=payments_pb2.PAYMENT_KIND_REVERSAL, original_payment_id=reversal.payment_id))
-        for consent in await self._client.phone_consents(self.msisdn, self.currency):
+        consents = await self._client.phone_consents(self.msisdn, self.currency)
+        for consent in consents[CONSENTS_KEPT_MAX:]:
+            await self._client.end_consent(self.msisdn, self.currency, consent.number)
+        for consent in consents[:CONSENTS_KEPT_MAX]:
             if consent.state == consents_pb2.CONSENT_STATE_WAITING:
                 await self._answer_consent(consent.number)
 
     async def _answer_request(self, request_id: bytes) -> None:
-        if self.behaviour != "cancels":
-            await self.pay(Payment(kind=payments_pb2.PAYMENT_KIND_PAY_REQUEST, original_payment_id=request_id))
+        payment = Payment(kind=payments_pb2.PAYMENT_KIND_PAY_REQUEST, original_payment_id=request_id)
+        if self.behaviour != "cancels" and (await self.pay(payment)).receipt:
+            return
         # One that a failed try leaves open would be tried again at every look.
         if (await self._client.pay_request(request_id)).state == payments_pb2.PAY_REQUEST_STATE_OPEN:
             await self._client.decline_pay_request(request_id, self.msisdn)

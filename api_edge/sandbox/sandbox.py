@@ -42,10 +42,11 @@ class Sandbox:
     async def submit(self, client: Client, submission: Submission) -> Answer:
         """Submits through the edge's own client, and lets the phones that may be concerned look at once."""
         order = submission.order
-        payer = self._phones.get(normalised(order.pay.payer.number, order.pay.currency))
+        number = order.pay.payer.number or order.ask_consent.account.number
+        payer = self._phones.get(normalised(number, order.pay.currency or order.ask_consent.currency))
         async with payer.turn() if payer else contextlib.nullcontext():
             answer = await client.submit_operation(submission)
-        if not order.HasField("pay") and not answer.operation.ended_at_once:
+        if not (number or answer.operation.ended_at_once):
             for phone in self._phones.values():
                 phone.ring()
         return answer

@@ -103,7 +103,8 @@ def begin_sandbox(caller: Caller, say: Say) -> bool:
     try:
         sandbox.seed(caller, say)
     except (CallError, demo.SeedError) as error:
-        say(f"sandbox: left out: {error}")
+        is_older = str(error).startswith("unimplemented")
+        say(f"sandbox: left out: {'restart the nodes, which run an older release' if is_older else error}")
         return False
     return True
 

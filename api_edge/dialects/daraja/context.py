@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from typing import Literal
 
 import msgspec
@@ -48,7 +49,7 @@ def operation_id_in(text: str) -> bytes:
 
 
 def timestamp(time_ns: int, currency: str) -> int:
-    return int(f"{clock_of(currency).local(time_ns):%Y%m%d%H%M%S}")
+    return int(time.strftime("%Y%m%d%H%M%S", time.gmtime(time_ns // 1_000_000_000 + clock_of(currency).offset_s)))
 
 
 def public_name(party: Party) -> str:

@@ -19,11 +19,13 @@ from api_edge.request import Request
 
 RETRY_S = 600  # for so long after a payment, the same content is a retry
 DUPLICATE_S = 24 * 3_600  # until then it could be either, and is refused
+_HEADER = "Idempotency-Key"
 _NS = 1_000_000_000
 
 
 def given_key(request: Request, fields: Fields) -> str:
-    return fields.text("OriginatorConversationID", "", or_number=True) or request.header("Idempotency-Key")
+    headers = Fields({_HEADER: request.header(_HEADER)})
+    return fields.text("OriginatorConversationID", "", or_number=True) or headers.text(_HEADER, "")
 
 
 def content_key(content: bytes, serial: int = 1) -> str:

@@ -10,6 +10,8 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_PENDING, Lookup, Order, Submission
 from kibubu.consents.v1 import consents_pb2
 
+from api_edge.sandbox import phones
+from node.service.limits import CONSENTS_OPEN_MAX
 from tests.api_edge.shop import OPENING_MINOR, Shop
 
 TRIES = 12  # more than a PIN has, and more than may be open at once
@@ -26,7 +28,9 @@ async def test_many_requests_at_once(shop: Shop, behaviour: str, code: int) -> N
 
 
 @pytest.mark.parametrize("behaviour", ["pays", "wrong_pin", "cancels"])
-async def test_mandates_links_and_codes(shop: Shop, behaviour: str) -> None:
+async def test_mandates_links_and_codes(shop: Shop, behaviour: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert phones.CONSENTS_KEPT_MAX < CONSENTS_OPEN_MAX
+    monkeypatch.setattr(phones, "CONSENTS_KEPT_MAX", 2)
     client, account = shop.api.client("api"), Party(kind="msisdn", number=shop.customers[behaviour].phone)
     for name, kind in consents_pb2.ConsentKind.items()[1:]:
         terms = consents_pb2.Terms(amount_max_minor=5_000, may_pull=True)
@@ -37,3 +41,4 @@ async def test_mandates_links_and_codes(shop: Shop, behaviour: str) -> None:
         while answer.operation.state == STATE_PENDING:
             answer = await client.get_operation(Lookup(**keyed))
         assert (answer.operation.state == STATE_COMPLETED) == (behaviour == "pays")
+    assert len(await shop.api.phone.phone_consents(account.number, "KES")) == (2 if behaviour == "pays" else 0)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import httpx
 
+from kibubu_process.country_clock import HOME
 from tests.api_edge.shop import Shop
 
 
@@ -14,9 +15,10 @@ async def query(shop: Shop, accepted: dict[str, str]) -> httpx.Response:
 async def test_a_push_is_paid_once_and_the_next_sale_is_another(shop: Shop) -> None:
     accepted = (await shop.push()).json()
     result = await shop.push_result()
-    amount, receipt, balance, _, phone = result["CallbackMetadata"]["Item"]
+    amount, receipt, balance, date, phone = result["CallbackMetadata"]["Item"]
     assert (result["ResultCode"], result["AccountReference"]) == (0, "order-1")
     assert (amount["Value"], len(receipt["Value"]), phone["Value"]) == (50, 10, int(shop.phone))
+    assert str(date["Value"]) == f"{HOME.local(shop.town.now_ns):%Y%m%d%H%M%S}"
     assert (balance, result["CheckoutRequestID"]) == ({"Name": "Balance"}, accepted["CheckoutRequestID"])
     assert (await query(shop, accepted)).json()["ResultCode"] == "0"
     assert (await shop.push(Amount="50.00", PhoneNumber=f"0{shop.phone[3:]}")).json() == accepted
