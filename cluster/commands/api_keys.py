@@ -56,8 +56,8 @@ def keys() -> None:
 def create(business: str, person: str, **terms: Any) -> None:
     """A new key of BUSINESS (a short name, as mama-mboga). Its secret is shown this once."""
     key = Key(key_id=str(uuid.uuid4()), business=business)
-    _set_terms(key, **terms)
     with caller_as(person) as caller:
+        _set_terms(key, **terms)
         _put_with_new_secret(caller, key)
 
 
@@ -117,10 +117,10 @@ def withdraw(key_id: str, person: str) -> None:
 @AS
 def business_account(name: str, approval_above: str, business: str, currency: str, person: str) -> None:
     """Which payments of a till, paybill or agent (NAME as till:123456) wait for the business's second person."""
-    account = _account(name, currency)
-    if (minor := _limit_minor(approval_above, account.currency, "--approval-above")) is not None:
-        account.approval_above_minor = minor
     with caller_as(person) as caller:
+        account = _account(name, currency)
+        if (minor := _limit_minor(approval_above, account.currency, "--approval-above")) is not None:
+            account.approval_above_minor = minor
         response = api_keys.put_account(caller, account, business)
     text = f"{response.business}: {api_keys.account_text(account)}"
     click.echo(proposals.waits(text, response.proposal_id) if response.proposal_id else text)

@@ -53,7 +53,7 @@ def commands(of: click.Group = main, path: tuple[str, ...] = ()) -> Iterator[tup
 
 
 ASKING = [(path, command) for path, command in commands() if path not in WITHOUT_CLUSTER]
-RIGHT = {"amount": "5", "id": "ab" * 16, "integer range": "1"}
+RIGHT = {"amount": "5", "id": "ab" * 16, "uuid": "ab" * 16, "integer range": "1"}
 
 
 def right(parameter: click.Parameter, file: Path) -> str:
