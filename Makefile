@@ -27,7 +27,7 @@ $(STAMP): requirements.lock pyproject.toml
 	$(PY) -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation -e .
 	@touch $@
 
-up: setup  ## start three nodes, the fraud sidecar, the USSD edge and Prometheus; print what to try
+up: setup  ## start three nodes, the fraud sidecar, the edges and Prometheus; print what to try
 	$(KIBUBU) up
 
 down: setup  ## stop what `up` started

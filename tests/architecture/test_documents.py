@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import click
@@ -14,7 +15,7 @@ from cluster.cli import main
 from tests.architecture.pages import DOCS, PAGES, WHOLLY_MADE
 
 ROOT = DOCS.parent
-MANUAL = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", *sorted(DOCS.glob("*.md"))]
+MANUAL = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", *sorted(DOCS.rglob("*.md"))]
 ENDS = (".py", "/__main__.py")
 PACKAGES = (
     "node",
@@ -37,14 +38,18 @@ _COMMAND = re.compile(r"(?:^|&& |`)(?:\.venv/bin/)?(kibubu [^`\n]*?)(?= &&|`|\n|
 _FOREIGN = {"--data-urlencode", "--help"}  # curl's; every command's
 
 
-def wrong_in(text: str, folder: Path = ROOT) -> list[str]:
+@cache
+def _sources() -> str:
     programs = [path for name in PACKAGES if name != "tests" for path in (ROOT / name).rglob("*.py")]
-    sources = "".join(path.read_text(encoding="utf-8") for path in programs)
+    return "".join(path.read_text(encoding="utf-8") for path in programs)
+
+
+def wrong_in(text: str, folder: Path = ROOT) -> list[str]:
     wrong = [path for path in _PATH.findall(text) if not _is_there(path)]
     wrong += [
         name for name in _MODULE.findall(text) if not any(_is_there(name.replace(".", "/") + end) for end in ENDS)
     ]
-    wrong += [option for option in _OPTION.findall(text) if option not in sources and option not in _FOREIGN]
+    wrong += [option for option in _OPTION.findall(text) if option not in _sources() and option not in _FOREIGN]
     wrong += [f"{link}#{part}" for link, part in _LINK.findall(text) if not _leads_somewhere(folder / link, part)]
     return wrong + [problem for command in _COMMAND.findall(text) for problem in _wrong_in_command(command)]
 
