@@ -45,7 +45,7 @@ def layout(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Layout]:
     try:
         with pytest.MonkeyPatch.context() as patch:  # scored on a busy machine, too
             patch.setattr(config_files, "FRAUD_DEADLINE_MS", 1_000)
-            lifecycle.up(layout, lambda _: None, with_prometheus=False)
+            lifecycle.up(layout, lambda _: None, with_prometheus=False, with_api=False)
         yield layout
     finally:
         lifecycle.down(layout, lambda _: None)
