@@ -41,7 +41,8 @@ def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
         quote.status_name, quote.payee_name, fee_minor=quote.fee_minor, amount_minor=quote.amount_minor,
         limit_minor=quote.payer_limit_minor, left_minor=quote.payer_left_today_minor, asked_name=quote.asked_name,
         payee_number=quote.asked_number if quote.asked_name else quote.payee_number,
-        earlier_ns=quote.earlier.pay_time_ns,
+        earlier_ns=quote.earlier.pay_time_ns, request_kind=quote.request_kind, requester_name=quote.requester_name,
+        requester_number=quote.requester_number,
     )  # fmt: skip
 
 
@@ -67,6 +68,7 @@ def _answer_of(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer
         until_ns=outcome.expire_time_ns,
         has_minor=outcome.payer_has_minor if outcome.HasField("payer_has_minor") else None,
         commission_minor=outcome.commission_minor,
+        request_kind=outcome.request_kind,
     )
 
 

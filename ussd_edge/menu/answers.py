@@ -148,6 +148,9 @@ class Answer:
     left_minor: int = 0  # ... and what can still be paid today
     asked_name: str = ""  # who has the money that is to go back, and is asked first
     payee_number: str = ""  # beside `asked_name` if there is one, else beside `payee_name`
+    request_kind: int = 0  # what a request to pay is paid as
+    requester_name: str = ""  # the business that asks for a transfer to somebody else
+    requester_number: str = ""
     earlier_ns: int = 0  # when the same was paid, in the last minutes
     has_minor: int | None = None  # what there is, where it is too little
     commission_minor: int = 0

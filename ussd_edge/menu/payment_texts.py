@@ -52,6 +52,13 @@ _CONFIRM = {
     Kind.REFUND: N_("Give {amount} of {original} back to {name}?"),
     Kind.REMITTANCE: N_("Send {amount} to {name}? Gets {gets}, rate {rate}, until {until}."),
 }
+# A request to send abroad holds no rate that could be shown.
+_REQUEST_SHOWN_AS: dict[int, Kind] = {
+    Kind.CASH_OUT: Kind.CASH_OUT,
+    Kind.SEND_MONEY: Kind.SEND_MONEY,
+    Kind.REMITTANCE: Kind.SEND_MONEY,
+}
+_REQUESTED_BY = N_("Request from {name}.")
 _ASK_BACK = N_("Ask {name} to give back {amount}?")
 _ASKED_BACK = N_("{name} must agree to give {amount} back, and cannot spend it now. We decide by {day}, by SMS.")
 _SEND_AGAIN = N_("You sent {amount} to {name} at {time}. Send again?")
@@ -77,7 +84,10 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
     asks_again = quote.earlier_ns and not is_agreed
     if asks_again and order.kind is Kind.SEND_MONEY:
         return f"{about(words, _SEND_AGAIN, order, quote, name=name, time=words.time(quote.earlier_ns))} {fee}"
-    question = f"{about(words, _CONFIRM[order.kind], order, quote, name=name)} {fee}"
+    question = f"{about(words, _CONFIRM[_shown_kind(order, quote)], order, quote, name=name)} {fee}"
+    if quote.requester_number:
+        requester = words.name_and_number(quote.requester_name, quote.requester_number, NAME_SEPTETS_MAX)
+        question = f"{words.say(_REQUESTED_BY, name=requester)}\n{question}"
     return f"{words.say(_SAME_AGAIN, time=words.time(quote.earlier_ns))}\n{question}" if asks_again else question
 
 
@@ -86,7 +96,7 @@ def is_done(order: Order, answer: Answer) -> bool:
 
 
 def done(words: Words, order: Order, answer: Answer) -> str:
-    plain, parts = words.currency.plain, [about(words, _DONE[order.kind], order, answer)]
+    plain, parts = words.currency.plain, [about(words, _DONE[_shown_kind(order, answer)], order, answer)]
     if answer.fee_minor:
         parts.append(words.say(_FEE, fee=plain(answer.fee_minor)))
     if answer.commission_minor and order.kind in (Kind.CASH_IN, Kind.REDEEM_VOUCHER):  # the phone is the agent's
@@ -115,7 +125,7 @@ def recap_of(words: Words, order: Order, answer: Answer) -> str:
             return reason
         return f"{about(words, NOT_PAID_TO, order, answer)} {reason}".replace(f" {words(texts.NOT_PAID)}", "")
     when = words.say(N_("It was at {time}."), time=words.time(answer.time_ns))
-    return f"{about(words, _DONE_BEFORE[order.kind], order, answer)} {when} {answer.receipt}".rstrip()
+    return f"{about(words, _DONE_BEFORE[_shown_kind(order, answer)], order, answer)} {when} {answer.receipt}".rstrip()
 
 
 def waits(words: Words, order: Order, answer: Answer) -> str:
@@ -142,6 +152,10 @@ def about(words: Words, template: str, order: Order, answer: Answer, **more: obj
         values["gets"] = currency_of(order.to_currency).text(answer.gets_minor)
         values["rate"], values["until"] = shortened(answer.rate, RATE_SEPTETS_MAX), words.time(answer.until_ns)
     return words.say(template, **(values | more))
+
+
+def _shown_kind(order: Order, answer: Answer) -> Kind:
+    return _REQUEST_SHOWN_AS.get(answer.request_kind, order.kind)
 
 
 def _name_septets_max(order: Order) -> int:

@@ -12,6 +12,12 @@ from ussd_edge.sms.writing import Writer, joined, readable
 
 _ASKS = N_("{name} asks you to pay {amount}. Pay only what you have ordered.")
 _ASKS_WITHDRAWAL = N_("{name} asks you to withdraw {amount}. Agree only at the agent's counter.")
+_ASKS_TRANSFER = N_("{name} asks you to send {amount} to somebody else. Not your order? Ignore it.")
+_ASKS_OF_KIND = {
+    payments_pb2.PAYMENT_KIND_CASH_OUT: _ASKS_WITHDRAWAL,
+    payments_pb2.PAYMENT_KIND_SEND_MONEY: _ASKS_TRANSFER,
+    payments_pb2.PAYMENT_KIND_REMITTANCE: _ASKS_TRANSFER,
+}
 _ASKS_CONSENT = N_("{name} asks to use your account. Allow only what you have ordered.")
 _ALLOWED = N_("You allowed {name} to use your account (permission {number}).")
 _TO_PAY, _TO_CANCEL = N_("To pay, dial {code}."), N_("To cancel, dial {code}.")
@@ -43,7 +49,7 @@ _CHANGES = {
 def requested(request: payments_pb2.PayRequest, writer: Writer) -> str:
     """To a customer whom a business asks to pay."""
     name = readable(request.merchant_name) or request.merchant
-    asks = _ASKS_WITHDRAWAL if request.kind == payments_pb2.PAYMENT_KIND_CASH_OUT else _ASKS
+    asks = _ASKS_OF_KIND.get(request.kind, _ASKS)
     return joined(
         writer.say(asks, name=name, amount=writer.money(request.amount_minor)),
         writer.dial(_TO_PAY, (*path_to(PAY_A_REQUEST), str(request.number))),

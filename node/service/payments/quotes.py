@@ -10,9 +10,11 @@ from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
 from node.payments.gsma import gsma_error
 from node.payments.kinds import REVERSAL_BY_PAYER
+from node.service.business import stored
 from node.service.payments.kinds.remittances import rate_text
 from node.service.payments.order import OK, Order
 from node.service.payments.stages.clearance import refusal_before_pin
+from node.service.payments.stages.outcome import add_request_kind
 from node.service.payments.stages.price import price_all
 from node.service.payments.stages.who import order_to_quote
 from node.service.payments.usage import add_limit
@@ -48,6 +50,8 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         payee_number=_payee_number(view, order, payment),
         earlier=view.repeats.to_quote(order, payment, now_ns) if order.refusal is OK else None,
     )
+    if payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST:
+        _add_request(view, response, order)
     if status is not OK:
         add_limit(response, view.store.columns[order.payer_account], view.store.tiers, now_ns)
         if possible_minor := _possible_minor(view, order, status, now_ns):
@@ -57,6 +61,13 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         response.payee_amount_minor, response.expire_time_ns = quote.payee_amount_minor, quote.expires_ns
         response.payee_currency, response.rate = payment.payee_currency, rate_text(view, payment)
     return response
+
+
+def _add_request(view: LedgerView, response: payments_pb2.QuotePaymentResponse, order: Order) -> None:
+    add_request_kind(response, order)
+    if (operation := stored.read(view.store, order.posting.first_id.to_bytes(stored.ID_BYTES, "big"))) is not None:
+        requester = operation.transaction.requester
+        response.requester_name, response.requester_number = requester.name, requester.number
 
 
 def _payee_number(view: LedgerView, order: Order, payment: payments_pb2.Payment) -> str:

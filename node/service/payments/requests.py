@@ -91,7 +91,7 @@ class PayRequests:
 
     def merchant_account(self, request: payments_pb2.PayRequest) -> int:
         ledger = self._tariffs.ledger_of(request.currency)
-        return request.payee_account or self._parties.by_keys(ledger, MERCHANT_KEYS, request.merchant)
+        return request.merchant_account or self._parties.by_keys(ledger, MERCHANT_KEYS, request.merchant)
 
     def merchant_name(self, request: payments_pb2.PayRequest) -> str:
         return self._parties.name_of(self.merchant_account(request))
@@ -231,14 +231,15 @@ def problem_of(state: payments_pb2.PayRequestState.ValueType) -> PaymentStatus |
 def request_of(operation: Operation) -> payments_pb2.PayRequest:
     """An operation as the customer's phone gets it."""
     made, kind = operation.transaction, operation.transaction.kind
+    merchant = made.requester if made.HasField("requester") else made.payee
     if kind == PaymentKind.PAY_REQUEST:
         kind = PaymentKind.PAY_BILL if made.payee.kind == "paybill" else PaymentKind.PAY_TILL
     return payments_pb2.PayRequest(
-        pay_request_id=operation.operation_id, merchant=made.payee.number, payer_msisdn=made.payer.number,
+        pay_request_id=operation.operation_id, merchant=merchant.number, payer_msisdn=made.payer.number,
         amount_minor=made.amount_minor, currency=made.currency, reference=beginning(made.reference),
         ask_time_ns=operation.create_time_ns, expire_time_ns=operation.expire_time_ns, number=operation.request_number,
         kind=payments_pb2.PaymentKind.ValueType(kind), payer_account=made.payer.account_number,
-        payee_account=made.payee.account_number,
+        merchant_account=merchant.account_number,
     )  # fmt: skip
 
 

@@ -9,13 +9,15 @@ from typing import Any
 import httpx
 import pytest
 from kibubu.business.v1.accounts_pb2 import Consent
-from kibubu.business.v1.operations_pb2 import Submission
+from kibubu.business.v1.operations_pb2 import PURPOSE_INTERNATIONAL, PURPOSE_WITHDRAWAL, Submission
 from prometheus_client import CollectorRegistry
 
+from node.ledger.columns import AccountKind
 from tests.api_edge.running import Api, running_api
 from tests.service.business.instruments import CODE, LINK, MANDATE, asking
 from tests.service.business.shop import pay
 from tests.service.one_node import PIN
+from tests.service.town import UGX
 from tests.ussd_edge import wires
 from tests.ussd_edge.edge import KEY, OPEN, serving
 from ussd_edge.app import EdgeSettings, UssdApp
@@ -89,3 +91,23 @@ async def test_no_second_pin_is_asked_for_a_request_that_had_one_try(api: Api, e
     await api.business.operations.submit_all([submission])
     shown = await wires.AfricasTalking(msisdn=api.customer.phone).journey(edge, "9", "3", "1", "1111")
     assert (shown.text, shown.ends) == ("Wrong PIN. 2 tries left. The request has ended. Nothing was paid.", True)
+
+
+async def test_a_request_says_what_it_is_and_who_asks(api: Api, edge: httpx.AsyncClient) -> None:
+    (friend,), (cousin,) = api.town.parties([AccountKind.CUSTOMER]), api.town.parties([AccountKind.CUSTOMER], UGX)
+    transfer = "Request from Till 15 700015.\nSend KES 150.00 to Customer", "Sent KES 150.00 to Customer"
+    for number, order, (question, done) in (
+        (
+            "1",
+            pay(api.customer, api.agent, purpose=PURPOSE_WITHDRAWAL),
+            ("Withdraw KES 150.00 from", "Take KES 150.00"),
+        ),
+        ("2", pay(api.customer, friend), transfer),
+        ("3", pay(api.customer, cousin, purpose=PURPOSE_INTERNATIONAL, payee_currency="UGX"), transfer),
+    ):
+        await api.business.operations.submit_all(
+            [Submission(credential=api.credential, idempotency_key=number, order=order)]
+        )
+        phone = wires.AfricasTalking(session=number, msisdn=api.customer.phone)
+        assert question in (await phone.journey(edge, "9", "3", number)).text
+        assert done in (await phone.type(edge, PIN)).text

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 from kibubu.consents.v1 import consents_pb2
 from kibubu.feed.v1 import feed_pb2
-from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_OUT
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_OUT, PAYMENT_KIND_SEND_MONEY
 
 from tests.ussd_edge.catalogue_sources import stored
 from tests.ussd_edge.sms.events import WITH_NUMBERS, WORDS_OF, both, change, disputed, event
@@ -63,9 +63,10 @@ def every_event() -> Iterator[feed_pb2.Event]:
     request.merchant_name, request.payer_msisdn, request.currency = NAME, "254712000001", "KES"
     request.amount_minor, request.number = 2_500_00, 417
     yield asked
-    withdrawal = feed_pb2.Event(pay_request=asked.pay_request)
-    withdrawal.pay_request.request.kind = PAYMENT_KIND_CASH_OUT
-    yield withdrawal
+    for kind in (PAYMENT_KIND_CASH_OUT, PAYMENT_KIND_SEND_MONEY):
+        by_key = feed_pb2.Event(pay_request=asked.pay_request)
+        by_key.pay_request.request.kind = kind
+        yield by_key
     for state in consents_pb2.ConsentState.values():
         consent = consents_pb2.PhoneConsent(number=417, state=state, currency="KES", business_name=NAME)
         yield feed_pb2.Event(consent=feed_pb2.ConsentEvent(consent=consent, msisdn="254712000001"))

@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.records import OutcomeFlag, Records
-from node.ledger.statuses import PaymentStatus, Status
+from node.ledger.statuses import PaymentKind, PaymentStatus, Status
 from node.payments.gsma import gsma_error
 from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import BY_TRANSFER_STATUS
@@ -114,7 +114,9 @@ def add_receipt(outcome: payments_pb2.Outcome, offset: int, ledger: int) -> None
 
 
 def add_details(outcome: payments_pb2.Outcome, order: Order) -> None:
-    """What only some kinds have, unless the payment was refused."""
+    """What only some kinds have. A payment that was refused has none of it but the kind."""
+    if order.posting.first_id:
+        add_request_kind(outcome, order)
     waits_s, quote, secret = order.posting.waits_s, order.promise.quote, order.promise.voucher_secret
     if not (waits_s or quote or secret) or outcome.gsma_code:
         return
@@ -124,6 +126,11 @@ def add_details(outcome: payments_pb2.Outcome, order: Order) -> None:
     if quote is not None:
         outcome.payee_amount_minor = quote.payee_amount_minor
         outcome.payee_currency = BY_NUMBER[quote.to_ledger].letters
+
+
+def add_request_kind(answer: payments_pb2.Outcome | payments_pb2.QuotePaymentResponse, order: Order) -> None:
+    if order.terms.kind in (PaymentKind.CASH_OUT, PaymentKind.SEND_MONEY, PaymentKind.REMITTANCE):
+        answer.request_kind = payments_pb2.PaymentKind.ValueType(order.terms.kind)
 
 
 def add_stop_time(outcome: payments_pb2.Outcome, stop_s: int) -> None:

@@ -193,7 +193,8 @@ Global___Order: _TypeAlias = Order  # noqa: Y015
 @_typing.final
 class Pay(_message.Message):
     """The key stands for the PIN where the payer is one of its accounts. Any other payer is asked on the phone, unless a
-    consent covers the payment; the payee is then one of the key's accounts, or a customer.
+    consent covers the payment; the payee is then one of the key's accounts, or a customer. A payer that is named by its
+    phone number is asked even if it is the key's own, except for a pay-out or deposit.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -459,6 +460,7 @@ class Transaction(_message.Message):
     ORIGINAL_RECEIPT_FIELD_NUMBER: _builtins.int
     ORIGINAL_OPERATION_ID_FIELD_NUMBER: _builtins.int
     RETURNED_MINOR_FIELD_NUMBER: _builtins.int
+    REQUESTER_FIELD_NUMBER: _builtins.int
     kind: _builtins.int
     """kibubu.payments.v1.PaymentKind"""
     amount_minor: _builtins.int
@@ -488,6 +490,10 @@ class Transaction(_message.Message):
     def payer(self) -> _common_pb2.Party: ...
     @_builtins.property
     def payee(self) -> _common_pb2.Party: ...
+    @_builtins.property
+    def requester(self) -> _common_pb2.Party:
+        """of a customer's transfer to a person: the business that the phone names as asking"""
+
     def __init__(
         self,
         *,
@@ -511,10 +517,11 @@ class Transaction(_message.Message):
         original_receipt: _builtins.str = ...,
         original_operation_id: _builtins.bytes = ...,
         returned_minor: _builtins.int = ...,
+        requester: _common_pb2.Party | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor", "balance_minor", b"balance_minor", "payee", b"payee", "payer", b"payer"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor", "balance_minor", b"balance_minor", "payee", b"payee", "payer", b"payer", "requester", b"requester"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor", "amount_minor", b"amount_minor", "balance_minor", b"balance_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "original_operation_id", b"original_operation_id", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_time_ns", b"pay_time_ns", "payee", b"payee", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payer", b"payer", "payment_id", b"payment_id", "quote", b"quote", "rate", b"rate", "receipt", b"receipt", "reference", b"reference", "returned_minor", b"returned_minor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor", "amount_minor", b"amount_minor", "balance_minor", b"balance_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "original_operation_id", b"original_operation_id", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_time_ns", b"pay_time_ns", "payee", b"payee", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payer", b"payer", "payment_id", b"payment_id", "quote", b"quote", "rate", b"rate", "receipt", b"receipt", "reference", b"reference", "requester", b"requester", "returned_minor", b"returned_minor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__balance_minor: _TypeAlias = _typing.Literal["balance_minor"]  # noqa: Y015
     _WhichOneofArgType__balance_minor: _TypeAlias = _typing.Literal["_balance_minor", b"_balance_minor"]  # noqa: Y015
