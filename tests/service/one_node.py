@@ -40,7 +40,7 @@ class OneNode:
         self.store = LedgerStore(folder, StoreConfig("test", "n1", map_bytes=1 << 28))
         self.immediate = immediate
         self.waiting: list[tuple[bytes, ProposalCallback]] = []
-        self.is_leader = True
+        self.is_leader, self.term = True, 1
         self.proposed = 0
         self._requests = 0
 
@@ -77,7 +77,7 @@ class OneNode:
     def status(self) -> EngineStatus:
         role = "leader" if self.is_leader else "follower"
         at = self.store.applied_position
-        return EngineStatus("n1", role, 1, "n1", at, at, at, 0, 2, {}, self.is_leader)
+        return EngineStatus("n1", role, self.term, "n1", at, at, at, 0, 2, {}, self.is_leader)
 
     def write(self, data: bytes) -> EntryResult:
         return self.store.apply([LogEntry(self.store.applied_position + 1, 1, data)])[0]

@@ -14,7 +14,6 @@ from node.service.business import approvals, parties, spending, stored
 from node.service.business.draft import Draft
 from node.service.business.refusals import RefusedError
 from node.service.business.seam import Next, OrderKind
-from node.service.keys.keys import Keys
 from node.storage.books.ledger_store import LedgerStore
 
 _NOTHING = Next()
@@ -38,8 +37,8 @@ class Round(Draft):
 
 
 class Life:
-    def __init__(self, kinds: Mapping[str, OrderKind], keys: Keys) -> None:
-        self._kinds, self._keys = kinds, keys
+    def __init__(self, kinds: Mapping[str, OrderKind]) -> None:
+        self._kinds = kinds
 
     def kind_of(self, operation: Operation) -> OrderKind:
         return self._kinds[operation.order.WhichOneof("kind") or ""]
@@ -101,13 +100,10 @@ class Life:
         if operation.wait != pb.WAIT_APPROVAL and not (is_cancelled and self.kind_of(operation).may_cancel(operation)):
             return
         operation.decision, operation.checker = decision, person
-        maker = self._keys.find(operation.key_id)
         if is_cancelled:
             error = RefusedError(common.REASON_CANCELLED, "", "it was cancelled")
         elif decision == pb.DECISION_REJECT:
             error = RefusedError(common.REASON_REJECTED, "", "the second person rejected it")
-        elif maker is None or (operation.account_number and not parties.own_account(maker, operation.account_number)):
-            error = RefusedError(common.REASON_FORBIDDEN, "", "its key was withdrawn, or lost the account, meanwhile")
         else:
             approvals.remove(draft, operation)
             operation.wait, operation.expire_time_ns = pb.WAIT_UNSPECIFIED, 0

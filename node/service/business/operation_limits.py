@@ -22,3 +22,4 @@ QUEUED_CHANGES_MAX = 8 * 1_024  # that wait for a round
 ROUND_CHANGES_MAX = 512  # submissions and decisions of one round, and as many operations that it advances
 ROUND_BYTES_MAX = 512 * 1_024  # then a round takes no more: a log entry holds twice as much
 CONDITIONS_IN_LOOK_MAX = 256
+VALIDATED_AT_ONCE_MAX = 32  # payments that one business begins while their payee has not answered

@@ -14,6 +14,7 @@ from kibubu.business.v1.operations_pb2 import Answer, DecideOperationRequest, De
 
 from node.service.business import approvals, parties, stored
 from node.service.business import operation_limits as limits
+from node.service.business.consents.book import shown_to
 from node.service.business.life import Life, Round
 from node.service.business.refusals import RefusedError
 from node.service.business.rounds import Rounds
@@ -21,6 +22,7 @@ from node.service.business.seam import OrderKind
 from node.service.calls.admission import Admission
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
+from node.service.documents.pin_key import fingerprint_of
 from node.service.keys.keys import Keys
 from node.service.payments.claims import Claims
 from node.service.payments.view import LedgerView
@@ -40,11 +42,12 @@ class Operations:
         self, view: LedgerView, keys: Keys, claims: Claims, admission: Admission, barrier: ReadBarrier, guard: Guard
     ) -> None:
         self.kinds: dict[str, OrderKind] = {}  # by the name of their field in Order
-        self._life = Life(self.kinds, keys)
+        self._life = Life(self.kinds)
         self.rounds = Rounds(view, self._life, claims, admission, barrier, guard)
         self._store, self._keys = view.store, keys
         # The hash has a key, because an order may hold a code that is short enough to be guessed from it.
         self._hash_key = hmac.digest(view.pin_key, b"kibubu operations", "sha256")
+        self._hash_key_id = bytes.fromhex(fingerprint_of(self._hash_key))  # each hash ends with it
         claims.on_decided = lambda number: self.wake(number.to_bytes(stored.ID_BYTES, "big"))
 
     def wake(self, operation_id: bytes) -> None:
@@ -65,6 +68,8 @@ class Operations:
             operation.transaction.ClearField("balance_minor")
         if (kind := self.kinds.get(operation.order.WhichOneof("kind") or "")) is not None:
             kind.show(operation)
+        if key is not None and operation.HasField("consent"):
+            shown_to(key, operation.consent)
         return operation
 
     async def submit_all(self, submissions: Sequence[Submission]) -> list[Answer]:
@@ -93,7 +98,7 @@ class Operations:
         answer = Answer()
         new = answer.operation
         new.operation_id = stored.operation_id_of(key.business, dialect, idempotency_key)
-        new.content_hash = hashlib.blake2b(content, digest_size=16, key=self._hash_key).digest()
+        new.content_hash = hashlib.blake2b(content, digest_size=16, key=self._hash_key).digest() + self._hash_key_id
         new.business, new.key_id, new.maker, new.format = key.business, key.key_id, key.holder, stored.FORMAT
         new.dialect, new.idempotency_key = dialect, idempotency_key
         new.callback_url, new.context = submission.callback_url, submission.context
@@ -112,7 +117,7 @@ class Operations:
     def _submit(self, key: Key, answer: Answer, keeps_refusals: bool, draft: Round) -> tuple[Key, Answer]:
         new = answer.operation
         if (first := draft.operation(new.operation_id)) is not None:
-            if first.content_hash != new.content_hash or not parties.concerns(key, first):
+            if not self._is_repeat(first, new) or not parties.concerns(key, first):
                 raise RefusedError(common.REASON_DUPLICATE, "idempotency_key", "it was used for another request")
             return key, Answer(operation=first, duplicate=True)
         if new.ByteSize() > limits.OPERATION_BYTES_MAX:
@@ -122,6 +127,12 @@ class Operations:
             raise RefusedError(common.REASON_RATE_LIMITED, "order", sentence, retry_after_s=1)
         self._life.create(draft, key, new, keeps_refusals=keeps_refusals)
         return key, answer
+
+    def _is_repeat(self, first: Operation, new: Operation) -> bool:
+        """A hash from before a lost PIN key was replaced cannot be made again, so there the orders are compared."""
+        if first.content_hash.endswith(self._hash_key_id):
+            return first.content_hash == new.content_hash
+        return first.order == new.order
 
     async def decide(self, request: DecideOperationRequest, operator: str = "") -> Answer:
         """`operator`: the name in an operator's certificate, which stands for the credential."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_UNAUTHENTICATED, Credential, Party
-from kibubu.business.v1.keys_pb2 import Key, KeyAccount, Right
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_REVERSE, Key, KeyAccount, Right
 from kibubu.business.v1.operations_pb2 import Operation
 
 from kibubu_client.phones import normalised
@@ -26,10 +26,11 @@ def key_of(keys: Keys, credential: Credential) -> Key:
     return key
 
 
-def require(key: Key, right: Right.ValueType) -> None:
-    if right not in key.rights:
-        name = Right.Name(right).removeprefix("RIGHT_").lower().replace("_", " ")
-        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"this key has no right to {name}")
+def require(key: Key, right: Right.ValueType, *instead: Right.ValueType) -> None:
+    """One of these rights."""
+    if right not in key.rights and not any(other in key.rights for other in instead):
+        names = (Right.Name(one).removeprefix("RIGHT_").lower().replace("_", " ") for one in (right, *instead))
+        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"this key has no right to {' or '.join(names)}")
 
 
 def own_account(key: Key, account_number: int) -> KeyAccount | None:
@@ -37,6 +38,21 @@ def own_account(key: Key, account_number: int) -> KeyAccount | None:
         if account.account_number == account_number:
             return account
     return None
+
+
+def is_still_allowed(keys: Keys, operation: Operation) -> bool:
+    """Whether the key that has ordered a payment could order it now."""
+    key, right = keys.find(operation.key_id), RIGHT_PAY_OUT
+    if operation.order.HasField("reverse"):
+        right = RIGHT_REVERSE
+    elif operation.spending.is_of_customer:
+        right = RIGHT_COLLECT
+    return key is not None and right in key.rights and own_account(key, operation.account_number) is not None
+
+
+def require_still_allowed(keys: Keys, operation: Operation) -> None:
+    if not is_still_allowed(keys, operation):
+        raise RefusedError(REASON_FORBIDDEN, "", "its key was withdrawn, or has lost the account or the right")
 
 
 def concerns(key: Key, operation: Operation) -> bool:

@@ -42,11 +42,9 @@ class Business:
         self.keys = Keys(view.store, view.pin_key, view.time_ns)
         self.operations = Operations(view, self.keys, pipeline.claims, admission, barrier, guard)
         paying, reading = Paying(view, pipeline, self.keys), Reading(view)
-        self.pay = PayKind(view, paying)
-        self.pay.consents = Drawing(view)
         standings, decisions = Standings(view), DecisionLog(view, admission, guard)
         self.operations.kinds.update(
-            pay=self.pay,
+            pay=PayKind(view, paying, self.keys, Drawing(view)),
             reverse=ReverseKind(view, paying, reading),
             quotation=QuotationKind(view),
             notice=NoticeKind(),

@@ -13,6 +13,7 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key, Right
 from kibubu.raft.v1 import raft_pb2
 
+from node.service.business import parties
 from node.service.business.refusals import RefusedError
 from node.service.callbacks import limits, records
 from node.service.callbacks.dispatch import Dispatch, Surroundings
@@ -146,19 +147,16 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             if not BUSINESS_FORM.fullmatch(request.business):
                 raise RefusedError(common.REASON_INVALID, "business", "must be 2 to 32 small letters, digits and -")
             return _Caller(request.business, person_of(context.auth_context()))
-        key = self._keys.check(request.credential)
-        if key is None:
-            raise RefusedError(common.REASON_UNAUTHENTICATED, "credential", "is wrong, or has ended")
-        if rights and not any(right in key.rights for right in rights):
-            names = " or ".join(Right.Name(right).removeprefix("RIGHT_").lower() for right in rights)
-            raise RefusedError(common.REASON_FORBIDDEN, "credential", f"needs the right {names}")
+        key = parties.key_of(self._keys, request.credential)
+        if rights:
+            parties.require(key, *rights)
         return _Caller(key.business, key.key_id, key)
 
     def _history(self, caller: _Caller) -> History:
         return History(self._store, caller.business, caller.key)
 
     def _check_account(self, caller: _Caller, account: int) -> None:
-        is_bound = caller.key is None or any(one.account_number == account for one in caller.key.accounts)
+        is_bound = caller.key is None or parties.own_account(caller.key, account) is not None
         if not is_bound or self._keys.business_of(account) != caller.business:
             raise RefusedError(common.REASON_FORBIDDEN, "account", "must be one of the caller's own")
         if self._view.parties.kind_of(account) not in MERCHANTS:

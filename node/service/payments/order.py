@@ -54,6 +54,7 @@ class Signing(Struct, frozen=True, gc=False):
     is_authorised: bool = False  # by a business's key or a customer's consent: no PIN and no question is asked
     last_look: Callable[[], PaymentStatus] | None = None  # may refuse it once its turn has come
     if_refused: Callable[[PaymentStatus], raft_pb2.Command | None] | None = None  # logged with a refusal
+    on_validation: Callable[[], None] | None = None  # it has given up its turn, and waits for its payee
 
 
 class Posting(Struct, frozen=True, gc=False):

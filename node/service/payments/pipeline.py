@@ -3,6 +3,9 @@
 One event loop owns all of this, so the rules hold without locks: an id is worked on once (a second call with it waits
 for the first), and while one payment of an account is being decided no other PIN try on that account is compared. The
 verdict of a PIN leaves this node only after the log has it, so a leader that lost its followers tells nobody anything.
+
+An order is proposed only in the term in which its id was found to be new. Another leader may have refused it since, and
+a refusal uses no leg's id, so the ledger would take it.
 """
 
 from __future__ import annotations
@@ -67,6 +70,7 @@ class _Job:
     order: Order
     pin: str
     waiting: list[tuple[Listener, int]]  # who hears the outcome; all but the first asked for what was under way already
+    term: int
     is_validated: bool = False
 
     def finish(self, result: Result) -> None:
@@ -95,6 +99,8 @@ class PaymentPipeline:
         self.rounds = Rounds(view, risk, in_flight or InFlight(), admission, metrics)
         self.payee_check: PayeeCheck = NoPayeeCheck()
         self._view = view
+        self._admission = admission
+        self._term = 0  # read before ids are looked up
         self._stored = StoredPayments(view)
         self._metrics = metrics
         self._loop = asyncio.get_running_loop()
@@ -123,6 +129,7 @@ class PaymentPipeline:
     async def decide_all(self, signed: Sequence[tuple[Order, str]]) -> list[Result]:
         """For each order, which comes with its PIN: its outcome, or the error that says why it has none."""
         call = _Call([None] * len(signed), len(signed), self._loop.create_future())
+        self._term = self._admission.ready_term
         known = self._stored.known(order for order, _ in signed)
         for index, (order, pin) in enumerate(signed):
             self._take_in_or_refuse(order, pin, call, index, is_known=order.payment_id in known)
@@ -151,7 +158,7 @@ class PaymentPipeline:
             return
         if len(self._by_id) >= QUEUED_PAYMENTS_MAX:
             raise self._metrics.queue_full("payments", "the payment queue of this node is full; nothing was applied")
-        self._enqueue(_Job(order, pin, [(call, index)]))
+        self._enqueue(_Job(order, pin, [(call, index)], self._term))
 
     def _answer_retry(self, order: Order, pin: str, first: payments_pb2.Outcome, call: Listener, index: int) -> None:
         """A right PIN is judged at once, unless another one of this account is on its way; a wrong one is logged."""
@@ -217,7 +224,8 @@ class PaymentPipeline:
     async def _round(self, jobs: list[_Job]) -> None:
         results: Sequence[Result | None] = [UnknownOutcomeError(_INTERNAL)] * len(jobs)
         try:
-            results = await self.rounds.run([job.order for job in jobs], [job.pin for job in jobs], self._must_wait)
+            orders, pins = [job.order for job in jobs], [job.pin for job in jobs]
+            results = await self.rounds.run(orders, pins, self._must_wait, min([job.term for job in jobs]))
         except Exception as error:
             results = [self._failure(error)] * len(jobs)
         finally:
@@ -238,6 +246,8 @@ class PaymentPipeline:
     async def _validate(self, job: _Job) -> None:
         """The signer's other payments go on meanwhile, so this one is cleared anew afterwards."""
         try:
+            if job.order.signing.on_validation is not None:
+                job.order.signing.on_validation()
             if not await self.payee_check.accepts(job.order):
                 job.order = job.order.refused(REFUSED_BY_PAYEE)
         except Exception as error:

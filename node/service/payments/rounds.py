@@ -14,7 +14,6 @@ from node.ledger.records import TRANSFER
 from node.ledger.statuses import PaymentStatus, PinVerdict
 from node.service.business.bills import keys as bills
 from node.service.calls.admission import Admission
-from node.service.calls.errors import UnknownOutcomeError
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
 from node.service.metrics import NodeMetrics
@@ -48,32 +47,18 @@ class Rounds:
         self.pin_was_right = False  # since the node started: its key fits the ledger
 
     async def run(
-        self, orders: Sequence[Order], pins: Sequence[str], must_wait: Callable[[Order], bool]
+        self, orders: Sequence[Order], pins: Sequence[str], must_wait: Callable[[Order], bool], term: int
     ) -> list[payments_pb2.Outcome | None]:
         """The orders have different ids and different signers. One that is cleared but `must_wait` for its payee goes
-        no further, and has no outcome."""
+        no further, and has no outcome. In another term than `term` nothing is proposed."""
         view, now_ns = self._view, self._view.time_ns()
-        term = self._term_for(orders)
         prices = price_all(view, orders, now_ns)
         clearances = clear_all(view, orders, prices, pins, now_ns)
         goes_on = [one.refusal is not OK or not must_wait(one.order) for one in clearances]
         outcomes = iter(await self._decide(list(compress(clearances, goes_on)), now_ns, term))
         return [next(outcomes) if one else None for one in goes_on]
 
-    def _term_for(self, orders: Sequence[Order]) -> int | None:
-        """The term to which a round with payments of businesses is bound: every leader goes on with those by itself.
-        One that another leader has refused while it waited here has used no leg's id, so the ledger would take it."""
-        bound = [order for order in orders if order.signing.is_authorised or order.signing.last_look]
-        if not bound:
-            return None
-        term = self._admission.ready_term
-        if self._stored.known(bound):
-            raise UnknownOutcomeError("another leader came between; ask again with the same id")
-        return term
-
-    async def _decide(
-        self, clearances: Sequence[Clearance], now_ns: int, term: int | None
-    ) -> list[payments_pb2.Outcome]:
+    async def _decide(self, clearances: Sequence[Clearance], now_ns: int, term: int) -> list[payments_pb2.Outcome]:
         view = self._view
         places = [at for at, one in enumerate(clearances) if one.refusal is OK and one.order.terms.scored_as]
         scored = [clearances[at].order for at in places]
@@ -101,7 +86,7 @@ class Rounds:
         return outcomes
 
     async def _propose(
-        self, clearances: Sequence[Clearance], risks: Sequence[Risk], chains: Sequence[Chain], term: int | None
+        self, clearances: Sequence[Clearance], risks: Sequence[Risk], chains: Sequence[Chain], term: int
     ) -> dict[int, payments_pb2.Outcome]:
         """The outcomes of those that are logged, by id."""
         records, transfers, commands, logged = bytearray(), bytearray(), [], []

@@ -61,6 +61,14 @@ async def granted(shop: Shop, kind: int = MANDATE, **terms: Any) -> accounts_pb2
     return shop.business.operations.show(await shop.later(operation)).consent
 
 
+def row(payee: Party, amount_minor: int = 1_000, **fields: Any) -> dict[str, Any]:
+    return {"payee": named(payee), "amount_minor": amount_minor, "currency": "KES"} | fields
+
+
+def batch(*rows: dict[str, Any], start_time_ns: int = 0) -> Order:
+    return order(submit_batch={"rows": rows, "start_time_ns": start_time_ns})
+
+
 def recycle(shop: Shop) -> Party:
     """The customer's number goes to somebody else."""
     handle = raft_pb2.AccountHandle(key="msisdn", value=shop.customer.phone)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from copy import copy
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -16,6 +18,7 @@ from node.service.business import stored
 from node.service.business.wiring import Business
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
+from node.service.payments.order import Order
 from node.service.payments.requests_servicer import PayRequestsServicer
 from tests.service.keys.made import put_key
 from tests.service.leader import Leader
@@ -39,6 +42,31 @@ class Context:
 
     async def abort(self, code: object, message: str) -> None:
         raise AbortedError(code, message)
+
+
+class SlowPayee:
+    """Stands for a business that validates its payments, and says yes once `may_answer` is set."""
+
+    def __init__(self, payee: Party) -> None:
+        self._account, self.questions, self.may_answer = payee.account, 0, asyncio.Event()
+
+    def is_needed(self, order: Order) -> bool:
+        return order.payee_account == self._account
+
+    async def accepts(self, order: Order) -> bool:
+        self.questions += 1
+        return await self.may_answer.wait()
+
+    async def until_asked(self, questions: int) -> None:
+        """Lets the leader do all that it can without an answer."""
+        for _ in range(100 * questions):
+            await asyncio.sleep(0)
+        assert self.questions == questions
+
+
+def by_phone(party: Party) -> Party:
+    """A business as somebody names it who knows its phone number."""
+    return replace(party, kind=AccountKind.CUSTOMER, number="")
 
 
 def named(party: Party) -> common.Party:

@@ -103,3 +103,12 @@ async def test_one_of_a_newer_release_stops_no_other(shop: Shop, caplog: pytest.
     shop.town.document(stored.KIND, newer.operation_id.hex(), newer.SerializeToString())
     assert ending(await shop.later(other, 3_600)) == "expired"
     assert "an operation could not go on" in caplog.text
+
+
+async def test_a_repeat_is_known_after_the_pin_key_was_replaced(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    await shop.run(pay(shop.till, shop.friend), idempotency_key="a")
+    monkeypatch.setattr("tests.service.leader.PIN_KEY", b"the key that replaces a lost one")
+    shop.elect()
+    for amount_minor, expected in ((15_000, "completed"), (15_001, "duplicate")):
+        assert ending(await shop.submit(pay(shop.till, shop.friend, amount_minor), idempotency_key="a")) == expected
+    assert shop.gained(shop.friend) == 15_000

@@ -8,6 +8,7 @@ import random
 from collections import Counter
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,7 @@ from node.ledger.statuses import FraudDecision
 from node.service.business import spending, stored
 from node.service.business.open_operations import OpenOperations
 from node.service.calls import admission
-from node.service.calls.errors import ServiceError
+from node.service.calls.errors import NotAppliedError, ServiceError
 from node.service.fraud.client import Scores
 from tests.service.business.shop import AbortedError, Context, Shop, ending, pay
 from tests.service.leader import Check
@@ -211,7 +212,8 @@ async def test_what_another_leader_has_refused_is_not_paid_from_an_old_queue(tmp
     world.term, world.leading, shop.node.immediate = 3, first, True
     shop.town.fund([(shop.paybill.account, 1_000_000)])
     first.may_score.set()
-    await ahead
+    with pytest.raises(NotAppliedError):
+        await ahead
     while first.shop.leader.pipeline.queue_length:
         await asyncio.sleep(0)
     assert ending(await first.shop.later(operation)) == "insufficient_funds"
@@ -224,3 +226,27 @@ async def test_a_payment_from_an_earlier_term_would_be_found(tmp_path: Path, mon
     monkeypatch.setattr(admission.Admission, "submit", lambda self, **given: submit(self, **given | {"term": None}))
     with pytest.raises(AssertionError, match="disagree"):
         await endings_of_all_seeds(tmp_path)
+
+
+@pytest.mark.parametrize("ahead", [0, 1], ids=["at the fraud check", "behind another payment"])
+@pytest.mark.parametrize("decision", [FraudDecision.REFUSE, FraudDecision.CHALLENGE])
+async def test_nor_is_a_phones_payment_paid_from_an_earlier_term(
+    tmp_path: Path, ahead: int, decision: FraudDecision
+) -> None:
+    world = World(tmp_path, 0)
+    (first, second), shop = world.members, world.shop
+    send = partial(first.shop.leader.pay, payer_msisdn=shop.customer.phone, payee=shop.friend.phone)
+    first.may_score.clear()
+    queued = asyncio.gather(*(send(number) for number in range(900 - ahead, 901)), return_exceptions=True)
+    for _ in range(5):
+        await asyncio.sleep(0)
+    assert first.shop.leader.pipeline.queue_length == 1 + ahead
+
+    world.term, world.leading, shop.town.check.decision = 2, second, decision
+    unpaid = await shop.leader.pay(900, **send.keywords)
+    world.term, world.leading = 3, first
+    first.may_score.set()
+    await queued
+    assert shop.store.lookup_transfer(900) is None
+    assert (await send(900)).status_name == unpaid.status_name
+    shop.store.close()

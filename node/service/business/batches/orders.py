@@ -64,7 +64,7 @@ class SubmitBatchKind(OrderKind):
         if not batch.accepted_rows:
             operation.state = pb.STATE_COMPLETED
             return
-        self._check_key(operation)
+        parties.require_still_allowed(self._keys, operation)
         operation.wait = pb.WAIT_APPROVAL
         operation.spending.CopyFrom(pb.Spending(amount_minor=batch.total_minor, currency=batch.currency))
 
@@ -72,10 +72,10 @@ class SubmitBatchKind(OrderKind):
         batch, progress = operation.batch, progress_of(draft, operation)
         batch.decide_time_ns = batch.decide_time_ns or draft.now_ns
         if not progress.has_begun:
+            parties.require_still_allowed(self._keys, operation)
             if draft.now_ns < batch.start_time_ns:
                 operation.expire_time_ns = batch.start_time_ns
                 return Next(batch.start_time_ns)
-            self._check_key(operation)
             progress.has_begun, operation.expire_time_ns = True, 0
             records.write(draft, operation.operation_id.hex(), progress)
         if (part := rows.read_part(draft, operation, progress.parts_done)) is not None:
@@ -83,11 +83,6 @@ class SubmitBatchKind(OrderKind):
             return Next(work=partial(self._payer.pay, operation, progress.parts_done, part))
         operation.state, operation.spending.amount_minor = pb.STATE_COMPLETED, progress.paid_minor
         return None
-
-    def _check_key(self, operation: pb.Operation) -> None:
-        key = self._keys.find(operation.key_id)
-        if key is None or parties.own_account(key, operation.account_number) is None:
-            raise RefusedError(common.REASON_FORBIDDEN, "payer", "its key was withdrawn, or has not this account")
 
     def may_cancel(self, operation: pb.Operation) -> bool:
         """While it waits for its start."""

@@ -9,7 +9,7 @@ from functools import partial
 from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatch, StoredBatchPart
 from kibubu.business.v1.operations_pb2 import Operation
 
-from node.payments.plan import content_hash
+from node.payments.plan import content_hash, derived_id
 from node.service.bulk import references
 from node.service.bulk.batches import TERMS
 from node.service.business import records
@@ -18,7 +18,6 @@ from node.service.business.draft import Draft
 from node.service.business.operations import Operations
 from node.service.business.refusals import refused_by
 from node.service.calls.errors import ServiceError
-from node.service.customers.permits import keyed_hash
 from node.service.payments.order import Order, Signing
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
@@ -65,9 +64,10 @@ class PartPayer:
                 row.refusal.CopyFrom(refused_by(result.status).refusal)
 
     def _order(self, place: str, row: BatchRow) -> Order:
-        """The id is keyed, so nobody can use it up first. The payee is the account that the number had at first."""
+        """No caller knows the hash in `place`, so none can use the id up first. It is stored, so the id outlasts the
+        PIN key. The payee is the account that the number had at first."""
         return Order(
-            payment_id=int.from_bytes(keyed_hash(self._view.pin_key, b"batch row", place.encode()), "big"),
+            payment_id=derived_id(0, f"batch row {place}"),
             terms=TERMS,
             ledger=self._view.tariffs.ledger_of(row.currency),
             content_hash=_content_hash(row),

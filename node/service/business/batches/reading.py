@@ -42,8 +42,8 @@ def described(draft: Draft, operation: Operation) -> pb.PayoutBatch:
 async def get_batch(view: LedgerView, key: Key, request: pb.GetPayoutBatchRequest) -> pb.GetPayoutBatchResponse:
     draft = Draft(view.store, view.time_ns())
     operation = submitting(draft, key, request.batch_id)
-    if operation.key_id != key.key_id and RIGHT_APPROVE not in key.rights:
-        parties.require(key, RIGHT_READ)
+    if operation.key_id != key.key_id:
+        parties.require(key, RIGHT_READ, RIGHT_APPROVE)
     response = pb.GetPayoutBatchResponse(batch=described(draft, operation))
     if request.with_paid or request.with_rejected or request.with_waiting:
         wanted = (row if _is_wanted(request, row) else None for row in _rows(draft, operation))

@@ -69,8 +69,7 @@ class Bills:
         return pb.Account(party=party, name=party.name, currency=currency, status=pb.ACCOUNT_STATUS_OPEN)
 
     async def list_bills(self, key: Key, request: pb.ListBillsRequest) -> pb.ListBillsResponse:
-        if RIGHT_COLLECT not in key.rights:
-            parties.require(key, RIGHT_READ)
+        parties.require(key, RIGHT_READ, RIGHT_COLLECT)
         bills, available = await windows.cut(self._bills(key, request, request.window), request.window)
         async for bill in windows.paced(bills):
             async for payment in windows.paced(self._payments(bill, _EVER)):

@@ -93,7 +93,8 @@ class AskConsentKind(_ConsentKind):
         book, order = ConsentBook(self._view, draft), operation.order.ask_consent
         consent = self._new(book, key, order)
         consent.consent_id, operation.account_number = operation.operation_id.hex(), consent.payee.account_number
-        is_own = parties.own_account(key, consent.account.account_number) is not None
+        # A phone is always asked: who signs up for something may give the business's own number.
+        is_own = consent.account.kind != "msisdn" and bool(parties.own_account(key, consent.account.account_number))
         stored = StoredConsent(consent=consent, business=key.business, is_own=is_own, is_paused=order.is_paused)
         book.index(stored)
         if not is_own:

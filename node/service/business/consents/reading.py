@@ -8,19 +8,19 @@ from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ, Key
 from node.ledger.history import Document
 from node.service.business import parties, windows
 from node.service.business.accounts import finding
-from node.service.business.consents.book import OF_BUSINESS, ConsentBook, business_key, is_held_by
+from node.service.business.consents.book import OF_BUSINESS, ConsentBook, business_key, is_held_by, shown_to
 from node.service.payments.view import LedgerView
 
 
 async def get_consent(view: LedgerView, key: Key, request: pb.GetConsentRequest) -> pb.GetConsentResponse:
-    _require_right(key)
+    parties.require(key, RIGHT_READ, RIGHT_COLLECT)
     book = ConsentBook(view)
     stored = finding.consent(view, book, key, request.account, request.consent_id, request.code)
-    return pb.GetConsentResponse(consent=book.reveal(stored, book.described(stored)))
+    return pb.GetConsentResponse(consent=shown_to(key, book.reveal(stored, book.described(stored))))
 
 
 async def list_consents(view: LedgerView, key: Key, request: pb.ListConsentsRequest) -> pb.ListConsentsResponse:
-    _require_right(key)
+    parties.require(key, RIGHT_READ, RIGHT_COLLECT)
     book, account = ConsentBook(view), finding.needed(view, key, request.account).account_number
 
     def matching(listed: Document) -> pb.StoredConsent | None:
@@ -34,10 +34,5 @@ async def list_consents(view: LedgerView, key: Key, request: pb.ListConsentsRequ
     )
     found, available = await windows.cut(map(matching, listed), request.window)
     return pb.ListConsentsResponse(
-        consents=[book.reveal(one, book.described(one)) for one in found], available=available
+        consents=[shown_to(key, book.reveal(one, book.described(one))) for one in found], available=available
     )
-
-
-def _require_right(key: Key) -> None:
-    if RIGHT_COLLECT not in key.rights:
-        parties.require(key, RIGHT_READ)

@@ -45,6 +45,8 @@ def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operatio
         parties.own_account(key, payer.account_number),
         parties.own_account(key, payee.account_number),
     )
+    if payer.kind == "msisdn" and pay.purpose not in _FROM_OWN and not has_consent:
+        own_payer = None  # a buyer types this number at a checkout, and may know the shop's own
     for party, own in ((payee, own_payee), (payer, own_payer)):
         if own is not None:
             operation.account_number = own.account_number

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from weakref import WeakValueDictionary
 
@@ -13,8 +14,8 @@ from msgspec.structs import replace
 
 from node.ledger.records import reference_of
 from node.ledger.statuses import PaymentStatus
-from node.service.business import stored
-from node.service.business.operation_limits import PAYMENTS_IN_FLIGHT_MAX
+from node.service.business import parties, stored
+from node.service.business.operation_limits import PAYMENTS_IN_FLIGHT_MAX, VALIDATED_AT_ONCE_MAX
 from node.service.business.refusals import refused_by
 from node.service.business.seam import Next
 from node.service.business.transactions import Transactions
@@ -44,14 +45,17 @@ class Paying:
         self._transactions = Transactions(view)
         self._room = asyncio.Semaphore(PAYMENTS_IN_FLIGHT_MAX)
         self._turns: WeakValueDictionary[int, asyncio.Lock] = WeakValueDictionary()
+        self._validated: WeakValueDictionary[tuple[str, int], asyncio.Semaphore] = WeakValueDictionary()
 
     def advance(self, operation: Operation, turn_account: int, check: Check = lambda operation: OK) -> Next | None:
         """Payments with the same `turn_account` are made one after the other."""
         payment = self._view.past.payment(stored.number_of(operation.operation_id))
+        if payment is None or not len(payment.legs):
+            parties.require_still_allowed(self._keys, operation)
         if payment is not None:
             return self.settle(operation, payment)
-        valid_order(self._view, operation)
-        return Next(work=partial(self._pay, operation, turn_account, check))
+        is_validated = self._pipeline.payee_check.is_needed(valid_order(self._view, operation))
+        return Next(work=partial(self._pay_validated if is_validated else self._pay, operation, turn_account, check))
 
     def settle(self, operation: Operation, payment: StoredPayment | None) -> Next | None:
         """`payment`: what has the operation's id. Whoever makes a payment chooses its id, so it may be another."""
@@ -62,21 +66,31 @@ class Paying:
             reserved = reference_of(payment.position, int(payment.record["first_transfer"]))
             return Next(until=lambda: self._view.store.pending_end(reserved) > 0)
         key = self._keys.find(operation.key_id)
-        if operation.account_number and key is not None and RIGHT_READ in key.rights:
+        if key is not None and RIGHT_READ in key.rights and parties.own_account(key, operation.account_number):
             operation.transaction.balance_minor = self._transactions.balance_minor(payment, operation.account_number)
         return None
+
+    async def _pay_validated(self, operation: Operation, turn_account: int, check: Check) -> None:
+        """Only so many payments may wait for one payee's answer, and phones must find room among them."""
+        sides = operation.business, operation.transaction.payee.account_number
+        async with self._validated.setdefault(sides, asyncio.Semaphore(VALIDATED_AT_ONCE_MAX)):
+            await self._pay(operation, turn_account, check)
 
     async def _pay(self, operation: Operation, turn_account: int, check: Check) -> None:
         """The order is made when its turn has come, because a refund depends on those before it."""
         number = stored.number_of(operation.operation_id)
-        async with self._turns.setdefault(turn_account, asyncio.Lock()), self._room:
+        with ExitStack() as turn:
+            for lock in (self._turns.setdefault(turn_account, asyncio.Lock()), self._room):
+                await lock.acquire()
+                turn.callback(lock.release)
             order = order_of(self._view, operation, number)
             if isinstance(order, Order):
                 last_look = partial(self._last_look, operation, check)
-                signing = Signing(is_authorised=True, alone_on=number, last_look=last_look)
+                signing = Signing(is_authorised=True, alone_on=number, last_look=last_look, on_validation=turn.close)
                 await self._pipeline.decide(replace(order, signer_account=turn_account, signing=signing), "")
 
     def _last_look(self, operation: Operation, check: Check) -> PaymentStatus:
-        """Another leader may have ended it while the payment waited here."""
+        """While the payment waited here, another leader may have ended it, or its key may have been withdrawn."""
         now = stored.read(self._view.store, operation.operation_id)
-        return PaymentStatus.REQUEST_EXPIRED if now is None or stored.is_final(now) else check(operation)
+        is_over = now is None or stored.is_final(now) or not parties.is_still_allowed(self._keys, operation)
+        return PaymentStatus.REQUEST_EXPIRED if is_over else check(operation)

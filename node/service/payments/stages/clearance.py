@@ -17,6 +17,7 @@ from node.payments import pin as pin_rules
 from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import available_minor, limit_broken
 from node.payments.pin_tries import PIN_TRIES_MAX
+from node.service.customers import blocks
 from node.service.payments.order import OK, Order, first_broken
 from node.service.payments.stages.price import Price, price_all
 from node.service.payments.view import LedgerView
@@ -54,9 +55,8 @@ def clear_all(
         refusal = refusal or refusal_of_parties(terms, tiers.rules, payer[_FLAGS], payee)
         if order.signing.last_look is not None:
             refusal = order.signing.last_look() or refusal
-        if order.signing.is_authorised:  # nothing leaves an account that its holder has blocked
-            is_blocked = (payee[0] if terms.signer is Signer.PAYEE else payer[_FLAGS]) & _LOCKED
-            refusal = refusal or (PaymentStatus.PIN_LOCKED if is_blocked else order.signing.refusal)
+        if order.signing.is_authorised:
+            refusal = refusal or (PaymentStatus.PIN_LOCKED if _is_barred(view, order) else order.signing.refusal)
         elif refusal is OK and terms.signer is not _NOBODY:
             is_payer = order.signer_account == order.payer_account
             signer = payer if is_payer else columns[order.signer_account, :_NEEDED].tolist()
@@ -110,6 +110,14 @@ def _of_flags(terms: KindTerms, rules: int, payer_flags: int, payee_flags: int) 
     if payee_flags & _FROZEN and not (is_taken_back and terms.signer is not Signer.PAYEE):
         return PaymentStatus.PAYEE_FROZEN
     return OK
+
+
+def _is_barred(view: LedgerView, order: Order) -> bool:
+    """Of a payment without a PIN. A cashier's wrong PINs say nothing about a key: only a block stops a business."""
+    account = order.payee_account if order.terms.signer is Signer.PAYEE else order.payer_account
+    if not blocks.is_locked(view.store, account):
+        return False
+    return view.parties.kind_of(account) == _CUSTOMER or blocks.is_blocked(view.store, account)
 
 
 def _of_pin(key: bytes, order: Order, signer: list[int], pin: str) -> tuple[PaymentStatus, PinVerdict]:

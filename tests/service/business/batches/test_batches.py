@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 import pytest
 from kibubu.business.v1 import accounts_pb2, operations_pb2
@@ -13,20 +12,13 @@ from node.service import limits
 from node.service.business.batches.rows import PART_ROWS_MAX
 from tests.service.business.instruments import (
     DAY_S,
+    batch,
     order,
     read,
     recycle,
+    row,
 )
 from tests.service.business.shop import Shop, ending, named
-from tests.service.town import Party
-
-
-def row(payee: Party, amount_minor: int = 1_000, **fields: Any) -> dict[str, Any]:
-    return {"payee": named(payee), "amount_minor": amount_minor, "currency": "KES"} | fields
-
-
-def batch(*rows: dict[str, Any], start_time_ns: int = 0) -> operations_pb2.Order:
-    return order(submit_batch={"rows": rows, "start_time_ns": start_time_ns})
 
 
 async def decide(shop: Shop, submitted: operations_pb2.Operation, holder: str = "baraka", *, yes: bool = True) -> str:
@@ -52,7 +44,9 @@ async def test_completions_and_rejections(shop: Shop) -> None:
 
 
 @pytest.mark.parametrize("entries_before", [0, 2])
-async def test_a_new_leader_pays_the_rest_and_nothing_twice(shop: Shop, entries_before: int) -> None:
+async def test_a_new_leader_pays_the_rest_and_nothing_twice(
+    shop: Shop, entries_before: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     staff = shop.town.parties([AccountKind.CUSTOMER] * (PART_ROWS_MAX // 2))
     submitted = await shop.run(batch(*map(row, staff * 3), start_time_ns=shop.town.now_ns + 10**9))
     await decide(shop, submitted)
@@ -65,6 +59,7 @@ async def test_a_new_leader_pays_the_rest_and_nothing_twice(shop: Shop, entries_
     shop.node.lose_next(but_apply=True)
     assert (ending(await paying), 0 < shop.town.balance(staff[0].account) < 3_000) == ("pending", True)
     shop.node.immediate = True
+    monkeypatch.setattr("tests.service.leader.PIN_KEY", b"the key that replaces a lost one")
     shop.elect()
     assert shop.business.operations.show(await shop.later(submitted)).batch.paid_rows == 3 * len(staff)
     assert {shop.town.balance(one.account) for one in staff} == {3_000}

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 from kibubu.business.v1 import accounts_pb2, operations_pb2
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ
 from kibubu.consents.v1 import consents_pb2 as pb
 
 from node.ledger.columns import AccountFlag
@@ -185,3 +186,15 @@ async def test_a_new_pin_ends_codes_and_leaves_mandates(shop: Shop) -> None:
     shop.node.set_pin(shop.customer.account, "7391")
     assert ending(await shop.run(pay(shop.customer, shop.till, code=code))) == "no_consent"
     assert await draw(shop, mandate) == "completed"
+
+
+async def test_a_key_that_only_reads_gets_no_code_to_cash(shop: Shop) -> None:
+    consent = await granted(shop, CODE)
+    for rights, code in (([RIGHT_READ], ""), ([RIGHT_READ, RIGHT_COLLECT], consent.code)):
+        shop.credential = shop.key(rights=rights)
+        seen = (
+            (await read(shop, "GetConsent", consent_id=consent.consent_id)).consent,
+            (await read(shop, "ListConsents", account=named(shop.customer), kind=CODE)).consents[0],
+            (await shop.get(operation_id=bytes.fromhex(consent.consent_id))).operation.consent,
+        )
+        assert [one.code for one in seen] == [code] * 3

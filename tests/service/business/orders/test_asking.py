@@ -6,16 +6,18 @@ import asyncio
 
 import pytest
 from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT
 from kibubu.payments.v1 import payments_pb2
 
-from node.ledger.columns import AccountKind
+from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, PaymentKind
 from node.service.business.operation_limits import ANSWER_S_DEFAULT, REFERENCE_CHARACTERS_MAX, REQUESTS_OF_BUSINESS_MAX
-from node.service.calls.errors import QueueFullError, UnknownOutcomeError
+from node.service.calls.errors import NotAppliedError, QueueFullError
 from node.service.feed.events import FeedReader
 from node.service.payments.stages.who import order_of
-from tests.service.business.shop import Context, Shop, ending, pay
+from tests.service.business.instruments import asking, notices
+from tests.service.business.shop import Context, Shop, SlowPayee, by_phone, ending, pay
 from tests.service.one_node import PIN, raw
 from tests.service.town import KES, UGX
 
@@ -105,12 +107,15 @@ async def test_a_question_of_the_fraud_check_does_not_end_it(shop: Shop) -> None
 async def test_an_old_leader_does_not_pay_what_the_next_has_put_a_question_to(shop: Shop) -> None:
     await shop.run(pay(shop.customer, shop.paybill))
     fields = {"kind": int(PaymentKind.PAY_REQUEST), "payer_msisdn": shop.customer.phone, "pay_request_number": 1}
-    queued = order_of(shop.leader.view, 777, payments_pb2.Payment(currency="KES", **fields))
-    shop.town.check.decision = FraudDecision.CHALLENGE
+    queued = asyncio.create_task(shop.leader.pay(777, amount_minor=0, **fields))
+    shop.leader.pipeline.payee_check = payee = SlowPayee(shop.paybill)
+    await payee.until_asked(1)
+    shop.town.check.decision, shop.node.term = FraudDecision.CHALLENGE, 2
     assert (await shop.town.leader().pay(777, amount_minor=0, **fields)).status_name == "payment_challenged"
-    shop.town.check.decision = FraudDecision.ALLOW
-    with pytest.raises(UnknownOutcomeError):
-        await shop.leader.pipeline.rounds.run([queued], [PIN], lambda order: False)
+    shop.town.check.decision, shop.node.term = FraudDecision.ALLOW, 3
+    payee.may_answer.set()
+    with pytest.raises(NotAppliedError):
+        await queued
     assert (shop.gained(shop.customer), await waiting(shop)) == (0, [1])
 
 
@@ -163,3 +168,33 @@ async def test_a_withdrawal_and_a_transfer_are_priced_as_on_the_phone(shop: Shop
         assert (ending(done), done.transaction.kind) == ("completed", kind)
         assert done.transaction.fee_minor == quote.fee_minor > 0
         assert shop.gained(payee) == 100_000 + quote.commission_minor
+
+
+async def test_a_buyer_who_gives_the_shops_own_phone_number_has_not_paid(shop: Shop) -> None:
+    for order in (
+        pay(by_phone(shop.till), shop.paybill, purpose=pb.PURPOSE_MERCHANT_PAYMENT),
+        pay(by_phone(shop.till), shop.agent, purpose=pb.PURPOSE_WITHDRAWAL),
+        pay(by_phone(shop.till), shop.friend),
+        asking(by_phone(shop.paybill)),
+    ):
+        assert (await shop.run(order)).wait == pb.WAIT_CUSTOMER
+    assert shop.gained(shop.till) == 0
+    assert ending(await shop.collect(pay(by_phone(shop.till), shop.paybill))) == "completed"
+
+
+async def test_a_transfer_to_a_person_is_asked_for_in_the_name_of_a_business_that_may_pay_out(shop: Shop) -> None:
+    order = pay(shop.customer, shop.friend)
+    assert ending(await shop.submit(order, credential=shop.key(rights=[RIGHT_COLLECT]))) == "forbidden"
+    operation = await shop.run(order)
+    assert notices(shop)[0].startswith(f"Till {shop.till.account} asks you to send Ksh150.00 to somebody else.")
+    shop.key(key_id=shop.credential.key_id, withdrawn=True)
+    assert (ending(await shop.later(operation)), await waiting(shop)) == ("forbidden", [])
+    shop.town.set_flags(shop.rival.account, AccountFlag.FROZEN)
+    assert ending(await shop.submit(order, credential=shop.rivals_key)) == "forbidden"
+
+
+async def test_who_has_sold_a_till_does_not_learn_its_balance_from_an_old_request(shop: Shop) -> None:
+    operation = await shop.run(pay(shop.customer, shop.till))
+    shop.key([shop.till], "soko")
+    await shop.enter_pin(operation)
+    assert not (await shop.later(operation)).transaction.HasField("balance_minor")

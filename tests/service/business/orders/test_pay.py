@@ -12,9 +12,9 @@ from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind
 from node.service.business import stored
-from node.service.business.operation_limits import REFERENCE_CHARACTERS_MAX
+from node.service.business.operation_limits import NUMBER_CHARACTERS_MAX, REFERENCE_CHARACTERS_MAX
 from node.service.payments.requests import EXPIRE_S_MAX
-from tests.service.business.shop import Shop, ending, named, pay
+from tests.service.business.shop import Shop, by_phone, ending, named, pay
 from tests.service.town import KES, UGX
 
 
@@ -81,7 +81,8 @@ async def test_a_key_does_what_its_rights_say(shop: Shop) -> None:
     for order, right in (
         (pay(shop.customer, shop.till), RIGHT_COLLECT),
         (pay(shop.till, shop.customer), RIGHT_PAY_OUT),
-        (changed(pay(shop.till, shop.paybill), payer=Party(kind="msisdn", number=shop.till.phone)), RIGHT_PAY_OUT),
+        (pay(shop.till, shop.paybill), RIGHT_PAY_OUT),
+        (pay(by_phone(shop.till), shop.customer, purpose=pb.PURPOSE_PAY_OUT), RIGHT_PAY_OUT),
         (pb.Order(notice=pb.Notice()), RIGHT_READ),
     ):
         without = shop.key(rights=[*{RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ} - {right}])
@@ -128,3 +129,9 @@ async def test_abroad_a_quotation_holds_its_rate_for_a_time(shop: Shop) -> None:
     await shop.later(done, 3_600)
     assert ending(await shop.run(quoted)) == "quote_expired"
     assert shop.town.balance(nakato.account) == 68_000
+
+
+async def test_a_partys_number_at_its_limit_and_above(shop: Shop) -> None:
+    for more, expected in ((0, "completed"), (1, "payee_not_found")):
+        payee = Party(kind="msisdn", number=shop.friend.phone.rjust(NUMBER_CHARACTERS_MAX + more))
+        assert ending(await shop.run(changed(pay(shop.till, shop.friend), payee=payee))) == expected
