@@ -24,6 +24,7 @@ from node.payments.tariffs import SAMPLE_FOLDER
 from node.service.feed.events import FeedReader
 from node.service.runners.vouchers import VoucherPayer
 from node.storage.books.ledger_store import EntryResult
+from tests.service.every_kind.by_key import KeyHolders
 from tests.service.one_node import PIN, START_NS
 from tests.service.town import MINOR, UGX, Party, Town
 from tests.swindler.acts import ABROAD, AGENTS, BUSINESS, CUSTOMERS, SHOP
@@ -80,6 +81,7 @@ class Country(Town):
         self.check.decision = FraudDecision.HOLD
         self.payments = 0
         self.vouchers = VoucherPayer(self.node, self.node.store, self.trusting.view, self.trusting.pipeline)
+        self.key_holders = KeyHolders(self, self.trusting)
         self._feed = FeedReader(self.node.store, self.trusting.view)
         self._casts: list[Cast] = []  # the same people again and again, as rich as before
         self._bearers: dict[str, str] = {}

@@ -12,6 +12,7 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.billers import BEARERS
 from node.service.payments.kinds.reversals import propose_reversal
+from tests.service.business.instruments import CODE, MANDATE
 from tests.service.every_kind.ways import signed_by
 from tests.service.one_node import raw
 from tests.service.town import CURRENCY
@@ -69,6 +70,8 @@ class Life(Paying):
     def _by_staff(self, act: Act) -> str:
         if act.verb == "suspect":
             self.is_suspected = True
+        elif act.verb == "by-key":
+            self.consent_kind = (MANDATE, CODE)[act.number]
         elif act.verb == "charge":
             self.country.charge(self.people[BUSINESS], BEARERS[act.number])
         else:

@@ -10,10 +10,11 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger import layout
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
+from tests.service.every_kind.by_key import order_to_pay, payment_id_of
 from tests.service.every_kind.ways import Case, Request, Salary, signed_by
 from tests.service.one_node import PIN, raw
 from tests.service.town import CURRENCY, KES
-from tests.swindler.acts import BUSINESS, SHOP, Act
+from tests.swindler.acts import BUSINESS, KEY_OF_PAYEE, KEY_OF_PAYER, SHOP, Act
 from tests.swindler.bookkeeping import WAITS, Bookkeeping, Fault
 from tests.swindler.country import Cast, Country
 from tests.swindler.purses import Payment, Purse
@@ -34,6 +35,7 @@ class Paying(Bookkeeping):
         super().__init__(country, people)
         self.asked: Case | None = None  # the newest request to pay
         self.is_suspected = False  # the next payment
+        self.consent_kind = 0  # set = the next payment that a key can order is ordered so
 
     async def _pay(self, verb: str, payer: str, payee: str, minor: int, request: dict[str, Any]) -> Payment:
         payment = Payment(next(self.country.ids), verb, payer, payee, minor, self.leader.now_ns, "", request)
@@ -54,6 +56,8 @@ class Paying(Bookkeeping):
         payer = self.people.get(act.who)
         if payer is None:
             return "nothing to do"
+        if self.consent_kind and act.verb in KEY_OF_PAYER + KEY_OF_PAYEE and not self.is_suspected:
+            return await self._by_key(act, kind)
         minor = act.number * 100
         request: dict[str, Any] = {"kind": int(kind), "amount_minor": minor, "payer_msisdn": payer.phone}
         if act.verb in BY_NUMBER:
@@ -65,6 +69,19 @@ class Paying(Bookkeeping):
         if act.verb == "bill":
             request["reference"] = "ACC 9"
         return (await self._pay(act.verb, act.who, act.whom, minor, request)).status
+
+    async def _by_key(self, act: Act, kind: PaymentKind) -> str:
+        holders, payer, payee = self.country.key_holders, self.people[act.who], self.people[act.whom]
+        is_drawn = act.verb in KEY_OF_PAYEE
+        consent = await holders.consent(payer, payee, self.consent_kind) if is_drawn else {}
+        self.consent_kind = 0
+        if payer == payee or (is_drawn and not consent):
+            return "nothing to do"
+        number, minor = next(self.country.ids), act.number * 100
+        payment = Payment(payment_id_of(number), act.verb, act.who, act.whom, minor, self.leader.now_ns, "", {})
+        order = order_to_pay(kind, payer, payee, minor, **consent)
+        self._note(payment, await holders.pay(payee if is_drawn else payer, number, order))
+        return payment.status
 
     async def _remit(self, act: Act) -> str:
         payer, payee = self.people[act.who], self.people[act.whom]

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import re
+from pathlib import Path
 
 import pytest
 
+from node.service.business import stored
 from node.warm_up import warm_up
 from tests.swindler.__main__ import story
 from tests.swindler.acts import parse, text_of
 from tests.swindler.canaries import CANARIES
-from tests.swindler.search import Played, Search
+from tests.swindler.country import Country
+from tests.swindler.search import Played, Search, play_all
 
 pytestmark = [pytest.mark.long, pytest.mark.unhurried]
 SECONDS, CANARY_SECONDS = 12, 30  # the canaries need one to ten of them
@@ -52,3 +55,14 @@ def test_a_story_can_be_typed_again() -> None:
     assert parse(text_of(acts)) == acts
     with pytest.raises(ValueError, match="there are send"):
         parse("steal agent1 anna 500")
+
+
+async def test_a_story_may_pay_by_key_mandate_and_code(tmp_path: Path) -> None:
+    country = Country(tmp_path)
+    acts = parse(
+        "by-key - - 0; deposit agent1 anna 5000; by-key - - 0; bill anna business 2500; give-part business - 0;"
+        "by-key - - 1; withdraw anna agent2 1000"
+    )
+    (played,) = await play_all(country, [acts], read_texts=True)
+    assert (played.said.count("ok"), played.faults, len(country.node.store.documents(stored.KIND))) == (4, (), 5)
+    country.node.store.close()

@@ -15,6 +15,8 @@ from node.service.payments.kinds.reversals import propose_reversal
 from node.service.payments.servicer import PaymentsServicer
 from node.service.payments.stages.outcome import refusal
 from node.service.runners.vouchers import VoucherPayer
+from tests.service.business.instruments import CODE, MANDATE
+from tests.service.every_kind.by_key import ByKey
 from tests.service.every_kind.ways import (
     AGENT,
     CUSTOMER,
@@ -169,5 +171,11 @@ WAYS: dict[str, Way] = {
     "ask back": Return(Signer.PAYEE),
     "an operator's reversal": Return(Signer.NOBODY),
     "the same with the fee": Return(Signer.NOBODY, fee=True),
+    "pay out by key": ByKey(PaymentKind.MERCHANT_PAYOUT, TILL),
+    "pay a bill by key": ByKey(PaymentKind.PAY_BILL, TILL),
+    "deposit by key": ByKey(PaymentKind.CASH_IN, AGENT),
+    "a biller's mandate": ByKey(PaymentKind.PAY_BILL, consent=MANDATE),
+    "a code at a till": ByKey(PaymentKind.PAY_TILL, consent=CODE),
+    "cash for a code": ByKey(PaymentKind.CASH_OUT, consent=CODE),
     "look at the balance": Balance(),
 }

@@ -54,7 +54,7 @@ class Scene:
 
     async def pay(self, number: int, pin: str = PIN) -> Outcome:
         told = await self.way.pay(self.case, number, pin)
-        if pin == PIN:
+        if pin == PIN and self.way.has_pin:
             signer = {Signer.PAYER: self.case.payer, Signer.PAYEE: self.case.payee}.get(self.way.signer)
             self.check_told(told, signer)
         return told
@@ -116,7 +116,7 @@ async def _held(scene: Scene, end: Callable[[int], Awaitable[None]]) -> Outcome:
 
 
 async def _end(scene: Scene, number: int, end: TransferFlag) -> None:
-    assert await scene.case.town.end(scene.case.leader, number, end)
+    assert await scene.case.town.end(scene.case.leader, scene.way.payment_id(number), end)
 
 
 async def released(scene: Scene) -> Outcome:
@@ -184,7 +184,7 @@ async def _back(scene: Scene, amount_minor: int) -> Outcome:
     number = next(scene.case.town.ids)
     first = await scene.pay(number)
     await scene.finish(number, first)
-    original = raw(number) if scene.way.signer is not Signer.NOBODY else scene.last_payment()
+    original = raw(scene.way.payment_id(number)) if scene.way.signer is not Signer.NOBODY else scene.last_payment()
     return await scene.way.take_back(scene.case, next(scene.case.town.ids), original, amount_minor)
 
 

@@ -64,12 +64,16 @@ class Way:
 
     signer = Signer.PAYER
     is_covered = False  # its money is reserved before
+    has_pin = True  # else a key stands for the signer's
 
     def __init__(self, kind: PaymentKind, payer: AccountKind = CUSTOMER, **request: Any) -> None:
         self.kind, self.payer, self.request = kind, payer, request
 
     def leader(self, town: Town) -> Leader:
         return town.leader()
+
+    def payment_id(self, number: int) -> int:
+        return number
 
     def people(self, case: Case, payee: AccountKind, tier: int) -> None:
         (case.payer,) = case.town.parties([self.payer], case.ledger, shillings=OPENING, tier=tier)
