@@ -145,6 +145,8 @@ def _as_call_error(error: Any, address: str, request: Any) -> CallError:
         return NotAppliedError(f"{address}: {details}")
     if code in MAYBE_HAPPENED:
         return UnknownOutcomeError(f"{address}: {details}")
+    if code is grpc.StatusCode.UNIMPLEMENTED:
+        details = f"{address} runs an older release, which does not know this call: upgrade the nodes first"
     return CallError(f"{code.name.lower().replace('_', ' ')}: {details}")
 
 

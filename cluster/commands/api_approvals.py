@@ -40,7 +40,7 @@ def list_approvals(business: str) -> None:
 @_OPERATION_ID
 @AS
 def approve(operation_id: uuid.UUID, person: str) -> None:
-    """It goes ahead. Not by who holds the key that asked for it."""
+    """It goes ahead. Not by who holds the key that asked for it, or has made its secret."""
     _decide(operation_id, operations.DECISION_APPROVE, person, "approved")
 
 

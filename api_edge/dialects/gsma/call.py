@@ -6,7 +6,7 @@ import hashlib
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 from kibubu.business.v1 import common_pb2 as common
@@ -26,6 +26,7 @@ from api_edge.request import Request, raise_refusal
 from api_edge.seam import Response, json_bytes, json_response
 
 LIMIT_USUAL, LIMIT_MAX = 50, 1_000
+COUNT_IS_CUT = "X-Records-Count-Incomplete"
 _PASSING = (common.REASON_UNAVAILABLE, common.REASON_UNKNOWN_OUTCOME, common.REASON_RATE_LIMITED)
 _canonical = msgspec.json.Encoder(order="sorted").encode
 
@@ -137,6 +138,11 @@ class Call:
         return json_response(202, first_state(answer.operation, context))
 
 
-def list_response(items: list[Json], available: int) -> Response:
-    counts = {"X-Records-Available-Count": str(available), "X-Records-Returned-Count": str(len(items))}
-    return json_response(200, items, counts)
+class Counted(Protocol):
+    available: int
+    is_count_cut: bool
+
+
+def list_response(items: list[Json], page: Counted) -> Response:
+    counts = {"X-Records-Available-Count": str(page.available), "X-Records-Returned-Count": str(len(items))}
+    return json_response(200, items, counts | ({COUNT_IS_CUT: "true"} if page.is_count_cut else {}))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from api_edge.dialects.gsma.call import COUNT_IS_CUT
 from api_edge.dialects.gsma.interface import ENDPOINTS, PARAMETERS, SCHEMAS, SOURCE, Endpoint, Json, schema_reference
 from api_edge.dialects.gsma.routes import TOKEN_PATH, handler_of, is_public
 
@@ -16,7 +17,7 @@ _ERRORS = {
 }
 _COUNTS = {
     f"X-Records-{which}-Count": {"required": True, "schema": {"type": "integer"}} for which in ("Available", "Returned")
-}
+} | {COUNT_IS_CUT: {"description": "There may be more than were counted", "schema": {"type": "boolean"}}}
 _PHONE, _TILL = [{"key": "msisdn", "value": "+254700000001"}], [{"key": "accountid", "value": "600000"}]
 _MONEY = {"amount": "150.00", "currency": "KES"}
 _PAYMENT = {**_MONEY, "debitParty": _PHONE, "creditParty": _TILL, "requestingOrganisationTransactionReference": "A17"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_RATE_LIMITED
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, Key
-from kibubu.business.v1.operations_pb2 import DECISION_CANCEL, WAIT_APPROVAL, Decision, Operation
+from kibubu.business.v1.operations_pb2 import DECISION_APPROVE, DECISION_CANCEL, WAIT_APPROVAL, Decision, Operation
 
 from node.ledger.tiers import NS
 from node.service.business.draft import Draft
@@ -14,6 +14,8 @@ from node.service.business.parties import CREDENTIAL, own_account, require
 from node.service.business.refusals import RefusedError
 from node.service.business.stored import ID_BYTES
 from node.service.calls.auth import is_same_person
+from node.service.documents.pages import pages_of
+from node.service.keys.keys import Keys
 from node.storage.books.ledger_store import LedgerStore
 
 KIND = "operations-awaiting-approval"
@@ -46,18 +48,14 @@ def waiting(store: LedgerStore, business: str) -> list[bytes]:
     if business:
         document = store.document(KIND, business)
         return _ids(document.body) if document is not None else []
-    ids, after = list[bytes](), ""
-    while page := store.documents(KIND, after):
-        ids += (one for document in page for one in _ids(document.body))
-        after = page[-1].key
-    return ids
+    return [one for page in pages_of(store, KIND) for document in page for one in _ids(document.body)]
 
 
 def _ids(body: bytes) -> list[bytes]:
     return [body[at : at + ID_BYTES] for at in range(0, len(body), ID_BYTES)]
 
 
-def check_person(operation: Operation, decision: Decision.ValueType, person: str, key: Key | None) -> None:
+def check_person(keys: Keys, operation: Operation, decision: Decision.ValueType, person: str, key: Key | None) -> None:
     """An operator has no key. A key that has got another holder is still the key that asked."""
     is_own_key = key is not None and key.key_id == operation.key_id
     if decision == DECISION_CANCEL and is_own_key:
@@ -66,3 +64,8 @@ def check_person(operation: Operation, decision: Decision.ValueType, person: str
         require(key, RIGHT_APPROVE)
     if decision != DECISION_CANCEL and (is_own_key or is_same_person(person, operation.maker)):
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"another person than {operation.maker} must decide")
+    if decision == DECISION_APPROVE and any(
+        is_same_person(person, one) for one in keys.secret_makers(operation.key_id)
+    ):
+        sentence = f"{person} has seen a secret of the key that asks, so another person must approve"
+        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, sentence)

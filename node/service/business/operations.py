@@ -152,7 +152,7 @@ class Operations:
         operation = draft.operation(operation_id)
         if operation is None or (key is not None and not parties.concerns(key, operation)):
             raise RefusedError(common.REASON_NOT_FOUND, "operation_id", "there is no such operation")
-        approvals.check_person(operation, decision, person, key)
+        approvals.check_person(self._keys, operation, decision, person, key)
         if operation.decision == decision:
             return Answer(operation=operation, duplicate=True)
         if not stored.is_final(operation) and not self.rounds.is_busy(draft, operation.operation_id):

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterable, Iterator
-from typing import TypeVar
+from typing import TypedDict, TypeVar
 
 from kibubu.business.v1.accounts_pb2 import Window
 from kibubu.business.v1.common_pb2 import REASON_INVALID
@@ -20,24 +20,33 @@ T = TypeVar("T")
 STEP_ITEMS = 16
 
 
-async def cut(items: Iterable[T | None], window: Window, counted_max: int = WINDOW_COUNTED_MAX) -> tuple[list[T], int]:
+class Count(TypedDict):
+    """As the fields of a response."""
+
+    available: int
+    is_count_cut: bool
+
+
+async def cut(
+    items: Iterable[T | None], window: Window, counted_max: int = WINDOW_COUNTED_MAX
+) -> tuple[list[T], Count]:
     """Those in the window, and how many there are. None stands for an item that was looked at and does not match."""
     if window.limit > WINDOW_MAX:
         raise RefusedError(REASON_INVALID, "limit", f"must be at most {WINDOW_MAX}")
     end = window.offset + (window.limit or WINDOW_DEFAULT)
-    inside, available = [], 0
+    inside, available = list[T](), 0
     for walked, item in enumerate(items):
         if walked == WINDOW_WALK_MAX and available < end:
             raise RefusedError(REASON_INVALID, "offset", f"lies beyond {WINDOW_WALK_MAX} records: name a shorter time")
         if walked == WINDOW_WALK_MAX or available == end + counted_max:
-            break
+            return inside, Count(available=max(available, end + 1), is_count_cut=True)  # so a caller asks on
         if item is not None:
             if window.offset <= available < end:
                 inside.append(item)
             available += 1
         if not walked % STEP_ITEMS:
             await asyncio.sleep(0)
-    return inside, available
+    return inside, Count(available=available, is_count_cut=False)
 
 
 async def paced(items: Iterable[T]) -> AsyncIterator[T]:

@@ -116,8 +116,9 @@ class Causes:
                 continue
             operation = operations.decoded(command.put_document.body)
             if operation.callback_url and operations.is_final(operation) and self._took_effect(command, batch.position):
+                # After a restore it may end once more and otherwise, which a receiver must not take for a repeat.
                 event = Event(
-                    id=f"operation_{operation.operation_id.hex()}", dialect=operation.dialect,
+                    id=f"operation_{operation.operation_id.hex()}_{operation.end_time_ns}", dialect=operation.dialect,
                     url=operation.callback_url, create_time_ns=batch.timestamp_ns,
                 )  # fmt: skip
                 event.operation.operation_id = operation.operation_id

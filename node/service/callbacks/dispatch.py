@@ -14,7 +14,7 @@ from node.service.business import stored as operations
 from node.service.callbacks import records
 from node.service.callbacks.causes import Causes
 from node.service.callbacks.draft import Draft, is_skipped, is_success, waits_for
-from node.service.callbacks.intake import Intake, pages_of
+from node.service.callbacks.intake import Intake
 from node.service.callbacks.limits import ATTEMPT_S, CLAIM_BYTES_MAX, CLAIM_PARCELS_MAX, SLOW_MS
 from node.service.callbacks.metrics import CallbackMetrics
 from node.service.callbacks.queues import Item
@@ -24,6 +24,7 @@ from node.service.callbacks.writer import Writer
 from node.service.calls.admission import Admission
 from node.service.calls.applied import AppliedSignal
 from node.service.calls.errors import NotAppliedError
+from node.service.documents.pages import pages_of
 from node.service.payments.view import LedgerView
 
 IDLE_S = 1.0  # between two looks at the clock, for retries and leases

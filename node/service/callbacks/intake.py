@@ -3,26 +3,18 @@ cause gets exactly one, whoever leads."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 
-from node.ledger.history import Document
 from node.service.callbacks.causes import Cause, Causes
 from node.service.callbacks.draft import Draft
 from node.service.callbacks.limits import LOOK_BYTES_MAX, LOOK_ENTRIES_MAX, UNMARKED_ENTRIES_MAX
 from node.service.callbacks.records import MARK, MARK_KEY
 from node.service.callbacks.schedule import Schedule
 from node.service.callbacks.writer import Writer
+from node.service.documents.pages import pages_of
 from node.service.keys.records import BusinessAccount, StoredKey
 from node.storage.books.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
-
-
-def pages_of(store: LedgerStore, kind: str) -> Iterator[list[Document]]:
-    after_key = ""
-    while page := store.documents(kind, after_key):
-        yield page
-        after_key = page[-1].key
 
 
 class Intake:

@@ -13,7 +13,7 @@ from node.service.payments.parties import BUSINESS_KEYS
 from node.storage.books.ledger_store import LedgerStore
 
 
-def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | None) -> StoredKey:
+def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | None, author: str) -> StoredKey:
     """Raises InvalidRequestError."""
     key = request.key
     if before is not None and key.withdrawn:
@@ -32,7 +32,7 @@ def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | No
         requests_per_s_max=key.requests_per_s_max or limits.REQUESTS_PER_S_DEFAULT,
         withdrawn=key.withdrawn,
     )
-    return _with_secret(after, request) if request.secret or before is None else after
+    return _with_secret(after, request, author) if request.secret or before is None else after
 
 
 def _check_form(key: Key) -> None:
@@ -51,7 +51,7 @@ def _check_form(key: Key) -> None:
         raise InvalidRequestError("daily_max_minor: must be amounts of 0 or more, by known currencies")
 
 
-def _with_secret(key: StoredKey, request: PutKeyRequest) -> StoredKey:
+def _with_secret(key: StoredKey, request: PutKeyRequest, author: str) -> StoredKey:
     secret_hash, lifetime_s = hash_of(request.secret), request.former_secret_lifetime_s
     if not limits.SECRET_FORM.fullmatch(request.secret):
         raise InvalidRequestError("secret: must be 16 to 128 visible ASCII characters")
@@ -62,6 +62,7 @@ def _with_secret(key: StoredKey, request: PutKeyRequest) -> StoredKey:
     return replace(
         key, secret_hash=secret_hash, secret_version=request.key.version + 1,
         former_secret_hash=key.secret_hash if lifetime_s else "", former_secret_lifetime_s=lifetime_s,
+        secret_makers=tuple(dict.fromkeys((*key.secret_makers, author))),
     )  # fmt: skip
 
 

@@ -71,6 +71,10 @@ class Keys:
         owned = read(self._store, BusinessAccount, account_number)
         return owned.business if owned is not None else ""
 
+    def secret_makers(self, key_id: str) -> tuple[str, ...]:
+        stored = read(self._store, StoredKey, key_id)
+        return stored.secret_makers if stored is not None else ()
+
     def new_token(self, key_id: str, secret: str) -> str:
         """For a secret that `check` has accepted."""
         return self._token(key_id, self._time_ns() // _NS + TOKEN_LIFETIME_S, hash_of(secret))

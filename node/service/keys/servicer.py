@@ -60,7 +60,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
             document = self._keys.document(key_id)
             before, version = (decoded(document.body, StoredKey), document.version) if document else (None, 0)
-            after = changes.key_after(self._store, request, before)
+            after = changes.key_after(self._store, request, before, author)
             if after != before:
                 if request.key.version != version:
                     raise InvalidRequestError(_CHANGED_MEANWHILE if request.key.version else "key_id: it exists")

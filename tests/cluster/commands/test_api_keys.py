@@ -7,8 +7,10 @@ import re
 from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
+from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 
 from api_edge import limits
 from cluster.layout import Layout
@@ -86,3 +88,11 @@ async def test_an_operator_is_the_second_person(api: Api) -> None:
     assert "approved by baraka" in await run(f"approval approve {line.split()[0]} --as baraka")
     await api.until(lambda: api.town.balance(api.customer.account) == 1_500_000)
     assert await run("approval list duka") == "nothing waits\n"
+
+
+async def test_a_node_without_the_service_is_named_as_older(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    def of_newer_release(stub: Any, channel: Any) -> None:
+        stub.ListOperations = channel.unary_unary("/kibubu.business.v1.OperationsService/Newer", lambda _: b"")
+
+    monkeypatch.setattr(OperationsServiceStub, "__init__", of_newer_release)
+    assert "runs an older release" in await run("approval list", fails=True)

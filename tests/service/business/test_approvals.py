@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import pytest
 from kibubu.business.v1 import operations_pb2 as pb
-from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_PAY_OUT
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_PAY_OUT, PutKeyRequest
 from kibubu.business.v1.operations_pb2 import DECISION_APPROVE, DECISION_CANCEL, DECISION_REJECT
 
 from node.service.business.operation_limits import APPROVAL_S, AWAITING_APPROVAL_MAX
+from node.service.calls.guard import Guard
+from node.service.calls.reads import ReadBarrier
+from node.service.keys.servicer import KeysServicer
 from tests.service.business.shop import Context, Shop, ending, pay
 
 OPERATOR = Context("operator", "wafula")
@@ -68,3 +71,25 @@ async def test_so_many_may_wait(shop: Shop, large: pb.Operation) -> None:
         [shop.submission(large.order) for _ in range(AWAITING_APPROVAL_MAX)]
     )
     assert [*map(ending, answers)] == ["pending"] * (AWAITING_APPROVAL_MAX - 1) + ["rate_limited"]
+
+
+async def test_an_operator_who_has_seen_a_secret_of_the_key_is_no_second_person(
+    shop: Shop, large: pb.Operation
+) -> None:
+    keys = KeysServicer(
+        shop.business.keys,
+        shop.store,
+        shop.leader.admission,
+        ReadBarrier(shop.node, str),
+        Guard(shop.node, shop.leader.metrics, str),
+        shop.leader.view.time_ns,
+    )
+    for rate, (name, secret) in enumerate((("juma", "a" * 16), ("wafula", ""), ("neema", "b" * 16)), 1):
+        request = PutKeyRequest(key=shop.business.keys.find(large.key_id), secret=secret)
+        request.key.requests_per_s_max = rate
+        await keys.PutKey(request, Context("operator", name))
+    for name in ("juma", "neema"):
+        for who in (Context("operator", name), shop.key(holder=name)):
+            assert ending(await shop.decide(large, DECISION_APPROVE, who)) == "forbidden"
+    await shop.decide(large, DECISION_APPROVE, OPERATOR)
+    assert ending(await shop.later(large)) == "completed"

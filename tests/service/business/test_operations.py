@@ -112,3 +112,9 @@ async def test_a_repeat_is_known_after_the_pin_key_was_replaced(shop: Shop, monk
     for amount_minor, expected in ((15_000, "completed"), (15_001, "duplicate")):
         assert ending(await shop.submit(pay(shop.till, shop.friend, amount_minor), idempotency_key="a")) == expected
     assert shop.gained(shop.friend) == 15_000
+
+
+async def test_one_change_more_than_a_round_takes_goes_into_the_next(shop: Shop) -> None:
+    for above in (0, 1):
+        changes = [lambda draft: draft] * (limits.ROUND_CHANGES_MAX + above)
+        assert len({*await shop.business.operations.rounds.write_all(changes)}) == 1 + above

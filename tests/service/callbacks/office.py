@@ -19,25 +19,12 @@ from node.service.callbacks.wiring import Callbacks
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.keys.keys import Keys
+from tests.service.business.shop import Context
 from tests.service.keys.made import put_key
 from tests.service.one_node import PIN_KEY
 from tests.service.town import Town
 
 URL = "https://shop.example/paid"
-
-
-class Context:
-    def __init__(self, role: str = "api") -> None:
-        self._role = role
-
-    def auth_context(self) -> dict[str, list[bytes]]:
-        return {"peer_uri": [f"spiffe://kibubu/{self._role}/amina".encode()]}
-
-    def set_trailing_metadata(self, metadata: object) -> None:
-        pass
-
-    async def abort(self, code: Any, details: str) -> None:
-        raise ConnectionAbortedError(f"{code.name}: {details}")
 
 
 class Office:
@@ -75,7 +62,9 @@ class Office:
 
     def end_operations(self, count: int = 1, url: str = URL, **changes: Any) -> list[bytes]:
         usual = {"business": "shop", "state": STATE_COMPLETED, "account_number": self.till.account}
-        operations = [Operation(operation_id=os.urandom(16), callback_url=url, **usual | changes) for _ in range(count)]
+        operations = [
+            Operation(callback_url=url, **usual | {"operation_id": os.urandom(16)} | changes) for _ in range(count)
+        ]
         puts = [
             raft_pb2.PutDocument(kind=stored.KIND, key=one.operation_id.hex(), body=one.SerializeToString(), author="k")
             for one in operations

@@ -89,3 +89,9 @@ async def test_a_resent_confirmation_goes_to_the_address_of_today(office: Office
     await office.register(confirmation_url="https://new.example/")
     await office.call("ResendDeliveries", number=1)
     assert [(one.event.id, one.event.url) for one in await office.drain()] == [(gone.event.id, "https://new.example/")]
+
+
+async def test_an_operation_that_ends_anew_after_a_restore_has_another_webhook_id(office: Office) -> None:
+    for end_time_ns in (1, 2):
+        office.end_operations(operation_id=b"o" * 16, end_time_ns=end_time_ns)
+    assert len({one.event.id for one in await office.drain()}) == 2

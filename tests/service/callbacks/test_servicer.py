@@ -94,3 +94,16 @@ async def test_limits(office: Office, above: int) -> None:
     body, answer = b"b" * limits.BODY_KEPT_BYTES_MAX, b"a" * limits.ANSWER_KEPT_BYTES_MAX
     await office.report(await office.claim(), body=body + b"!" * above, answer=answer + b"!" * above)
     assert [(one.body, one.answer) for one in (await office.call("GetDelivery", number=1)).attempts] == [(body, answer)]
+
+
+async def test_the_newest_attempts_are_shown_and_long_errors_are_cut(
+    office: Office, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(history, "VERSIONS_SHOWN_MAX", 2)
+    office.end_operations()
+    for attempts, (letter, shown) in enumerate((("a", "a"), ("b", "ba"), ("c", "cb"))):
+        await office.report(await office.claim(), 0, error=letter * (limits.TEXT_KEPT_CHARACTERS_MAX + attempts))
+        office.pass_time(limits.PAUSES_S[attempts])
+        found = await office.call("GetDelivery", number=1)
+        assert [one.error for one in found.attempts] == [one * limits.TEXT_KEPT_CHARACTERS_MAX for one in shown]
+        assert found.delivery.attempts == attempts + 1

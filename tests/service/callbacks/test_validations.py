@@ -11,7 +11,8 @@ from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, PAYMENT_KI
 from node.service.callbacks import limits
 from node.service.calls.errors import NotAppliedError, QueueFullError
 from node.service.payments.requests import PayRequests
-from tests.service.callbacks.office import Context, Office
+from tests.service.business.shop import Context
+from tests.service.callbacks.office import Office
 
 CHECK = "https://shop.example/check"
 YES = pb.Verdict(accepted=True, payee_reference="theirs-1")

@@ -55,13 +55,13 @@ async def get_batch(call: Call) -> Response:
 async def list_completions(call: Call) -> Response:
     """The rows of a batch that are paid"""
     response = await _rows(call, are_paid=True)
-    return list_response([_completion(row) for row in response.rows], response.available)
+    return list_response([_completion(row) for row in response.rows], response)
 
 
 async def list_rejections(call: Call) -> Response:
     """The rows of a batch that will not be paid"""
     response = await _rows(call, are_paid=False)
-    return list_response([_rejection(row) for row in response.rows], response.available)
+    return list_response([_rejection(row) for row in response.rows], response)
 
 
 def _order(body: Json) -> Order:

@@ -25,7 +25,7 @@ async def list_companies(call: Call) -> Response:
     query = pb.ListBillersRequest(credential=call.request.credential, account=_account(call), window=call.window)
     response = await call.request.client.billers(query)
     raise_refusal(response)
-    return list_response([_company(biller) for biller in response.billers], response.available)
+    return list_response([_company(biller) for biller in response.billers], response)
 
 
 async def get_company(call: Call) -> Response:
@@ -42,7 +42,7 @@ async def list_bills(call: Call) -> Response:
     """The bills of a company or of a customer, newest first"""
     response = await call.request.client.bills(_query(call))
     raise_refusal(response)
-    return list_response([_bill(bill) for bill in response.bills], response.available)
+    return list_response([_bill(bill) for bill in response.bills], response)
 
 
 async def list_bill_payments(call: Call) -> Response:
@@ -50,7 +50,7 @@ async def list_bill_payments(call: Call) -> Response:
     response = await call.request.client.bill_payments(_query(call))
     raise_refusal(response)
     operations = await operations_of(call, response.entries)
-    return list_response(list(map(_paid, response.entries, operations)), response.available)
+    return list_response(list(map(_paid, response.entries, operations)), response)
 
 
 async def create_bill_payment(call: Call) -> Response:

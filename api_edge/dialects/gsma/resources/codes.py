@@ -24,6 +24,10 @@ _STATES = {
 }
 _STATE_NAMES = {state: name for name, states in _STATES.items() for state in states}
 _REDEEMERS = {"withdrawal": ("agent",), "merchantpay": ("till", "paybill"), "billpay": ("paybill",)}
+_NOT_OFFERED = {  # who asks for these would rely on them
+    "holdFundsIndicator": "must be false: no money is held for a code",
+    "redemptionChannels": "must be empty: limit a code by accounts or transaction types",
+}
 _CHANGES = {"codeState": reader({"enum": ["cancelled"]})}
 
 
@@ -51,10 +55,13 @@ async def list_codes(call: Call) -> Response:
         query.states.extend(_STATES[named_reader("codeState")(call.parameters["codeState"], "codeState")])
     response = await call.request.client.consents(query)
     raise_refusal(response)
-    return list_response([code_object(consent) for consent in response.consents], response.available)
+    return list_response([code_object(consent) for consent in response.consents], response)
 
 
 def _ask(body: Json) -> AskConsent:
+    for member, rule in _NOT_OFFERED.items():
+        if body.get(member):
+            raise refused(common.REASON_NOT_ALLOWED, member, rule)
     terms = pb.Terms(
         amount_max_minor=minor_of(body),
         is_amount_exact="amount" in body and body.get("amountType") != "maximum",

@@ -10,7 +10,7 @@ from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.ledger.v1 import ledger_pb2 as ledger
 
 from api_edge.amounts import amount_text
-from api_edge.dialects.gsma.call import Call, list_response
+from api_edge.dialects.gsma.call import Call, Counted, list_response
 from api_edge.dialects.gsma.errors import unknown
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.readers import named_reader, reader
@@ -54,8 +54,8 @@ async def list_transactions(call: Call) -> Response:
 
 async def list_entries(call: Call) -> Response:
     """An account's statement, newest first"""
-    transactions, available = await _statement(call, "displayType")
-    return list_response([_as_entry(transaction) for transaction in transactions], available)
+    transactions, page = await _statement(call, "displayType")
+    return list_response([_as_entry(transaction) for transaction in transactions], page)
 
 
 async def _transaction(call: Call) -> Json:
@@ -69,7 +69,7 @@ async def _transaction(call: Call) -> Json:
     return _line(response.entry, None)
 
 
-async def _statement(call: Call, type_field: str) -> tuple[list[Json], int]:
+async def _statement(call: Call, type_field: str) -> tuple[list[Json], Counted]:
     query = ListEntriesRequest(credential=call.request.credential, account=call.party, window=call.window)
     if "transactionStatus" in call.parameters:
         query.state = _STATES[_read_status(call.parameters["transactionStatus"], "transactionStatus")]
@@ -77,7 +77,7 @@ async def _statement(call: Call, type_field: str) -> tuple[list[Json], int]:
         query.kinds.extend(KINDS_OF_TYPE[named_reader("type")(call.parameters[type_field], type_field)])
     response = await call.request.client.entries(query)
     raise_refusal(response)
-    return list(map(_line, response.entries, await operations_of(call, response.entries))), response.available
+    return list(map(_line, response.entries, await operations_of(call, response.entries))), response
 
 
 async def operations_of(call: Call, entries: Sequence[Entry]) -> list[Operation | None]:

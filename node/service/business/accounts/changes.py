@@ -46,6 +46,10 @@ class Change:
         order, customer = self._order, self._subject.customer
         if not self._subject.is_looked_after_by(self._key):
             raise RefusedError(REASON_FORBIDDEN, "account", "it is not this key's, and its agent did not register it")
+        if customer is not None and not self._holders.notes(self._subject).operation_id:
+            raise RefusedError(
+                REASON_FORBIDDEN, "account", "it was registered at a counter: only the operator changes it"
+            )
         if customer is not None and self._standings.column(customer.agent_account, Column.FLAGS) & SHUT:
             raise RefusedError(REASON_FORBIDDEN, "account", "its agent is frozen or closed")
         if self._flags & AccountFlag.CLOSED:

@@ -134,10 +134,8 @@ async def list_entries(view: LedgerView, key: Key, request: pb.ListEntriesReques
             return None
         return found if not request.kinds or statement.kind_of(found) in request.kinds else None
 
-    lines, available = await windows.cut(map(matching, statement.walk(request.window)), request.window)
-    return pb.ListEntriesResponse(
-        entries=[statement.entry(one) async for one in windows.paced(lines)], available=available
-    )
+    lines, count = await windows.cut(map(matching, statement.walk(request.window)), request.window)
+    return pb.ListEntriesResponse(entries=[statement.entry(one) async for one in windows.paced(lines)], **count)
 
 
 async def get_entry(view: LedgerView, key: Key, request: pb.GetEntryRequest) -> pb.GetEntryResponse:

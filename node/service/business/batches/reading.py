@@ -47,8 +47,8 @@ async def get_batch(view: LedgerView, key: Key, request: pb.GetPayoutBatchReques
     response = pb.GetPayoutBatchResponse(batch=described(draft, operation))
     if request.with_paid or request.with_rejected or request.with_waiting:
         wanted = (row if _is_wanted(request, row) else None for row in _rows(draft, operation))
-        rows, response.available = await windows.cut(wanted, request.window, counted_max=operation.batch.rows)
-        response.rows.extend(rows)
+        rows, count = await windows.cut(wanted, request.window, counted_max=operation.batch.rows)
+        response.MergeFrom(pb.GetPayoutBatchResponse(rows=rows, **count))
     return response
 
 

@@ -42,8 +42,8 @@ class Bills:
         else:
             accounts = await self._all_paybills()
         currencies = {own.currency for own in key.accounts}
-        billers, available = await windows.cut((self._biller(one, currencies) for one in accounts), request.window)
-        return pb.ListBillersResponse(billers=billers, available=available)
+        billers, count = await windows.cut((self._biller(one, currencies) for one in accounts), request.window)
+        return pb.ListBillersResponse(billers=billers, **count)
 
     async def _all_paybills(self) -> list[int]:
         end = self._store.accounts_total + 1
@@ -70,13 +70,13 @@ class Bills:
 
     async def list_bills(self, key: Key, request: pb.ListBillsRequest) -> pb.ListBillsResponse:
         parties.require(key, RIGHT_READ, RIGHT_COLLECT)
-        bills, available = await windows.cut(self._bills(key, request, request.window), request.window)
+        bills, count = await windows.cut(self._bills(key, request, request.window), request.window)
         async for bill in windows.paced(bills):
             async for payment in windows.paced(self._payments(bill, _EVER)):
                 if self._view.past.moved(payment):
                     returned_minor = self._view.past.returned_minor(id_of(payment))
                     bill.paid_minor += int(payment.record["amount_minor"]) - returned_minor
-        return pb.ListBillsResponse(bills=bills, available=available)
+        return pb.ListBillsResponse(bills=bills, **count)
 
     def _bills(self, key: Key, request: pb.ListBillsRequest, window: pb.Window) -> Iterator[pb.Bill | None]:
         accounts = [own.account_number for own in key.accounts if own.kind == "paybill"]
@@ -119,7 +119,5 @@ class Bills:
         reader = bill.biller if finding.may_read(view, key, bill.biller.account_number) else bill.customer
         statement = Statement(view, key, reader.account_number)
         found = (statement.of_moves(moves_of(view, payment)) for payment in self._payments(bill, window))
-        lines, available = await windows.cut(found, window)
-        return pb.ListEntriesResponse(
-            entries=[statement.entry(one) async for one in windows.paced(lines)], available=available
-        )
+        lines, count = await windows.cut(found, window)
+        return pb.ListEntriesResponse(entries=[statement.entry(one) async for one in windows.paced(lines)], **count)

@@ -32,7 +32,7 @@ async def list_consents(view: LedgerView, key: Key, request: pb.ListConsentsRequ
     listed = windows.appended(
         view.store, OF_BUSINESS, business_key(key.business, account, request.kind), request.window
     )
-    found, available = await windows.cut(map(matching, listed), request.window)
+    found, count = await windows.cut(map(matching, listed), request.window)
     return pb.ListConsentsResponse(
-        consents=[shown_to(key, book.reveal(one, book.described(one))) for one in found], available=available
+        consents=[shown_to(key, book.reveal(one, book.described(one))) for one in found], **count
     )

@@ -11,6 +11,7 @@ from kibubu.business.v1.operations_pb2 import Operation
 from api_edge.dialects.gsma.resources.batches import ORDER_BYTES_MAX, ROWS_MAX
 from api_edge.dialects.gsma.states import link_of
 from node.ledger.columns import AccountKind
+from node.service.limits import WINDOW_COUNTED_MAX
 from tests.api_edge.dialects.gsma.caller import OWN_REFERENCE, Caller, fault, ids, named, patch, payment, registration
 from tests.api_edge.running import Api, auth_of
 from tests.service.town import UGX
@@ -123,3 +124,16 @@ def test_a_context_of_version_1_is_read_also_with_members_of_a_later_one() -> No
     for later in (b"", b',"more"'):
         context = b'[1,"link",{},"msisdn@+254712000001","17",true%b]' % later
         assert link_of(Operation(dialect="gsma", context=context)) == "/accounts/msisdn@+254712000001/links/17"
+
+
+async def test_a_code_fails_where_it_would_promise_what_is_not_kept(gsma: Caller, api: Api) -> None:
+    for member, value in (("holdFundsIndicator", True), ("redemptionChannels", [{"channelType": "atm"}])):
+        state = await gsma.state(await gsma.begin(f"{gsma.path(api.customer)}/authorisationcodes", {member: value}))
+        assert (state["status"], fault(state["error"])[-1]) == ("failed", member)
+
+
+async def test_a_count_that_stops_early_says_so(gsma: Caller, api: Api) -> None:
+    path = f"{gsma.path(api.shop)}/statemententries?limit=1"
+    for more, header in ((WINDOW_COUNTED_MAX, None), (1, "true")):
+        api.town.fund([(api.shop.account, 100)] * more)
+        assert (await gsma.send("GET", path)).headers.get("X-Records-Count-Incomplete") == header

@@ -16,7 +16,10 @@ from node.ledger.columns import AccountFlag
 from node.service import limits
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
+from node.service.customers.decisions import DecisionLog, Fingerprint
+from node.service.customers.registering import Application
 from node.service.customers.servicer import CustomersServicer
+from node.service.customers.standing import Standings
 from node.service.transfers.servicer import LedgerServicer
 from tests.service.business.instruments import (
     notices,
@@ -114,3 +117,14 @@ async def test_a_business_thaws_only_what_it_alone_has_frozen(shop: Shop) -> Non
     for more, expected in enumerate(("completed", "invalid")):
         note = "n" * (limits.ACCOUNT_NOTE_CHARACTERS_MAX + more)
         assert ending(await change(shop, account=named(shop.till), status_note=note)) == expected
+
+
+async def test_an_agents_key_has_no_hold_on_who_once_registered_at_its_counter(shop: Shop) -> None:
+    leader, new = shop.leader, registering().register_customer
+    request = customers_pb2.RegisterRequest(msisdn=new.msisdn, currency="KES", name=new.name, identity=new.identity)
+    decision = Application(Standings(leader.view), request, shop.agent.account).decided(b"r" * 16)
+    await DecisionLog(leader.view, leader.admission, Guard(shop.node, leader.metrics, str)).answer(
+        Fingerprint(b"r" * 16, b""), decision
+    )
+    assert await choose_pin(shop) == "ok"
+    assert ending(await change(shop, status=FROZEN)) == "forbidden"

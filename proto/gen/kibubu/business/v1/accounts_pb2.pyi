@@ -492,8 +492,11 @@ class ListEntriesResponse(_message.Message):
     REFUSAL_FIELD_NUMBER: _builtins.int
     ENTRIES_FIELD_NUMBER: _builtins.int
     AVAILABLE_FIELD_NUMBER: _builtins.int
+    IS_COUNT_CUT_FIELD_NUMBER: _builtins.int
     available: _builtins.int
     """here and below: all that match, but no more than 1,000 beyond the window are counted"""
+    is_count_cut: _builtins.bool
+    """there may be more; `available` then always reaches beyond the window"""
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
@@ -504,10 +507,11 @@ class ListEntriesResponse(_message.Message):
         refusal: _common_pb2.Refusal | None = ...,
         entries: _abc.Iterable[Global___Entry] | None = ...,
         available: _builtins.int = ...,
+        is_count_cut: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["refusal", b"refusal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "entries", b"entries", "refusal", b"refusal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "entries", b"entries", "is_count_cut", b"is_count_cut", "refusal", b"refusal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -827,7 +831,9 @@ class ListConsentsResponse(_message.Message):
     REFUSAL_FIELD_NUMBER: _builtins.int
     CONSENTS_FIELD_NUMBER: _builtins.int
     AVAILABLE_FIELD_NUMBER: _builtins.int
+    IS_COUNT_CUT_FIELD_NUMBER: _builtins.int
     available: _builtins.int
+    is_count_cut: _builtins.bool
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
@@ -838,10 +844,11 @@ class ListConsentsResponse(_message.Message):
         refusal: _common_pb2.Refusal | None = ...,
         consents: _abc.Iterable[Global___Consent] | None = ...,
         available: _builtins.int = ...,
+        is_count_cut: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["refusal", b"refusal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "consents", b"consents", "refusal", b"refusal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "consents", b"consents", "is_count_cut", b"is_count_cut", "refusal", b"refusal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -991,7 +998,9 @@ class ListBillersResponse(_message.Message):
     REFUSAL_FIELD_NUMBER: _builtins.int
     BILLERS_FIELD_NUMBER: _builtins.int
     AVAILABLE_FIELD_NUMBER: _builtins.int
+    IS_COUNT_CUT_FIELD_NUMBER: _builtins.int
     available: _builtins.int
+    is_count_cut: _builtins.bool
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
@@ -1002,10 +1011,11 @@ class ListBillersResponse(_message.Message):
         refusal: _common_pb2.Refusal | None = ...,
         billers: _abc.Iterable[Global___Account] | None = ...,
         available: _builtins.int = ...,
+        is_count_cut: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["refusal", b"refusal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "billers", b"billers", "refusal", b"refusal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "billers", b"billers", "is_count_cut", b"is_count_cut", "refusal", b"refusal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1052,7 +1062,9 @@ class ListBillsResponse(_message.Message):
     REFUSAL_FIELD_NUMBER: _builtins.int
     BILLS_FIELD_NUMBER: _builtins.int
     AVAILABLE_FIELD_NUMBER: _builtins.int
+    IS_COUNT_CUT_FIELD_NUMBER: _builtins.int
     available: _builtins.int
+    is_count_cut: _builtins.bool
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
@@ -1063,10 +1075,11 @@ class ListBillsResponse(_message.Message):
         refusal: _common_pb2.Refusal | None = ...,
         bills: _abc.Iterable[Global___Bill] | None = ...,
         available: _builtins.int = ...,
+        is_count_cut: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["refusal", b"refusal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "bills", b"bills", "refusal", b"refusal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "bills", b"bills", "is_count_cut", b"is_count_cut", "refusal", b"refusal"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1278,7 +1291,9 @@ class GetPayoutBatchResponse(_message.Message):
     BATCH_FIELD_NUMBER: _builtins.int
     ROWS_FIELD_NUMBER: _builtins.int
     AVAILABLE_FIELD_NUMBER: _builtins.int
+    IS_COUNT_CUT_FIELD_NUMBER: _builtins.int
     available: _builtins.int
+    is_count_cut: _builtins.bool
     @_builtins.property
     def refusal(self) -> _common_pb2.Refusal: ...
     @_builtins.property
@@ -1292,10 +1307,11 @@ class GetPayoutBatchResponse(_message.Message):
         batch: Global___PayoutBatch | None = ...,
         rows: _abc.Iterable[Global___BatchRow] | None = ...,
         available: _builtins.int = ...,
+        is_count_cut: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "refusal", b"refusal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "batch", b"batch", "refusal", b"refusal", "rows", b"rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "batch", b"batch", "is_count_cut", b"is_count_cut", "refusal", b"refusal", "rows", b"rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
