@@ -59,10 +59,11 @@ def apply_command(
 ) -> CommandOutcome:
     """Once per request id; a retry gets the first account number, a reused id is refused."""
     command = raft_pb2.Command.FromString(written)
-    if not any(command.request_id) or len(command.request_id) != 16:
+    request_id = command.request_id
+    if not any(request_id) or len(request_id) != 16:
         return CommandOutcome(C.REQUEST_ID_MUST_NOT_BE_ZERO, 0, position, timestamp_ns)
     content_hash = content_of(written)
-    before = history.remembered(command.request_id)
+    before = history.remembered(request_id)
     if before is not None:
         if before.content_hash != content_hash:
             return CommandOutcome(C.REQUEST_ID_USED_FOR_ANOTHER_REQUEST, 0, position, timestamp_ns)
@@ -71,7 +72,7 @@ def apply_command(
         return CommandOutcome(status, first.account_number, first.position, first.timestamp_ns)
     decided, number = _apply(accounts, history, facts, command, position, timestamp_ns)
     outcome = CommandOutcome(decided, number, position, timestamp_ns)
-    facts.remember(command.request_id, Remembered(content_hash, outcome))
+    facts.remember(request_id, Remembered(content_hash, outcome))
     return outcome
 
 

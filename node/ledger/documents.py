@@ -30,26 +30,27 @@ def put_document(
     readers: Readers, history: History, facts: Facts, put: raft_pb2.PutDocument, position: int, timestamp_ns: int
 ) -> tuple[C, int]:
     """(status, version in force afterwards; 0 = the document was refused by its form)."""
-    if not KIND_FORM.fullmatch(put.kind):
+    kind, key, body, author = put.kind, put.key, put.body, put.author  # each reading makes a copy
+    if not KIND_FORM.fullmatch(kind):
         return C.DOCUMENT_KIND_MALFORMED, 0
-    if not KEY_FORM.fullmatch(put.key):
+    if not KEY_FORM.fullmatch(key):
         return C.DOCUMENT_KEY_MALFORMED, 0
-    if len(put.body) > BODY_BYTES_MAX:
+    if len(body) > BODY_BYTES_MAX:
         return C.DOCUMENT_TOO_LARGE, 0
-    if not 0 < len(put.author.encode()) <= AUTHOR_BYTES_MAX:
+    if not 0 < len(author.encode()) <= AUTHOR_BYTES_MAX:
         return C.DOCUMENT_AUTHOR_MALFORMED, 0
-    before = history.document(put.kind, put.key)
+    before = history.document(kind, key)
     version = before.version if before else 0
-    if put.HasField("replaces_version") and put.replaces_version != version:
+    if put.replaces_version != version and put.HasField("replaces_version"):
         return C.DOCUMENT_VERSION_DIFFERS, version
-    if put.kind == tiers.KIND:
+    if kind == tiers.KIND:
         try:
-            readers.tiers = tiers_in(put.key, put.body, readers.tiers)
+            readers.tiers = tiers_in(key, body, readers.tiers)
         except TierError:
             return C.DOCUMENT_BREAKS_ITS_RULES, version
-    if put.kind == ruleset.KIND:
-        readers.tiers = replace(readers.tiers, rules=ruleset.parse_version(put.body), _at=None)
-    facts.set_document(Document(put.kind, put.key, version + 1, put.body, put.author, position, timestamp_ns))
+    if kind == ruleset.KIND:
+        readers.tiers = replace(readers.tiers, rules=ruleset.parse_version(body), _at=None)
+    facts.set_document(Document(kind, key, version + 1, body, author, position, timestamp_ns))
     return C.OK, version + 1
 
 

@@ -1,4 +1,5 @@
-"""What a state transition may ask of the past, and what it leaves: the line between the pure ledger and storage."""
+"""What a state transition may ask of the past, and what it leaves: the line between the pure ledger and storage.
+What every command leaves is a struct: it is made several times as fast as a frozen dataclass."""
 
 from __future__ import annotations
 
@@ -7,14 +8,14 @@ from typing import NamedTuple, Protocol
 
 import numpy as np
 import numpy.typing as npt
+from msgspec import Struct
 
 from node.ledger.statuses import CommandStatus
 
 Int64s = npt.NDArray[np.int64]
 
 
-@dataclass(frozen=True, slots=True)
-class CommandOutcome:
+class CommandOutcome(Struct, frozen=True, gc=False):
     status: CommandStatus
     account_number: int  # of a document: its version
     position: int
@@ -28,8 +29,7 @@ class Profile:
     language: str = ""  # of its owner, as ISO 639 has it; empty = none chosen
 
 
-@dataclass(frozen=True, slots=True)
-class Document:
+class Document(Struct, frozen=True, gc=False):
     """One version of a document; versions of a kind and key count from 1, and none is ever taken back."""
 
     kind: str
@@ -41,8 +41,7 @@ class Document:
     timestamp_ns: int
 
 
-@dataclass(frozen=True, slots=True)
-class Remembered:
+class Remembered(Struct, frozen=True, gc=False):
     """The outcome of a command, with the hash of what was asked."""
 
     content_hash: bytes  # 16 bytes

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator
+from operator import itemgetter
 from typing import Any
 
 from node.ledger.history import BrokenHistoryError, Document
@@ -21,36 +22,31 @@ def _of_key(kind: str, key: str) -> bytes:
 
 def items(of_keys: Iterable[list[Document]]) -> list[tuple[bytes, bytes]]:
     """(key, value) in key order."""
-    return sorted((_key(document), _value(document)) for versions_ in of_keys for document in versions_)
+    return sorted([_item(document) for versions_ in of_keys for document in versions_], key=itemgetter(0))
 
 
-def _key(document: Document) -> bytes:
-    turned = _VERSION_MAX - document.version
-    return _of_key(document.kind, document.key) + turned.to_bytes(_VERSION_BYTES, "big")
-
-
-def _value(document: Document) -> bytes:
+def _item(document: Document) -> tuple[bytes, bytes]:
     author = document.author.encode()
-    return _VALUE.pack(document.position, document.timestamp_ns, len(author)) + author + document.body
+    key = _of_key(document.kind, document.key) + (_VERSION_MAX - document.version).to_bytes(_VERSION_BYTES, "big")
+    return key, _VALUE.pack(document.position, document.timestamp_ns, len(author)) + author + document.body
 
 
-def _document(key: bytes, value: bytes) -> Document:
-    kind, name, _ = bytes(key[:-_VERSION_BYTES]).decode().split("\0")
+def _document(kind: str, name: str, key: bytes, stored: bytes) -> Document:
+    value = bytes(unseal("documents", key, stored))
     version = _VERSION_MAX - int.from_bytes(key[-_VERSION_BYTES:], "big")
     position, timestamp_ns, author_bytes = _VALUE.unpack_from(value)
-    if len(value) < _VALUE.size + author_bytes:
-        raise BrokenHistoryError(f"document {kind} {name} {version} is stored in {len(value)} bytes")
     body_at = _VALUE.size + author_bytes
-    author = bytes(value[_VALUE.size : body_at]).decode()
-    return Document(kind, name, version, bytes(value[body_at:]), author, position, timestamp_ns)
+    if len(value) < body_at:
+        raise BrokenHistoryError(f"document {kind} {name} {version} is stored in {len(value)} bytes")
+    return Document(kind, name, version, value[body_at:], value[_VALUE.size : body_at].decode(), position, timestamp_ns)
 
 
 def newest(txn: Any, database: Any, kind: str, key: str) -> Document | None:
     """Every document that is written is looked for first, so this does no more than it must."""
     prefix, cursor = _of_key(kind, key), txn.cursor(database)
-    if not cursor.set_range(prefix) or not (found := bytes(cursor.key())).startswith(prefix):
+    if not cursor.set_range(prefix) or not (found := cursor.key()).startswith(prefix):
         return None
-    return _document(found, unseal("documents", found, cursor.value()))
+    return _document(kind, key, found, cursor.value())
 
 
 def versions(txn: Any, database: Any, kind: str, key: str, before_version: int = 0) -> Iterator[Document]:
@@ -60,7 +56,7 @@ def versions(txn: Any, database: Any, kind: str, key: str, before_version: int =
     with txn.cursor(database) as cursor:
         found = cursor.set_range(start)
         while found and bytes(cursor.key()).startswith(prefix):
-            yield _document(cursor.key(), unseal("documents", cursor.key(), cursor.value()))
+            yield _document(kind, key, cursor.key(), cursor.value())
             found = cursor.next()
 
 
@@ -85,6 +81,6 @@ def newest_of(txn: Any, database: Any, kind: str, after_key: str) -> Iterator[Do
     with txn.cursor(database) as cursor:
         start = f"{kind}\0{after_key}\1" if after_key else f"{kind}\0"
         while cursor.set_range(start.encode()) and cursor.key().startswith(f"{kind}\0".encode()):
-            document = _document(cursor.key(), unseal("documents", cursor.key(), cursor.value()))
-            yield document
-            start = f"{kind}\0{document.key}\1"
+            key = cursor.key().split(b"\0")[1].decode(errors="replace")  # the checksum finds a damaged one
+            yield _document(kind, key, cursor.key(), cursor.value())
+            start = f"{kind}\0{key}\1"

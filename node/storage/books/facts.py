@@ -7,6 +7,8 @@ import json
 import struct
 from collections.abc import Iterator
 
+import msgspec
+
 from node.ledger.history import CommandOutcome, Profile, Remembered, Reservation
 from node.ledger.statuses import CommandStatus
 from node.storage.books import documents
@@ -45,8 +47,8 @@ def reservation_in(value: bytes) -> Reservation | None:
 
 
 def profile_in(value: bytes) -> Profile:
-    name, handles, *language = json.loads(bytes(value))
-    return Profile(name, tuple((key, handle) for key, handle in handles), *language)
+    name, handles, *language = msgspec.json.decode(value)
+    return Profile(name, tuple(map(tuple, handles)), *language)
 
 
 def _profile_value(profile: Profile) -> bytes:
