@@ -11,9 +11,9 @@ from kibubu.business.v1.callbacks_pb2 import Delivery, Event, Incoming
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind, Column
-from node.ledger.layout import O_ORIGINAL
+from node.ledger.layout import O_CREDIT_BALANCE, O_DEBIT_BALANCE, O_ORIGINAL
 from node.ledger.records import TransferFlag, asked_id
-from node.ledger.statuses import CommandStatus, PaymentKind, PaymentStatus, TransferCode
+from node.ledger.statuses import CommandStatus, PaymentKind, TransferCode
 from node.service.bulk.references import whole_reference
 from node.service.business import stored as operations
 from node.service.callbacks.records import VERDICT
@@ -22,12 +22,13 @@ from node.service.payments.past import receipt_text
 from node.service.payments.view import LedgerView
 from node.storage.books.batch_codec import OpenBatch
 from node.storage.books.ledger_store import StoredPayment
-from node.storage.books.replies import is_applied, stored_payment, stored_transfer
+from node.storage.books.replies import is_applied, stored_payment
 
 _OPERATION = raft_pb2.PutDocument(kind=operations.KIND).SerializeToString()  # as it stands among an entry's bytes
 _RELEASES = np.isin(np.arange(1 << 16), (TransferCode.VERDICT, TransferCode.STOP_END, TransferCode.REVERSAL_END))
 _WITHOUT_REFERENCE = (PaymentKind.REMITTANCE, PaymentKind.REDEEM_VOUCHER)  # their records hold something else there
 _TILL, _PAYBILL, _ABROAD = int(AccountKind.TILL), int(AccountKind.PAYBILL), int(PaymentKind.REMITTANCE)
+_LINKED = int(TransferFlag.LINKED)
 
 
 class Cause(NamedTuple):
@@ -59,7 +60,7 @@ class Causes:
             ):
                 continue
             first = int(record["first_transfer"])
-            if record["status"] == PaymentStatus.OK and record["legs"] and is_applied(opened.batch.outcomes[first]):
+            if not record["status"] and record["legs"] and is_applied(opened.batch.outcomes[first]):
                 yield from self._confirmation(offset, stored_payment(opened, offset), opened, first)
 
     def _released(self, opened: OpenBatch) -> Iterator[Cause]:
@@ -81,11 +82,13 @@ class Causes:
             return
         incoming = self._incoming(stored, account)
         incoming.time_ns, incoming.balance_minor = batch.timestamp_ns, self._balance_minor(account, opened, first)
-        event = Event(
-            id=f"paid_{incoming.receipt}", dialect=registration.dialect, url=registration.confirmation_url,
-            create_time_ns=batch.timestamp_ns, context=registration.context, confirmation=incoming,
-        )  # fmt: skip
-        yield Cause(offset, registration.business, Delivery(event=event, account_number=account))
+        delivery = Delivery(account_number=account)
+        event = delivery.event
+        event.id, event.create_time_ns = f"paid_{incoming.receipt}", batch.timestamp_ns
+        event.dialect, event.context = registration.dialect, registration.context
+        event.url = registration.confirmation_url
+        event.confirmation.CopyFrom(incoming)
+        yield Cause(offset, registration.business, delivery)
 
     def _incoming(self, stored: StoredPayment, account: int) -> Incoming:
         kind = int(stored.record["kind"])
@@ -98,13 +101,15 @@ class Causes:
 
     def _balance_minor(self, account: int, opened: OpenBatch, first: int) -> int:
         """After the last leg of the chain that the account is a party of: it may pay a share of the fee."""
-        balance_minor = 0
-        for at in range(first, len(opened.entry.transfers)):
-            leg = self._store.filled(stored_transfer(opened, at))
-            for side in ("debit", "credit"):
-                if leg.record[f"{side}_account"] == account:
-                    balance_minor = int(leg.outcome[f"{side}_balance_minor"])
-            if not leg.record["flags"] & TransferFlag.LINKED:
+        transfers, outcomes, balance_minor = opened.entry.transfers, opened.batch.outcomes, 0
+        for at in range(first, len(transfers)):
+            leg, pending = transfers[at], outcomes.item(at, O_ORIGINAL)
+            parties = self._store.transfer_at(pending).record if pending else leg  # a post need not name them
+            if int(parties["credit_account"]) == account:
+                balance_minor = outcomes.item(at, O_CREDIT_BALANCE)
+            elif int(parties["debit_account"]) == account:
+                balance_minor = outcomes.item(at, O_DEBIT_BALANCE)
+            if not int(leg["flags"]) & _LINKED:
                 break
         return balance_minor
 
@@ -112,9 +117,10 @@ class Causes:
         entry, batch = opened.entry, opened.batch
         commands = raft_pb2.Commands.FromString(entry.commands).commands
         for offset, command in enumerate(commands, len(entry.payments) + len(entry.transfers)):
-            if command.put_document.kind != operations.KIND:
+            put = command.put_document
+            if put.kind != operations.KIND:
                 continue
-            operation = operations.decoded(command.put_document.body)
+            operation = operations.decoded(put.body)
             if operation.callback_url and operations.is_final(operation) and self._took_effect(command, batch.position):
                 # After a restore it may end once more and otherwise, which a receiver must not take for a repeat.
                 event = Event(

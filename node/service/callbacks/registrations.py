@@ -50,7 +50,7 @@ class Registrations:
 def incoming_between(view: LedgerView, payer_account: int, payee_account: int) -> Incoming:
     payer_name, payer = view.parties.shown(payer_account)
     return Incoming(
-        currency=view.tariffs.currency_of(int(view.store.columns[payee_account, Column.LEDGER])),
+        currency=view.tariffs.currency_of(view.store.columns.item(payee_account, Column.LEDGER)),
         account_key=MERCHANTS[view.parties.kind_of(payee_account)],
         short_code=view.parties.handle_of(payee_account, *MERCHANT_KEYS),
         payer=payer,

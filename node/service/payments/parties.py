@@ -121,7 +121,7 @@ class PaymentParties:
         return found
 
     def kind_of(self, account: int) -> int:
-        return int(self._store.columns[account, Column.KIND])
+        return int(self._store.columns.item(account, Column.KIND))
 
     def profile_of(self, account: int) -> Profile | None:
         """From any thread: what another thread read before a change goes into the dictionary of before."""
@@ -151,5 +151,7 @@ class PaymentParties:
     def handle_of(self, account: int, *keys: str) -> str:
         """The first handle of one of these keys."""
         profile = self.profile_of(account)
-        handles = profile.handles if profile is not None else ()
-        return next((value for name, value in handles if name in keys), "")
+        for name, value in profile.handles if profile is not None else ():
+            if name in keys:
+                return value
+        return ""

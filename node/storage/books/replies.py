@@ -8,7 +8,7 @@ import numpy as np
 
 from node.ledger.history import AppliedBatch, Int64s
 from node.ledger.layout import DUPLICATE, HELD, O_CREDIT_AVAILABLE, O_DEBIT_BALANCE, O_ORIGINAL, O_STATUS
-from node.ledger.records import OFFSET_BITS, OUTCOME, REPLY, REPLY_WORDS, Records
+from node.ledger.records import OFFSET_BITS, OUTCOME, PAYMENT, REPLY, REPLY_WORDS, TRANSFER, Records
 from node.ledger.statuses import Status
 from node.storage.books.batch_codec import OpenBatch
 
@@ -52,8 +52,8 @@ def replies_of(batch: AppliedBatch, first: int = 0, count: int | None = None, *,
     words[:, _BALANCES] = outcomes[:, O_DEBIT_BALANCE : O_CREDIT_AVAILABLE + 1]
     words[:, _TERM] = term
     flags = outcomes[:, O_STATUS] & (DUPLICATE | HELD)
-    if not flags.any():
-        return words.view(REPLY).reshape(-1)
+    if not np.count_nonzero(flags):
+        return np.frombuffer(words, REPLY)
     for i in np.flatnonzero(flags & DUPLICATE).tolist():
         reference = int(outcomes[i, O_ORIGINAL])
         position, offset = divmod(reference, 1 << OFFSET_BITS)
@@ -61,7 +61,7 @@ def replies_of(batch: AppliedBatch, first: int = 0, count: int | None = None, *,
         words[i, _POSITION] = position
         words[i, _TIMESTAMP] = batch.first_timestamps_ns.get(reference, batch.timestamp_ns)
     words[(flags & HELD) != 0, _STATUS] |= _HELD_FOR_REVIEW
-    return words.view(REPLY).reshape(-1)
+    return np.frombuffer(words, REPLY)
 
 
 def is_applied(outcome: Int64s) -> bool:
@@ -69,15 +69,20 @@ def is_applied(outcome: Int64s) -> bool:
     return not int(outcome[O_STATUS]) & NOT_APPLIED
 
 
+def _copied(rows: Records | Int64s, dtype: np.dtype[np.void]) -> Records:
+    """As bytes: numpy's own copy of records goes field by field, and takes several times as long."""
+    return np.frombuffer(bytearray(rows.tobytes()), dtype)
+
+
 def stored_transfer(opened: OpenBatch, offset: int) -> StoredTransfer:
-    record = opened.entry.transfers[offset : offset + 1].copy()[0]
-    outcome = opened.batch.outcomes[offset : offset + 1].copy().view(OUTCOME).reshape(-1)[0]
+    record = _copied(opened.entry.transfers[offset : offset + 1], TRANSFER)[0]
+    outcome = _copied(opened.batch.outcomes[offset : offset + 1], OUTCOME)[0]
     return StoredTransfer(record, outcome, opened.batch.position, offset, opened.batch.timestamp_ns)
 
 
 def stored_payment(opened: OpenBatch, offset: int) -> StoredPayment:
-    record = opened.entry.payments[offset : offset + 1].copy()[0]
+    record = _copied(opened.entry.payments[offset : offset + 1], PAYMENT)[0]
     first, legs = int(record["first_transfer"]), int(record["legs"])
-    transfers = opened.entry.transfers[first : first + legs].copy()
+    transfers = _copied(opened.entry.transfers[first : first + legs], TRANSFER)
     replies = replies_of(opened.batch, first, legs)
     return StoredPayment(record, replies, transfers, opened.batch.position, offset, opened.batch.timestamp_ns)
