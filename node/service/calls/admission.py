@@ -85,6 +85,7 @@ class Applied:
 @dataclass(slots=True)
 class _Item:
     commands: Sequence[raft_pb2.Command]
+    written: list[bytes]  # the same commands as the log gets them
     command_bytes: int
     payments: bytes | bytearray
     transfers: bytes
@@ -187,14 +188,15 @@ class Admission:
         UnknownOutcomeError, and InvalidRequestError for commands that fit no entry. `term`: the ready_term in which it
         was decided; in any other it is not proposed."""
         future: asyncio.Future[Applied] = self._loop.create_future()
-        command_bytes = sum(command.ByteSize() + 8 for command in commands)
+        written = [command.SerializeToString() for command in commands]
+        command_bytes = sum(map(len, written)) + 8 * len(written)
         if command_bytes > COMMANDS_BYTES_MAX:
             raise InvalidRequestError(f"commands: at most {COMMANDS_BYTES_MAX} bytes in one call, is {command_bytes}")
         n_commands, n_transfers = len(commands), len(transfers) // TRANSFER.itemsize
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(
-            commands, command_bytes, payments, transfers, future, time.perf_counter(), n_payments, n_transfers, scored,
-            model_version, thresholds_version, term,
+            commands, written, command_bytes, payments, transfers, future, time.perf_counter(), n_payments, n_transfers,
+            scored, model_version, thresholds_version, term,
         )  # fmt: skip
         if self._queued_transfers + n_transfers > QUEUED_TRANSFERS_MAX:
             raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
@@ -275,12 +277,12 @@ class Admission:
         return items
 
     def _propose(self, items: list[_Item]) -> None:
-        commands = [command for item in items for command in item.commands]
+        commands = [command for item in items for command in item.written]
         transfers = b"".join([item.transfers for item in items]) if len(items) > 1 else items[0].transfers
         scored, model, thresholds = next((item.scoring for item in items if item.scoring), (False, 0, 0))
         data = encode_entry(
             self._time_ns(),
-            commands=raft_pb2.Commands(commands=commands).SerializeToString() if commands else b"",
+            commands=raft_pb2.WrittenCommands(commands=commands).SerializeToString() if commands else b"",
             payments=_joined_payments(items),
             transfers=transfers,
             scored=scored,

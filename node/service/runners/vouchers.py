@@ -95,7 +95,11 @@ class VoucherPayer:
             self._by_phone[int(phone)] = (*self._by_phone.get(int(phone), ()), reference)
 
     def _note_registered(self, commands: bytes) -> None:
+        if not self._by_phone:
+            return
         for command in raft_pb2.Commands.FromString(commands).commands:
+            if command.HasField("put_document"):  # businesses write thousands a second
+                continue
             for handle in (*command.create_account.handles, command.add_handle.handle):
                 if handle.key == "msisdn" and handle.value.isdecimal():
                     self._due.extend(self._by_phone.pop(int(handle.value), ()))
