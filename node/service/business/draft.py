@@ -4,13 +4,12 @@ earlier ones in the ledger."""
 
 from __future__ import annotations
 
-import os
-
 from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.documents import BODY_BYTES_MAX
 from node.service.business.stored import ID_BYTES, KIND, decoded
+from node.service.documents.puts import Puts
 from node.storage.books.ledger_store import LedgerStore
 
 AUTHOR = "api"
@@ -27,7 +26,6 @@ class Draft:
         self._newest: dict[_Name, _Version] = {}
         self._writes: list[tuple[_Name, _Version, int, bytes]] = []  # each with what it replaced
         self._written: set[_Name] = set()
-        self._id_prefix = os.urandom(6)
         self._claims, self._claimed = claims if claims is not None else set(), set[int]()
 
     def newest(self, kind: str, key: str) -> _Version:
@@ -93,14 +91,9 @@ class Draft:
             self._written = {name for name, *_ in self._writes}
 
     def commands(self) -> list[raft_pb2.Command]:
-        """A command is never sent twice: the version that it replaces guards it, and its id need only be new. Ids that
-        begin with the time lie together on disk."""
+        """Each is guarded by the version that it replaces."""
         bodies = {(name, version): body for name, _, version, body in self._writes}
-        prefix = self.now_ns.to_bytes(8, "big") + self._id_prefix
-        commands = []
-        for number, (((kind, key), version), body) in enumerate(bodies.items()):
-            command = raft_pb2.Command(request_id=prefix + number.to_bytes(2, "big"))
-            put = command.put_document
-            put.kind, put.key, put.body, put.author, put.replaces_version = kind, key, body, AUTHOR, version - 1
-            commands.append(command)
-        return commands
+        puts = Puts(AUTHOR, self.now_ns)
+        for ((kind, key), version), body in bodies.items():
+            puts.add(kind, key, body, version - 1)
+        return puts.commands

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache, partial
 
@@ -106,15 +106,20 @@ class Dispatch:
             if not waits_for(delivery, item.turn) or is_off(business, delivery.event.url):
                 self.writer.add(partial(Draft.withhold, item=item))
                 continue
-            ticket, keys = self.schedule.lease(item, now_ns), keys_of(business)
-            parcel = pb.Parcel(ticket=ticket, event=delivery.event, signing_keys=keys, timeout_ms=ATTEMPT_S * 1_000)
-            if operation := operations.read(self._store, delivery.event.operation.operation_id):
-                self._around.show(operation)
-                parcel.event.operation.CopyFrom(operation)
+            parcel = self._parcel(self.schedule.lease(item, now_ns), delivery.event, keys_of(business))
             parcels.append(parcel)
             if (size := size + parcel.ByteSize()) >= CLAIM_BYTES_MAX:
                 break
         return parcels
+
+    def _parcel(self, ticket: pb.Ticket, event: pb.Event, keys: Iterable[bytes]) -> pb.Parcel:
+        parcel = pb.Parcel(signing_keys=list(keys), timeout_ms=ATTEMPT_S * 1_000)
+        parcel.ticket.CopyFrom(ticket)  # a constructor would encode and decode them
+        parcel.event.CopyFrom(event)
+        if event.HasField("operation") and (operation := operations.read(self._store, event.operation.operation_id)):
+            self._around.show(operation)
+            parcel.event.operation.CopyFrom(operation)
+        return parcel
 
     def _due(self, now_ns: int, room: int, room_for_slow: int) -> Iterator[Item]:
         """Slow receivers go first, or a busy hour would starve them; their windows and their room are small."""

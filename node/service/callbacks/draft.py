@@ -4,7 +4,6 @@ entry, so deliveries, queues and the mark in the log always agree."""
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
 from http import HTTPStatus
 
 from kibubu.business.v1 import callbacks_pb2 as pb
@@ -13,13 +12,15 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.tiers import NS
 from node.service.callbacks import limits, records
 from node.service.callbacks.queues import Item, Outbox, Queue
+from node.service.documents.puts import Puts
 from node.storage.books.ledger_store import LedgerStore
 
 _COMMAND_BYTES, _RECEIVER_BYTES = 256, 512  # generous shares of an entry, for pages and outboxes
+_SUCCESS = range(HTTPStatus.OK, HTTPStatus.MULTIPLE_CHOICES)
 
 
 def is_success(attempt: pb.Attempt) -> bool:
-    return HTTPStatus.OK <= attempt.status < HTTPStatus.MULTIPLE_CHOICES
+    return attempt.status in _SUCCESS
 
 
 def is_skipped(attempt: pb.Attempt) -> bool:
@@ -42,11 +43,11 @@ def shortened(attempt: pb.Attempt) -> pb.Attempt:
 class Draft:
     def __init__(self, store: LedgerStore, now_ns: int) -> None:
         self._store, self._now_ns = store, now_ns
-        self._commands: list[raft_pb2.Command] = []
+        self._puts = Puts(records.AUTHOR, now_ns)
         self._deliveries: dict[str, pb.Delivery] = {}
         self._outboxes: set[Outbox] = set()
         self._bytes = 0
-        self._mark: pb.LogMark | None = None
+        self._mark = pb.LogMark()
         self.pages: dict[Queue, list[pb.QueuePage]] = {}
         self.ended: Counter[pb.DeliveryState.ValueType] = Counter()
 
@@ -55,7 +56,7 @@ class Draft:
         return self._bytes >= limits.WRITE_BYTES_MAX
 
     def mark(self, position: int, offset: int = 0) -> None:
-        self._mark = pb.LogMark(position=position, offset=offset)
+        self._mark.position, self._mark.offset = position, offset
 
     def add(self, outbox: Outbox, delivery: pb.Delivery) -> None:
         """One that has a state is over already, and is only kept to be shown."""
@@ -90,7 +91,7 @@ class Draft:
         elif attempt.status == HTTPStatus.GONE:
             self._end(outbox, delivery, pb.DELIVERY_STATE_SWITCHED_OFF)
             key = records.address_key(outbox.business, attempt.url)
-            self._commands.append(records.SWITCH.put(key, pb.AddressSwitch(is_off=True)))
+            self._put(records.SWITCH, key, pb.AddressSwitch(is_off=True))
         elif delivery.failures >= len(limits.PAUSES_S):
             self._end(outbox, delivery, pb.DELIVERY_STATE_FAILED)
         else:
@@ -132,24 +133,28 @@ class Draft:
     def _keep(self, outbox: Outbox, delivery: pb.Delivery) -> None:
         key = records.delivery_key(outbox.business, delivery.number)
         self._deliveries[key] = delivery
-        self._commands.append(records.DELIVERY.put(key, delivery))
-        self._bytes += delivery.ByteSize() + _COMMAND_BYTES
+        self._put(records.DELIVERY, key, delivery)
         self._touch(outbox)
+
+    def _put(self, kind: records.Kind[records.Kept], key: str, record: records.Kept) -> None:
+        body = kind.encoded(record)
+        self._puts.add(kind.name, key, body)
+        self._bytes += len(body) + _COMMAND_BYTES
 
     def _touch(self, outbox: Outbox) -> None:
         if outbox not in self._outboxes:
             self._outboxes.add(outbox)
             self._bytes += _COMMAND_BYTES + _RECEIVER_BYTES * len(outbox.receivers)
 
-    def close(self) -> Iterator[raft_pb2.Command]:
+    def close(self) -> list[raft_pb2.Command]:
         """The entry's commands. The new pages get their numbers here."""
-        yield from self._commands
         for queue, pages in self.pages.items():
             for page in pages:
-                yield records.PAGE.put(queue.key_of(queue.end_page), page)
+                self._put(records.PAGE, queue.key_of(queue.end_page), page)
                 queue.end_page += 1
         for outbox in self._outboxes:
             outbox.drop_empty_queues()
-            yield records.OUTBOX.put(outbox.business, outbox.record())
-        if self._mark is not None:
-            yield records.MARK.put(records.MARK_KEY, self._mark)
+            self._put(records.OUTBOX, outbox.business, outbox.record())
+        if self._mark.position:
+            self._put(records.MARK, records.MARK_KEY, self._mark)
+        return self._puts.commands

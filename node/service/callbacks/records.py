@@ -34,8 +34,11 @@ class Kind(Generic[Kept]):
             raise ValueError(f"{self.name}: format {body[0]} is that of a newer release")
         return self.message.FromString(body[1:])
 
+    def encoded(self, record: Kept) -> bytes:
+        return FORMAT + record.SerializeToString()
+
     def put(self, key: str, record: Kept, author: str = AUTHOR, request_id: bytes = b"") -> raft_pb2.Command:
-        put = raft_pb2.PutDocument(kind=self.name, key=key, body=FORMAT + record.SerializeToString(), author=author)
+        put = raft_pb2.PutDocument(kind=self.name, key=key, body=self.encoded(record), author=author)
         return raft_pb2.Command(request_id=request_id or os.urandom(16), put_document=put)
 
 

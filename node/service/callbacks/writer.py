@@ -62,7 +62,7 @@ class Writer:
         while self._changes and not draft.is_full:
             self._changes.popleft()(draft)
             count += 1
-        if commands := list(draft.close()):
+        if commands := draft.close():
             applied = await self._submit(commands)
             if any(outcome.status for outcome in applied.commands):
                 raise BrokenHistoryError(f"the ledger refused a document of callbacks at {applied.position}")
