@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import base64
+from functools import lru_cache
 from typing import Protocol
 
 from kibubu.business.v1.common_pb2 import Credential
 
-from api_edge.limits import CREDENTIAL_CHARACTERS_MAX
+from api_edge.limits import AUTHORIZATIONS_REMEMBERED_MAX, CREDENTIAL_CHARACTERS_MAX
 
 
 class Headers(Protocol):
@@ -19,8 +20,12 @@ def usual_credential(request: Headers) -> Credential | None:
     authorization = request.header("authorization")
     if not authorization:
         return secret_credential(request.header("x-api-key"))
-    if len(authorization) > CREDENTIAL_CHARACTERS_MAX:
-        return None
+    return _of_authorization(authorization) if len(authorization) <= CREDENTIAL_CHARACTERS_MAX else None
+
+
+@lru_cache(AUTHORIZATIONS_REMEMBERED_MAX)
+def _of_authorization(authorization: str) -> Credential | None:
+    """Requests with the same header share it, so nobody changes it."""
     scheme, _, value = authorization.partition(" ")
     scheme, value = scheme.lower(), value.strip()
     if scheme == "bearer" and value:

@@ -17,6 +17,7 @@ STOP_S = LEDGER_DEADLINE_S + 2  # for requests that are under way at SIGTERM
 
 KEY_FRESH_S = 1.0  # after it the nodes are asked again, while requests go on
 KEY_STALE_S = 3.0  # after it requests wait for that answer
+AUTHORIZATIONS_REMEMBERED_MAX = 1_024  # headers that need not be taken apart again
 CREDENTIALS_MAX = 50_000  # that are remembered
 GUESSES_PER_MINUTE_MAX = 30  # different wrong credentials from one address
 ADDRESSES_MAX = 50_000  # whose guesses are counted

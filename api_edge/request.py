@@ -117,10 +117,12 @@ class Request:
     ) -> Answer:  # fmt: skip
         """Returns once the operation is in the log. `callback_field`: the dialect's name for the address."""
         submission = Submission(
-            credential=self.credential, dialect=self.dialect, idempotency_key=idempotency_key, order=order,
-            callback_url=self.checked_url(callback_url, callback_field), context=context, content=content,
-            keeps_refusals=keeps_refusals, is_content_whole=is_content_whole,
+            dialect=self.dialect, idempotency_key=idempotency_key, context=context, content=content,
+            callback_url=self.checked_url(callback_url, callback_field), keeps_refusals=keeps_refusals,
+            is_content_whole=is_content_whole,
         )  # fmt: skip
+        submission.credential.CopyFrom(self.credential)  # the constructor would encode and decode them
+        submission.order.CopyFrom(order)
         client, sandbox = self.edge.client, self.edge.settings.sandbox
         answer = await (client.submit_operation(submission) if sandbox is None else sandbox.submit(client, submission))
         raise_refusal(answer)

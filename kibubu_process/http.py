@@ -142,6 +142,7 @@ class _Gathering:
     ) -> None:
         self._transport, self._loop, self._closing = transport, loop, closing
         self._waiting = b""
+        self.is_closing = transport.is_closing  # every answer asks, and __getattr__ is reached through an exception
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transport, name)

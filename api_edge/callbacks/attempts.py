@@ -57,16 +57,18 @@ class Attempts:
             return Report(ticket=parcel.ticket)
         url, time_ns, began_s = rendered.url or event.url, time.time_ns(), time.monotonic()
         headers = {"Content-Type": rendered.content_type, **dict(rendered.headers)}
-        headers |= signed_headers(parcel.signing_keys, event.id, time_ns // 1_000_000_000, rendered.body)
+        headers |= signed_headers(parcel.signing_keys[:], event.id, time_ns // 1_000_000_000, rendered.body)
         answer = await sender.send(rendered.method, url, headers, rendered.body, parcel.timeout_ms / 1_000)
         outcome = "delivered" if answer.status in _SUCCESS else "refused" if answer.status else "no_answer"
         self._counters[dialect.name][outcome].inc()
-        attempt = Attempt(
-            send_time_ns=time_ns, duration_ms=int((time.monotonic() - began_s) * 1_000), method=rendered.method,
-            url=url, body=_masked(event, rendered.body)[:BODY_REPORTED_BYTES_MAX], status=answer.status,
-            answer=_masked(event, answer.body), error=answer.error,
-        )  # fmt: skip
-        return Report(ticket=parcel.ticket, attempt=attempt, verdict=_verdict(dialect, event, answer))
+        report, code = Report(verdict=_verdict(dialect, event, answer)), event.operation.consent.code.encode()
+        report.ticket.CopyFrom(parcel.ticket)
+        attempt = report.attempt
+        attempt.send_time_ns, attempt.duration_ms = time_ns, int((time.monotonic() - began_s) * 1_000)
+        attempt.method, attempt.url = rendered.method, url
+        attempt.body = _masked(code, rendered.body)[:BODY_REPORTED_BYTES_MAX]
+        attempt.status, attempt.answer, attempt.error = answer.status, _masked(code, answer.body), answer.error
+        return report
 
 
 def _verdict(dialect: Dialect, event: Event, answer: Answer) -> Verdict | None:
@@ -76,7 +78,6 @@ def _verdict(dialect: Dialect, event: Event, answer: Answer) -> Verdict | None:
     return None
 
 
-def _masked(event: Event, body: bytes) -> bytes:
+def _masked(code: bytes, body: bytes) -> bytes:
     """An authorisation code is money, and must not get into the log. A receiver may echo it."""
-    code = event.operation.consent.code.encode()
     return body.replace(code, b"*" * len(code)) if code else body

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import time
+from functools import lru_cache
 from typing import Literal
 
 import msgspec
@@ -49,7 +50,12 @@ def operation_id_in(text: str) -> bytes:
 
 
 def timestamp(time_ns: int, currency: str) -> int:
-    return int(time.strftime("%Y%m%d%H%M%S", time.gmtime(time_ns // 1_000_000_000 + clock_of(currency).offset_s)))
+    return _digits(time_ns // 1_000_000_000 + clock_of(currency).offset_s)
+
+
+@lru_cache(maxsize=64)  # under load, thousands of callbacks are of the same second
+def _digits(local_s: int) -> int:
+    return int(time.strftime("%Y%m%d%H%M%S", time.gmtime(local_s)))
 
 
 def public_name(party: Party) -> str:

@@ -66,7 +66,7 @@ def named_account(key: Key, party: Party, currency: str) -> KeyAccount | None:
     """The first of the key's accounts that fits; what is left empty fits all."""
     kind, number = party.kind, party.number
     if kind != "msisdn":
-        for own in key.accounts:
+        for own in key.accounts[:]:
             if number in ("", own.number) and kind in ("", "short_code", own.kind) and currency in ("", own.currency):
                 return own
     return None
