@@ -12,7 +12,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.records import TRANSFER
 from node.ledger.statuses import PaymentStatus, PinVerdict
-from node.service.business.bills import keys as bills
+from node.service.business.bills.keys import BillNotes
 from node.service.calls.admission import Admission
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
@@ -43,6 +43,7 @@ class Rounds:
         self._admission = admission
         self._metrics = metrics
         self._stored = StoredPayments(view)
+        self._bill_notes = BillNotes(view.store)
         self.last_pins: deque[PinVerdict] = deque(maxlen=PINS_LOOKED_AT)
         self.pin_was_right = False  # since the node started: its key fits the ledger
 
@@ -104,7 +105,7 @@ class Rounds:
             if clearance.order.posting.command is not None and chain.transfers:
                 commands.append(clearance.order.posting.command)
             if clearance.order.terms.payee_key == "paybill" and chain.transfers:
-                commands += bills.notes_of(self._view.store, clearance.order)
+                commands += self._bill_notes.of(clearance.order)
             logged.append((clearance, risk, chain, part))
         if not logged:
             return {}

@@ -11,6 +11,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.payments.plan import derived_id
 from node.service.business.draft import AUTHOR
 from node.service.business.records import KINDS
+from node.service.limits import NAMES_REMEMBERED_MAX
 from node.service.payments.order import Order
 from node.storage.books.ledger_store import LedgerStore
 
@@ -29,10 +30,27 @@ def business_key(customer: int, business: str) -> str:
     return f"{customer}:{business}"
 
 
-def notes_of(store: LedgerStore, order: Order) -> list[raft_pb2.Command]:
-    """To be logged with the legs of a payment to a paybill."""
-    key = bill_key(order.payee_account, order.reference)
-    if store.document(BILL, key) is None:
-        return []
-    put = raft_pb2.PutDocument(kind=PAYMENTS, key=key, body=order.payment_id.to_bytes(16, "big"), author=AUTHOR)
-    return [raft_pb2.Command(request_id=derived_id(order.payment_id, "bill").to_bytes(16, "big"), put_document=put)]
+class BillNotes:
+    def __init__(self, store: LedgerStore) -> None:
+        self._store = store
+        self._has_bills: dict[int, bool] = {}  # by account, for as long as no bill is presented
+        self._version = -1
+
+    def of(self, order: Order) -> list[raft_pb2.Command]:
+        """To be logged with the legs of a payment to a paybill."""
+        if not self._presents_bills(order.payee_account):
+            return []
+        key = bill_key(order.payee_account, order.reference)
+        if self._store.document(BILL, key) is None:
+            return []
+        put = raft_pb2.PutDocument(kind=PAYMENTS, key=key, body=order.payment_id.to_bytes(16, "big"), author=AUTHOR)
+        return [raft_pb2.Command(request_id=derived_id(order.payment_id, "bill").to_bytes(16, "big"), put_document=put)]
+
+    def _presents_bills(self, account: int) -> bool:
+        """Most paybills do not, and their payments need no look at the disk."""
+        version = self._store.kind_version(BILLS)
+        if version != self._version or len(self._has_bills) >= NAMES_REMEMBERED_MAX:
+            self._version, self._has_bills = version, {}
+        if account not in self._has_bills:
+            self._has_bills[account] = self._store.document(BILLS, str(account)) is not None
+        return self._has_bills[account]

@@ -76,3 +76,10 @@ async def test_bills_by_time_and_corrections(shop: Shop) -> None:
     for field, most in (("reference", 20), ("description", limits.BILL_DESCRIPTION_CHARACTERS_MAX)):
         assert ending(await shop.run(bill(shop, **{field: "x" * most}))) == "completed"
         assert (await shop.submit(bill(shop, **{field: "x" * (most + 1)}))).refusal.field == field
+
+
+async def test_a_paybill_that_was_paid_before_its_first_bill(shop: Shop) -> None:
+    await shop.collect(pay(shop.customer, shop.paybill, 10_000, reference="INV-1"))
+    await shop.run(bill(shop))
+    await shop.collect(pay(shop.customer, shop.paybill, 30_000, reference="INV-1"))
+    assert [one.paid_minor for one in (await read(shop, "ListBills")).bills] == [30_000]
