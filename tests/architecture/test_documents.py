@@ -110,8 +110,13 @@ def test_a_page_made_from_the_code_is_fresh(name: str) -> None:
 
 
 def test_every_page_can_be_found_from_the_readme() -> None:
-    readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    assert [page.name for page in MANUAL[2:] if f"docs/{page.name}" not in readme] == []
+    linked = {
+        (index.parent / link).resolve()
+        for index in MANUAL
+        if index.name == "README.md"
+        for link, _ in _LINK.findall(index.read_text(encoding="utf-8"))
+    }
+    assert set(MANUAL[1:]) - linked == set()
 
 
 @pytest.mark.parametrize(
