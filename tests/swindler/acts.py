@@ -68,7 +68,7 @@ VERBS = {
     "again": Verb(EVERYBODY, _NONE, _EARLIER, 1),  # the same payment under the same id
     "peek": Verb(EVERYBODY, _NONE, _EARLIER, 1),  # the same with another PIN
     "charge": Verb((BUSINESS,), _NONE, (0, 1, 2), 1),  # who bears the charge of its bills: shared, customer, business
-    "by-key": Verb(_NONE, _NONE, (0, 1), 1),  # a business orders the next payment; a customer's by mandate or code
+    "by-key": Verb(_NONE, _NONE, (0, 1), 0),  # from now on businesses order all that they can: by mandate, by code
     "wait": Verb(_NONE, _NONE, SECONDS, 3),
 }
 KEY_OF_PAYER, KEY_OF_PAYEE = ("deposit", "float", "payout"), ("withdraw", "till", "bill")
@@ -84,7 +84,6 @@ NEXT: dict[str, Sequence[tuple[str, str]]] = {  # verb, and who of the act befor
     "propose": (("agree", ""), ("approve", ""), ("reject", "")),
     "propose-fee": (("agree", ""), ("approve", "")),
     "suspect": tuple((verb, "") for verb in ("send", "till", "bill", "withdraw", "airtime", "payout")),
-    "by-key": tuple((verb, "") for verb in (*KEY_OF_PAYER, *KEY_OF_PAYEE)),
     "request": (("accept", "payee"),),
     "freeze": (("redeem", ""), ("register", ""), ("give-back", ""), ("agree", "")),
 }

@@ -54,7 +54,7 @@ _BALANCE = re.compile(r"(?:New Kibubu balance is|Balance) \D*([0-9,]+(?:\.[0-9]+
 _WORDS, _STYLE = load_sentences(), Style()
 _SUMS = [Column.CREDITS_POSTED, Column.DEBITS_POSTED, Column.DEBITS_PENDING]
 SECOND_NS = 1_000_000_000
-GROWS_OLD_NS = 100 * 366 * 24 * 3_600 * SECOND_NS
+GROWS_OLD_NS = 65 * 366 * 24 * 3_600 * SECOND_NS
 EIGHT = timedelta(hours=5)  # in Nairobi
 Cast = dict[str, Party]
 
@@ -94,7 +94,7 @@ class Country(Town):
 
     @property
     def is_old(self) -> bool:
-        """Each sequence takes a month or more, and a ledger's clock ends in the year 2262."""
+        """Each sequence takes a month or more, and the index of repeats counts seconds until the year 2106."""
         return self.now_ns > START_NS + GROWS_OLD_NS
 
     # --- people -----------------------------------------------------------------------------------------------------

@@ -35,7 +35,7 @@ class Paying(Bookkeeping):
         super().__init__(country, people)
         self.asked: Case | None = None  # the newest request to pay
         self.is_suspected = False  # the next payment
-        self.consent_kind = 0  # set = the next payment that a key can order is ordered so
+        self.consent_kind = 0  # set = each payment that a key can order is ordered so
 
     async def _pay(self, verb: str, payer: str, payee: str, minor: int, request: dict[str, Any]) -> Payment:
         payment = Payment(next(self.country.ids), verb, payer, payee, minor, self.leader.now_ns, "", request)
@@ -74,9 +74,9 @@ class Paying(Bookkeeping):
         holders, payer, payee = self.country.key_holders, self.people[act.who], self.people[act.whom]
         is_drawn = act.verb in KEY_OF_PAYEE
         consent = await holders.consent(payer, payee, self.consent_kind) if is_drawn else {}
-        self.consent_kind = 0
         if payer == payee or (is_drawn and not consent):
             return "nothing to do"
+        self.country.payments += 1
         number, minor = next(self.country.ids), act.number * 100
         payment = Payment(payment_id_of(number), act.verb, act.who, act.whom, minor, self.leader.now_ns, "", {})
         order = order_to_pay(kind, payer, payee, minor, **consent)

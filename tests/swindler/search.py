@@ -12,7 +12,7 @@ from functools import cache
 from itertools import combinations
 from typing import NamedTuple
 
-from tests.swindler.acts import AGENTS, CUSTOMERS, MERCHANTS, Act, Acts, mutated
+from tests.swindler.acts import AGENTS, CUSTOMERS, MERCHANTS, NOBODY, Act, Acts, mutated
 from tests.swindler.bookkeeping import Fault
 from tests.swindler.country import Country, in_memory
 from tests.swindler.gains import gain_minor, going_home
@@ -98,6 +98,7 @@ async def _played(
 @dataclass
 class Search:
     seed: int
+    by_key: bool = False  # a search of its own, since such payments take much longer to play
     rng: random.Random = field(init=False)
     best: dict[tuple[str, ...], Played] = field(default_factory=dict)  # by what came of two acts, one after the other
     fresh: deque[Played] = field(default_factory=lambda: deque(maxlen=FRESH_MAX))  # the last that were first
@@ -129,6 +130,8 @@ class Search:
     async def _round(self, country: Country) -> list[Played]:
         self.rounds += 1
         sequences = [self._next() for _ in range(AT_ONCE)]
+        if self.by_key:
+            sequences = [self._with_keys(acts) for acts in sequences]
         self.sequences += len(sequences)
         found = await play_all(country, sequences, read_texts=self.rounds % TEXTS_EVERY == 0)
         for played in found:
@@ -144,6 +147,13 @@ class Search:
         # Of a few by chance the best: what brings nothing yet is gone on with as well.
         one = max(self.rng.choices(found, k=self.rng.choice((1, 3))), key=self._worth)
         return mutated(one.acts, self.rng.choice(found).acts, self.rng, ACTS_MAX)
+
+    def _with_keys(self, acts: Acts) -> Acts:
+        """From some act on, so that payments by phone come before some."""
+        if any(act.verb == "by-key" for act in acts):
+            return acts
+        at = self.rng.randint(0, len(acts) // 2)
+        return (*acts[:at], Act("by-key", NOBODY, NOBODY, self.rng.randrange(2)), *acts[at:])
 
     def _keep(self, played: Played) -> None:
         before = ("", "")

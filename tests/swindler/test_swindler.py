@@ -26,13 +26,18 @@ def _compiled() -> None:
     warm_up()
 
 
-async def _found(seed: int, seconds: float) -> list[Played]:
-    return [played async for played in Search(seed).finds(seconds)]
+async def _found(seed: int, seconds: float, *, by_key: bool = False) -> list[Played]:
+    return [played async for played in Search(seed, by_key).finds(seconds)]
 
 
 @pytest.mark.parametrize("seed", [*SEEDS, 4])
 def test_nobody_gains_at_the_cost_of_others(seed: int) -> None:
     found = asyncio.run(_found(seed, SECONDS))
+    assert not found, "\n".join(["", *map(story, found)])
+
+
+def test_nobody_gains_by_key_mandate_or_code() -> None:
+    found = asyncio.run(_found(5, SECONDS / 3, by_key=True))
     assert not found, "\n".join(["", *map(story, found)])
 
 
@@ -60,7 +65,7 @@ def test_a_story_can_be_typed_again() -> None:
 async def test_a_story_may_pay_by_key_mandate_and_code(tmp_path: Path) -> None:
     country = Country(tmp_path)
     acts = parse(
-        "by-key - - 0; deposit agent1 anna 5000; by-key - - 0; bill anna business 2500; give-part business - 0;"
+        "by-key - - 0; deposit agent1 anna 5000; bill anna business 2500; give-part business - 0;"
         "by-key - - 1; withdraw anna agent2 1000"
     )
     (played,) = await play_all(country, [acts], read_texts=True)
