@@ -52,13 +52,20 @@ class Model:
         self.trees = trees
         self._slope, self._shift = (float(number) for number in card["platt"])
         self._own_rows_max = OWN_ROWS_MAX
+        self.feature_count = trees.features_total  # a model of an earlier release reads the first columns only
         self.card = card
         self.costs = costs
         self.sha256 = sha256
         self.version = int(sha256[:8], 16)
 
+    def own_columns(self, rows: Floats) -> Floats:
+        if rows.shape[1] < self.feature_count:
+            raise ModelError(f"the model reads {self.feature_count} features, the rows have {rows.shape[1]}")
+        return np.ascontiguousarray(rows[:, : self.feature_count])
+
     def raw(self, rows: Floats) -> npt.NDArray[np.float64]:
         """Log-odds before calibration; the same numbers whichever engine computes them."""
+        rows = self.own_columns(rows)
         if len(rows) <= self._own_rows_max:
             return self.trees.raw(rows)
         return self._raw_of_catboost(rows)
@@ -86,7 +93,7 @@ class Model:
         challenged = challenges(probabilities, rows[:, AMOUNT], costs)
         alerted = np.flatnonzero((decided != FraudDecision.ALLOW) | challenged)
         if len(alerted):
-            reasons[alerted] = strongest(self.trees.contributions(rows[alerted]))
+            reasons[alerted] = strongest(self.trees.contributions(self.own_columns(rows[alerted])))
         return Scored(probabilities, reasons, decided, challenged)
 
     def _calibrated(self, raw: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
@@ -96,7 +103,7 @@ class Model:
         """Measure from how many rows on CatBoost is the quicker engine here; also warms both."""
         self._own_rows_max = 0
         for count in CALIBRATION_ROWS:
-            rows = np.resize(np.array(self.card["golden"]["rows"], dtype=np.float32), (count, features.FEATURE_COUNT))
+            rows = np.resize(np.array(self.card["golden"]["rows"], dtype=np.float32), (count, self.feature_count))
             own, its = (_best_s(engine, rows, perf_counter) for engine in (self.trees.raw, self._raw_of_catboost))
             if own > its:
                 break
@@ -155,8 +162,8 @@ def load_model(folder: Path, trees: Trees | None = None) -> Model:
         raise ModelError(f"{MODEL_FILE}: {error}") from error
     except Exception as error:  # catboost raises its own C++ exceptions
         raise ModelError(f"{MODEL_FILE}: {error}") from error
-    if trees.features_total != features.FEATURE_COUNT:
-        raise ModelError(f"{MODEL_FILE}: has {trees.features_total} features, must have {features.FEATURE_COUNT}")
+    if trees.features_total != (count := features.COUNTS_BY_SCHEMA[card["feature_schema"]]):
+        raise ModelError(f"{MODEL_FILE}: has {trees.features_total} features, must have {count}")
     model = Model(classifier, trees, card, costs, card["model_sha256"])
     model.check_golden()
     return model
@@ -178,17 +185,18 @@ def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
             raise ModelError(f"{CARD_FILE}: {key}: missing")
     if card["model_sha256"] != hashlib.sha256(content).hexdigest():
         raise ModelError(f"{CARD_FILE}: model_sha256: the card is of another model than {MODEL_FILE}")
-    if card["feature_schema"] != features.FEATURE_SCHEMA:
+    count = features.COUNTS_BY_SCHEMA.get(card["feature_schema"]) if isinstance(card["feature_schema"], int) else None
+    if count is None:
         raise ModelError(f"{CARD_FILE}: feature_schema: trained on other features; train again")
     if not _are_numbers(card["platt"], 2) or card["platt"][0] <= 0:
         raise ModelError(f"{CARD_FILE}: platt: must be two numbers, a slope above 0 and a shift")
     rows, raw = (card["golden"].get(key) for key in ("rows", "raw")) if isinstance(card["golden"], dict) else (0, 0)
-    if not isinstance(rows, list) or not rows or not all(_are_numbers(row, features.FEATURE_COUNT) for row in rows):
-        raise ModelError(f"{CARD_FILE}: golden.rows: must be rows of {features.FEATURE_COUNT} numbers")
+    if not isinstance(rows, list) or not rows or not all(_are_numbers(row, count) for row in rows):
+        raise ModelError(f"{CARD_FILE}: golden.rows: must be rows of {count} numbers")
     if not _are_numbers(raw, len(rows)):
         raise ModelError(f"{CARD_FILE}: golden.raw: must be one number a row")
     drift, report = card["drift"], card["report"]
-    if not isinstance(drift, dict) or list(drift) != [*features.FEATURE_NAMES, "score"]:
+    if not isinstance(drift, dict) or list(drift) != [*features.FEATURE_NAMES[:count], "score"]:
         raise ModelError(f"{CARD_FILE}: drift: must have every feature and the score")
     for name, of_one in drift.items():
         if not _are_ranges(of_one):

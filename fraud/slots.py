@@ -50,7 +50,7 @@ class Slots:
 
     def note(self, rows: npt.NDArray[np.float32], scored: Scored, costs: Costs | None = None) -> Scored | None:
         """Work that no payment waits for: the drift and the challenger's scores. A failing challenger is dropped."""
-        self.drift.note(rows, scored.probabilities)
+        self.drift.note(self.champion.own_columns(rows), scored.probabilities)
         if self.challenger is None:
             return None
         try:

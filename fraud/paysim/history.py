@@ -22,7 +22,7 @@ from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind, Column
 from node.ledger.statuses import TransferCode
 
 START_NS = HOME.start_ns(date(2026, 1, 1))  # so that step 0 is midnight to the node's code
-FEATURE_NAMES = f.FEATURE_NAMES + extra.NAMES
+FEATURE_NAMES = f.FEATURE_NAMES[: f.FIRST_FEATURE_COUNT] + extra.NAMES  # pairs have a table of their own here
 FEATURE_COUNT = len(FEATURE_NAMES)
 CUSTOMER, TILL, PRINCIPAL = int(AccountKind.CUSTOMER), int(AccountKind.TILL), int(TransferCode.PRINCIPAL)
 NO_OVERDRAW = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
@@ -175,16 +175,18 @@ def _read(
             back = pairs[at_back] if at_back >= 0 else stranger
             same = pairs[at_same] if at_same >= 0 else stranger
             row = out[filled]
-            f.extract_one(o, to, payer_number, payee_number, amount, kind, now_ns, row)
+            f.extract_first(o, to, payer_number, payee_number, amount, kind, now_ns, row)
             extra.extract(
                 rows[payer], rows[payee], hours[payer], hours[payee], pairs[there], back, same, usual, step, kind,
-                amount, balance, payee_balances[i], merchants[i], row[f.FEATURE_COUNT :],
+                amount, balance, payee_balances[i], merchants[i], row[f.FIRST_FEATURE_COUNT :],
             )  # fmt: skip
             filled += 1
         if kind == CASH_IN:
-            f.note(to, o, payee_number, payer_number, amount, PRINCIPAL, now_ns)
+            f.note_payer(to, payer_number, amount, PRINCIPAL, now_ns)
+            f.note_payee(o, payee_number, amount, now_ns)
         else:
-            f.note(o, to, payer_number, payee_number, amount, PRINCIPAL, now_ns)
+            f.note_payer(o, payee_number, amount, PRINCIPAL, now_ns)
+            f.note_payee(to, payer_number, amount, now_ns)
         _keep(o, kept[payer])
         if payer != payee:
             _keep(d, kept[payee])

@@ -14,10 +14,11 @@ from typing import Any
 
 import numpy as np
 
+from node.ledger import doubts, relations
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.compiled import inlined, njit
 from node.ledger.currencies import BY_NUMBER, clock_of_ledger
-from node.ledger.statuses import TransferCode
+from node.ledger.statuses import PaymentKind, TransferCode
 
 FEATURE_NAMES: tuple[str, ...] = (
     "amount_minor",
@@ -64,10 +65,38 @@ FEATURE_NAMES: tuple[str, ...] = (
     "payee_s_since_out",
     "amount_to_payee_mean_7d",  # amount / what the payee receives on average
     "amount_to_payee_last_in",
+    "relation_age_h",  # since the payer first paid this payee; -1 = never
+    "relation_count",
+    "amount_to_relation_largest",
+    "relation_largest_to_usual",  # a ratio to what is usual is -1 while nothing is
+    "back_relation_age_h",  # since the payee first paid this payer
+    "to_new_share_7d",  # with this payment: what left for new acquaintances, of what the payer had
+    "to_new_to_usual",
+    "amount_to_usual",
+    "payer_out_total",
+    "old_relations",
+    "from_new_share_1d",
+    "last_in_to_usual_in",
+    "amount_to_payee_usual_in",
+    "amount_to_payee_usual_out",
+    "payee_out_total",
+    "payee_old_relations",
+    "rested_to_usual",  # the part of the amount that did not come in today
+    "drained_share_7d",
+    "pin_reset_age_h",  # 1e6 = the PIN is the account's first
+    "payer_stops",
 )
 FEATURE_COUNT = len(FEATURE_NAMES)
-FEATURE_SCHEMA = int.from_bytes(hashlib.sha256("\n".join(FEATURE_NAMES).encode()).digest()[:8], "little") >> 1
-"""63 bits of a hash of the names in their order: a model that was trained on other features is refused."""
+FIRST_FEATURE_COUNT = 44  # of release 0.1.0; later features are only ever appended
+
+
+def schema_of(count: int) -> int:
+    """63 bits of a hash of the first names in their order: a model that was trained on other features is refused."""
+    return int.from_bytes(hashlib.sha256("\n".join(FEATURE_NAMES[:count]).encode()).digest()[:8], "little") >> 1
+
+
+FEATURE_SCHEMA = schema_of(FEATURE_COUNT)
+COUNTS_BY_SCHEMA = {schema_of(count): count for count in (FIRST_FEATURE_COUNT, FEATURE_COUNT)}
 
 _AT = int(Column.FEATURES)
 OUT, IN = _AT + 0, _AT + 7  # two blocks of seven: last time, then count and sum for 1 h, 1 d and 7 d
@@ -95,6 +124,8 @@ ISSUE, AIRTIME = int(TransferCode.ISSUE), int(TransferCode.AIRTIME)
 LEDGER, KIND, FLAGS, CREATED = int(Column.LEDGER), int(Column.KIND), int(Column.FLAGS), int(Column.CREATED_NS)
 D_POSTED, C_POSTED = int(Column.DEBITS_POSTED), int(Column.CREDITS_POSTED)
 D_PENDING, OVERDRAFT, PIN_SET = int(Column.DEBITS_PENDING), int(Column.OVERDRAFT_LIMIT), int(Column.PIN_SET_NS)
+VOUCHER, _BUY_AIRTIME = int(TransferCode.VOUCHER), int(PaymentKind.BUY_AIRTIME)
+FIRST_PIN_NS = HOUR_NS  # a PIN that is set this soon after the account began is its first, not a reset
 NO_OVERDRAW = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
 
 
@@ -135,10 +166,15 @@ def _sum(a: int, b: int) -> int:
     return min(a + b, (1 << 46) - 1)
 
 
+@inlined
+def _ring_mask(row: Any) -> int:
+    return relations.ACCOUNT_MASK if relations.is_packed(row) else -1
+
+
 @njit
 def _is_in_ring(row: Any, ring: int, account: int) -> bool:
     for k in range(RING):  # noqa: SIM110 - a generator is no business of a compiled kernel
-        if row[ring + k] == account:
+        if row[ring + k] & _ring_mask(row) == account:
             return True
     return False
 
@@ -148,8 +184,10 @@ def _meet(row: Any, ring: int, account: int) -> bool:
     """Note a counterparty; True = it was none of the last four different ones."""
     if _is_in_ring(row, ring, account):
         return False
-    row[ring + (row[ring + RING] & (RING - 1))] = account
-    row[ring + RING] += 1
+    turn = row[ring + RING]
+    at = ring + (turn & (RING - 1))
+    row[at] = row[at] & ~_ring_mask(row) | account
+    row[ring + RING] = turn & ~(RING - 1) | (turn + 1) & (RING - 1) if relations.is_packed(row) else turn + 1
     return True
 
 
@@ -173,11 +211,24 @@ def is_bookkeeping(code: int) -> bool:
 
 @njit
 def update(columns: Any, debit_row: int, credit_row: int, amount_minor: int, code: int, timestamp_ns: int) -> None:
-    """Note one transfer that moves or reserves money. Fees, duties, commissions and what takes a payment back are not
-    what a person did."""
+    """Note one transfer that moves money, by the newest rules."""
+    note_transfer(columns, debit_row, credit_row, amount_minor, code, timestamp_ns, True, False)
+
+
+@njit
+def note_transfer(
+    columns: Any, debit_row: int, credit_row: int, amount_minor: int, code: int, timestamp_ns: int,
+    has_relations: bool, may_expire: bool,
+) -> None:  # fmt: skip
+    """Fees, duties, commissions and what takes a payment back are not what a person did."""
     if is_bookkeeping(code):
         return
-    note(columns[debit_row], columns[credit_row], debit_row, credit_row, amount_minor, code, timestamp_ns)
+    payer, payee = columns[debit_row], columns[credit_row]
+    if has_relations:
+        relate_payer(payer, credit_row, amount_minor, code, timestamp_ns, may_expire)
+        relate_payee(payee, debit_row, amount_minor, code, timestamp_ns, may_expire)
+    note_payer(payer, credit_row, amount_minor, code, timestamp_ns)
+    note_payee(payee, debit_row, amount_minor, timestamp_ns)
 
 
 @njit
@@ -185,8 +236,46 @@ def note(
     payer: Any, payee: Any, debit_row: int, credit_row: int, amount_minor: int, code: int, timestamp_ns: int
 ) -> None:
     """`update` on the rows themselves, wherever they lie; the numbers are the accounts'."""
+    relate_payer(payer, credit_row, amount_minor, code, timestamp_ns, False)
+    relate_payee(payee, debit_row, amount_minor, code, timestamp_ns, False)
     note_payer(payer, credit_row, amount_minor, code, timestamp_ns)
     note_payee(payee, debit_row, amount_minor, timestamp_ns)
+
+
+@njit
+def _to_new(row: Any, now_ns: int) -> int:
+    return faded(relations.sum_minor(row, relations.TO_NEW), _quarters(row[OUT + T], now_ns, QUARTER_7D))
+
+
+@njit
+def _from_new(row: Any, now_ns: int) -> int:
+    return faded(relations.sum_minor(row, relations.FROM_NEW), _quarters(row[IN + T], now_ns, QUARTER_1D))
+
+
+@njit
+def relate_payer(payer: Any, credit_row: int, amount_minor: int, code: int, now_ns: int, may_expire: bool) -> None:
+    """Before `note_payer`. Money that is reserved with a time limit, as held money is, makes nobody an acquaintance;
+    nor does a voucher, for one account stands for all who get one."""
+    if code == ISSUE:
+        return
+    relations.pack(payer)
+    amount = min(amount_minor, AMOUNT_MAX)
+    is_new = code != AIRTIME and relations.is_new(relations.find(payer, credit_row), amount, now_ns)
+    relations.put_sum(payer, relations.TO_NEW, _sum(_to_new(payer, now_ns), amount if is_new else 0))
+    if code != AIRTIME and code != VOUCHER and not may_expire:
+        relations.note_paid(payer, credit_row, amount, now_ns)
+        relations.note_usual(payer, relations.OUT_WORD, amount)
+
+
+@njit
+def relate_payee(payee: Any, debit_row: int, amount_minor: int, code: int, now_ns: int, may_expire: bool) -> None:
+    """Before `note_payee`."""
+    relations.pack(payee)
+    amount = min(amount_minor, AMOUNT_MAX)
+    is_new = code != ISSUE and relations.is_new(relations.find(payee, debit_row), amount, now_ns)
+    relations.put_sum(payee, relations.FROM_NEW, _sum(_from_new(payee, now_ns), amount if is_new else 0))
+    if not may_expire:
+        relations.note_usual(payee, relations.IN_WORD, amount)
 
 
 @njit
@@ -264,6 +353,14 @@ def _available(row: Any) -> float:
 def extract_one(
     payer: Any, payee: Any, payer_number: int, payee_number: int, amount_minor: int, kind: int, now_ns: int, out: Any
 ) -> None:
+    extract_first(payer, payee, payer_number, payee_number, amount_minor, kind, now_ns, out)
+    _extract_relations(payer, payee, payer_number, payee_number, amount_minor, kind, now_ns, out)
+
+
+@njit
+def extract_first(
+    payer: Any, payee: Any, payer_number: int, payee_number: int, amount_minor: int, kind: int, now_ns: int, out: Any
+) -> None:
     amount = float(amount_minor)
     available = _available(payer)
     out_1h = _now(payer, OUT, SUM_1H, now_ns, QUARTER_1H)
@@ -320,3 +417,39 @@ def extract_one(
     out[41] = _since_s(payee[OUT + T], now_ns)
     out[42] = _ratio(amount, payee_in_7d / payee_in_count_7d) if payee_in_count_7d > 0.01 else 0.0
     out[43] = _ratio(amount, float(payee[LAST_IN_AMOUNT]))
+
+
+@njit
+def _to_usual(amount: float, usual_minor: int) -> float:
+    return _ratio(amount, float(usual_minor)) if usual_minor else -1.0
+
+
+@njit
+def _extract_relations(
+    payer: Any, payee: Any, payer_number: int, payee_number: int, amount_minor: int, kind: int, now_ns: int, out: Any
+) -> None:
+    amount, available = float(amount_minor), _available(payer)
+    relation = 0 if kind == _BUY_AIRTIME else relations.find(payer, payee_number)
+    is_new = kind != _BUY_AIRTIME and relations.is_new(relation, min(amount_minor, AMOUNT_MAX), now_ns)
+    largest, usual = float(relations.largest_minor(relation)), relations.usual_minor(payer, relations.OUT_WORD)
+    to_new, out_7d = float(_to_new(payer, now_ns)), _now(payer, OUT, SUM_7D, now_ns, QUARTER_7D)
+    out[44] = relations.age_h(relation, now_ns)
+    out[45] = relations.count_of(relation)
+    out[46] = _ratio(amount, largest) if relation else 1_000.0
+    out[47] = _to_usual(largest, usual) if relation else 0.0
+    out[48] = relations.age_h(relations.find(payee, payer_number), now_ns)
+    out[49] = _ratio(to_new + (amount if is_new else 0.0), available + to_new)
+    out[50] = _to_usual(to_new, usual)
+    out[51] = _to_usual(amount, usual)
+    out[52] = relations.usual_count(payer, relations.OUT_WORD)
+    out[53] = relations.old_count(payer, now_ns)
+    out[54] = _ratio(float(_from_new(payer, now_ns)), available)
+    out[55] = _to_usual(float(payer[LAST_IN_AMOUNT]), relations.usual_minor(payer, relations.IN_WORD))
+    out[56] = _to_usual(amount, relations.usual_minor(payee, relations.IN_WORD))
+    out[57] = _to_usual(amount, relations.usual_minor(payee, relations.OUT_WORD))
+    out[58] = relations.usual_count(payee, relations.OUT_WORD)
+    out[59] = relations.old_count(payee, now_ns)
+    out[60] = _to_usual(max(0.0, amount - _now(payer, IN, SUM_1D, now_ns, QUARTER_1D)), usual)
+    out[61] = _ratio(out_7d + amount, available + out_7d)
+    out[62] = _since_s(payer[PIN_SET], now_ns) / 3_600.0 if payer[PIN_SET] > payer[CREATED] + FIRST_PIN_NS else 1e6
+    out[63] = doubts.stops(payer, now_ns)

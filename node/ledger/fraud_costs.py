@@ -27,8 +27,10 @@ class Costs:
     challenge_friction_minor: float = 500.0  # what asking an honest payer costs, those included who then give up
     challenge_leaks_share: float = 0.5  # of the frauds in which the payer answers so that it goes on
     challenge_from: float = 0.03  # below this probability nobody is asked; 1 = nobody at all
+    fraud_share: float = 0.0  # of all payments, which probabilities are shifted to; 0 = as in the model's training
 
 
+FRAUD_SHARE_MAX = 0.5
 COST_MAX = 10**15  # also refuses infinity, of which no average can be taken
 _SHARES = ("loss_share", "hold_leaks_share", "alert_from", "challenge_leaks_share", "challenge_from")
 
@@ -50,6 +52,8 @@ def costs_from(table: Any) -> Costs:
             raise CostsError(f"costs.{name}: must be a number from 0 to {COST_MAX:,}, is {str(value)[:40]!r}")
         if name in _SHARES and value > 1:
             raise CostsError(f"costs.{name}: must be at most 1, is {value!r}")
+        if name == "fraud_share" and value > FRAUD_SHARE_MAX:
+            raise CostsError(f"costs.{name}: must be at most {FRAUD_SHARE_MAX}, is {value!r}")
     return Costs(**(defaults | table))
 
 

@@ -16,7 +16,8 @@ from typing import Any
 
 from node.ledger.columns import CHANGED
 from node.ledger.compiled import inlined, njit
-from node.ledger.features import update as update_features
+from node.ledger.doubts import note_end
+from node.ledger.features import note_transfer
 from node.ledger.layout import (
     ACTIVE,
     AMOUNT,
@@ -68,13 +69,15 @@ from node.ledger.layout import (
     flags_of,
     i64,
     is_held,
+    may_expire,
 )
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_item, prefetch_row
 from node.ledger.records import OFFSET_BITS
 from node.ledger.retries import check_ids, copy_first_outcomes
 from node.ledger.rules import FRAUD_REFUSED, check_absent_pending, check_accounts, check_form, check_pending
+from node.ledger.ruleset import RELATIONS
 from node.ledger.tables import find_id, find_pending, insert_pending
-from node.ledger.usage import B_ACCOUNT, TIER, TIER_MASK, count, give_back, is_counted, restore, returned_day
+from node.ledger.usage import B_ACCOUNT, TIER, TIER_MASK, count, give_back, has_rules, is_counted, restore, returned_day
 
 
 @inlined
@@ -200,7 +203,7 @@ def _undo_one(columns: Any, words: Any, outcomes: Any, i: int, pending_rows: Any
 @inlined
 def _finish_one(
     columns: Any, words: Any, scored: int, outcomes: Any, i: int, position: int, timestamp_ns: int,
-    pending_rows: Any, pending_at: Any, dirty: Any,
+    pending_rows: Any, pending_at: Any, dirty: Any, tiers: Any,
 ) -> None:  # fmt: skip
     """The chain has succeeded: link the accounts' history and let the fraud features see it."""
     if is_held(decision_of(words, i, scored)):
@@ -217,8 +220,11 @@ def _finish_one(
     columns[credit, LAST] = ref
     dirty[debit] = CHANGED
     dirty[credit] = CHANGED
+    code, has_relations = words[i, W_CODE_FLAGS] & 0xFFFF, has_rules(tiers, RELATIONS)
     if not ends:
-        update_features(columns, debit, credit, words[i, AMOUNT], words[i, W_CODE_FLAGS] & 0xFFFF, timestamp_ns)
+        note_transfer(columns, debit, credit, words[i, AMOUNT], code, timestamp_ns, has_relations, may_expire(words, i))
+    elif has_relations:
+        note_end(columns[debit], code, ends)
 
 
 @njit
@@ -293,7 +299,7 @@ def _apply_chain(
             return
     # After this point the chain must succeed.
     for i in range(start, end):
-        _finish_one(columns, words, scored, outcomes, i, position, timestamp_ns, pending_rows, pending_at, dirty)
+        _finish_one(columns, words, scored, outcomes, i, position, timestamp_ns, pending_rows, pending_at, dirty, tiers)
     counts[0] += end - start
 
 

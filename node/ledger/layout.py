@@ -71,6 +71,11 @@ def flags_of(words: Any, i: int) -> int:
 
 
 @inlined
+def may_expire(words: Any, i: int) -> bool:
+    return words[i, W_TIMEOUT_LEDGER] & 0xFFFFFFFF != 0
+
+
+@inlined
 def decision_of(words: Any, i: int, scored: int) -> int:
     """The leader's FraudDecision; 0 = not scored."""
     return (words[i, W_CODE_FLAGS] >> 32) & DECISION_MASK if scored != 0 else i64(0)

@@ -12,19 +12,20 @@ from typing import Any, Protocol
 import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger import layout
+from node.ledger import doubts, layout
 from node.ledger.columns import CHANGED
 from node.ledger.commands import CHANGES
 from node.ledger.compiled import inlined, njit
 from node.ledger.entry import Entry, decode_entry
-from node.ledger.features import is_bookkeeping, note_payee, note_payer
+from node.ledger.features import is_bookkeeping, note_payee, note_payer, relate_payee, relate_payer
 from node.ledger.history import AppliedBatch, Int64s, Profile, Remembered, Reservation
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_row
 from node.ledger.records import OFFSET_BITS
+from node.ledger.ruleset import RELATIONS
 from node.ledger.state import ApplyVerdicts, verdicts_of, words_of
 from node.ledger.statuses import CommandStatus
 from node.ledger.tiers import Tiers
-from node.ledger.usage import BEFORE_FIELDS, TIER, TIER_MASK, count, give_back, is_counted, returned_day
+from node.ledger.usage import BEFORE_FIELDS, TIER, TIER_MASK, count, give_back, has_rules, is_counted, returned_day
 
 _AMOUNT, _DAY = Reservation._fields.index("amount_minor"), Reservation._fields.index("counted_day")
 _OK, _DUPLICATE, _PENDING, _POST, _VOID = layout.OK, layout.DUPLICATE, layout.PENDING, layout.POST, layout.VOID
@@ -83,7 +84,7 @@ def _transfers_again(
     """`known[row // chunk_rows]` is the position as of which a row was stored, few numbers that stay in the processor's
     caches; `ends[i]` the reservation that a post or void ends."""
     n = words.shape[0]
-    fetched = 0
+    fetched, has_relations = 0, has_rules(tiers, RELATIONS)
     for i in range(n):
         while fetched < min(n, i + FETCHED_AHEAD):
             for number in (words[fetched, _DEBIT], words[fetched, _CREDIT]):
@@ -96,7 +97,7 @@ def _transfers_again(
             (words[i, _W_CODE_FLAGS] >> 16) & 0xFFFF, words[i, _W_CODE_FLAGS] & 0xFFFF, words[i, _W_AMOUNT]
         )  # fmt: skip
         debit, credit = words[i, _DEBIT], words[i, _CREDIT]
-        is_end = flags & (_POST | _VOID) != 0
+        is_end, may_expire = flags & (_POST | _VOID) != 0, layout.may_expire(words, i)
         if is_end:
             debit, credit = ends[i, 0], ends[i, 1]
             posted = np.int64(0)
@@ -109,7 +110,11 @@ def _transfers_again(
                 if columns[debit, TIER] & TIER_MASK and is_counted(code, tiers):
                     count(columns, tiers, debit, amount, before)
                 if not is_bookkeeping(code):
+                    if has_relations:
+                        relate_payer(columns[debit], credit, amount, code, timestamp_ns, may_expire)
                     note_payer(columns[debit], credit, amount, code, timestamp_ns)
+            elif has_relations:
+                doubts.note_end(columns[debit], code, flags)
             columns[debit, _LAST] = (position << OFFSET_BITS) | i
             marks[debit] = CHANGED
         if known[credit // chunk_rows] < position:
@@ -119,6 +124,8 @@ def _transfers_again(
                 if day_before >= 0 and not flags & _PENDING:
                     give_back(columns, credit, amount, day_before, before)
                 if not is_bookkeeping(code):
+                    if has_relations:
+                        relate_payee(columns[credit], debit, amount, code, timestamp_ns, may_expire)
                     note_payee(columns[credit], debit, amount, timestamp_ns)
             columns[credit, _LAST] = (position << OFFSET_BITS) | i
             marks[credit] = CHANGED
@@ -158,6 +165,8 @@ class Redo:
             self._commands(entry.commands, batch)
         if len(entry.payments):
             self._verdicts(entry, batch.position)
+            if self.tiers.rules >= RELATIONS:
+                self._doubts(entry, batch)
         if len(entry.transfers):
             self._transfers(words_of(entry.transfers), batch)
 
@@ -177,6 +186,12 @@ class Redo:
         accounts[self._known[accounts // self._chunk_rows] >= position] = 0  # which is nobody's
         tries = np.zeros(len(accounts), dtype=np.int64)
         self._apply_verdicts(self.columns, self.accounts_total, accounts, verdicts, self._marks, tries)
+
+    def _doubts(self, entry: Entry, batch: AppliedBatch) -> None:
+        for payer, record in doubts.eventful(entry.payments, self.accounts_total):
+            if self._known[payer // self._chunk_rows] < batch.position:
+                doubts.note_payment(self.columns[payer], record, batch.timestamp_ns)
+                self._marks[payer] = CHANGED
 
     def _commands(self, packed: bytes, batch: AppliedBatch) -> None:
         seen: set[bytes] = set()

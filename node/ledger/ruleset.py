@@ -12,7 +12,9 @@ RETURNS_AND_NUMBERS = 2
 """What is given back no longer counts against limits, and may leave and reach a frozen account; the payee's share of a
 charge counts; only its owner's acts wake an account; a handle can be taken off an account, and closing frees the phone
 number; flags are changed one by one."""
-NEWEST = RETURNS_AND_NUMBERS
+RELATIONS = 3
+"""An account's row keeps the history of its relations (relations.py) and the fraud check's doubts (doubts.py)."""
+NEWEST = RELATIONS
 
 
 class UnknownRulesError(Exception):

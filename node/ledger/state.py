@@ -11,7 +11,7 @@ import numpy.typing as npt
 from blake3 import blake3
 from kibubu.raft.v1 import raft_pb2
 
-from node.ledger import kernel, layout, retries
+from node.ledger import doubts, kernel, layout, retries, ruleset
 from node.ledger.columns import CHANGED, COLUMN_COUNT
 from node.ledger.commands import ACCOUNTS_MAX, apply_command
 from node.ledger.counting import count_transfers, new_counts
@@ -240,6 +240,10 @@ class LedgerState:
             self.commands_hash = commands_hash(self.commands_hash, entry.commands, batch.command_outcomes)
         if len(entry.payments):
             batch.pin_tries = self._apply_verdicts(entry)
+            if self.tiers.rules >= ruleset.RELATIONS:
+                for payer, record in doubts.eventful(entry.payments, self.accounts_total):
+                    doubts.note_payment(self.columns[payer], record, timestamp_ns)
+                    self.touch(payer)
         if len(entry.transfers):
             self._apply_transfers(batch, words_of(entry.transfers), int(entry.scored), history)
         return batch

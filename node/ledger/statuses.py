@@ -285,6 +285,7 @@ class Question(IntEnum):
     MONEY_BACK = 2  # did somebody say that money came to you by mistake, and ask for it? yes or no
     RECEIVER_DIGITS = 3  # the last three digits of the number that is paid
     RECENT_DIGITS = 4  # the last three digits of a number that was paid before
+    ID_DIGITS = 5  # the last three digits of the identity document that the account was opened with
 
 
 class Answer(IntEnum):

@@ -137,6 +137,7 @@ def test_hours_become_usual() -> None:
     assert seen(columns, 1, 2, 1, NOW + 5 * HOUR)["hour_is_usual"] == 0
 
 
+MAY_BE_UNKNOWN = {"pin_age_h", *(name for name in f.FEATURE_NAMES[44:] if "usual" in name or "relation_age" in name)}
 extreme = st.sampled_from([1, 2, 99, 10**6, f.AMOUNT_MAX, (1 << 62), (1 << 63) - 1])
 
 
@@ -159,6 +160,7 @@ def test_no_amount_and_no_pause_breaks_a_number(steps: list[tuple[int, int, int,
         f.update(again, payer, payee, amount, code, now_ns)
         features = seen(columns, payer, payee, amount, now_ns)
         assert all(math.isfinite(value) for value in features.values())
-        assert all(value >= 0 for name, value in features.items() if name != "pin_age_h")
+        assert all(value >= 0 or (value == -1 and name in MAY_BE_UNKNOWN) for name, value in features.items())
     assert (columns == again).all()
-    assert (columns[:, f._AT :] >= 0).all()
+    packed = [*range(f.PAYEES, f.PAYEES_NEXT + 1), *range(f.PAYERS, f.PAYERS_NEXT + 1)]
+    assert (np.delete(columns, packed, axis=1)[:, f._AT :] >= 0).all()

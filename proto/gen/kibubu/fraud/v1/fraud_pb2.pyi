@@ -65,6 +65,7 @@ class Costs(_message.Message):
     CHALLENGE_FRICTION_MINOR_FIELD_NUMBER: _builtins.int
     CHALLENGE_LEAKS_SHARE_FIELD_NUMBER: _builtins.int
     CHALLENGE_FROM_FIELD_NUMBER: _builtins.int
+    FRAUD_SHARE_FIELD_NUMBER: _builtins.int
     loss_share: _builtins.float
     wrong_hold_minor: _builtins.float
     wrong_refusal_minor: _builtins.float
@@ -73,6 +74,7 @@ class Costs(_message.Message):
     challenge_friction_minor: _builtins.float
     challenge_leaks_share: _builtins.float
     challenge_from: _builtins.float
+    fraud_share: _builtins.float
     def __init__(
         self,
         *,
@@ -84,10 +86,11 @@ class Costs(_message.Message):
         challenge_friction_minor: _builtins.float = ...,
         challenge_leaks_share: _builtins.float = ...,
         challenge_from: _builtins.float = ...,
+        fraud_share: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alert_from", b"alert_from", "challenge_friction_minor", b"challenge_friction_minor", "challenge_from", b"challenge_from", "challenge_leaks_share", b"challenge_leaks_share", "hold_leaks_share", b"hold_leaks_share", "loss_share", b"loss_share", "wrong_hold_minor", b"wrong_hold_minor", "wrong_refusal_minor", b"wrong_refusal_minor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alert_from", b"alert_from", "challenge_friction_minor", b"challenge_friction_minor", "challenge_from", b"challenge_from", "challenge_leaks_share", b"challenge_leaks_share", "fraud_share", b"fraud_share", "hold_leaks_share", b"hold_leaks_share", "loss_share", b"loss_share", "wrong_hold_minor", b"wrong_hold_minor", "wrong_refusal_minor", b"wrong_refusal_minor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
