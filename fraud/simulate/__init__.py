@@ -1,4 +1,4 @@
-"""A seeded town of mobile-money users with ten kinds of fraud in it, run through the nodes' own feature code."""
+"""A seeded town of mobile-money users with thieves and swindlers in it, run through the nodes' own feature code."""
 
 from fraud.simulate.replay import History, simulate
 from fraud.simulate.town import DAY_NS, START_NS, Typology

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from fraud.simulate import errands
+from fraud.simulate import changes, errands
 from fraud.simulate.town import (
     AIRTIME,
     BILL,
@@ -33,7 +33,7 @@ from fraud.simulate.town import (
 
 PAYMENTS_PER_DAY = 17.5 / 30  # an account (GSMA 2024)
 ONE_BY_ONE, TRIPS = 0.76, 0.04  # of these: so many alone, and so many trips of several payments each
-TOP_UPS = np.array([2_000, 5_000, 10_000, 25_000])
+TOP_UPS = np.repeat([2_000, 5_000, 10_000, 25_000, 50_000, 100_000, 200_000], [22, 24, 24, 18, 7, 4, 1])
 
 
 def live(town: Town) -> None:
@@ -46,6 +46,7 @@ def live(town: Town) -> None:
     _pay_days(town)
     _merchants(town)
     _look_alikes(town)
+    changes.happen(town, pay)
 
 
 def _occasions(town: Town, per_day: float, spread: float = 0.8) -> tuple[Ints, Ints]:

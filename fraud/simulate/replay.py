@@ -1,39 +1,46 @@
-"""From intentions to a history: one compiled pass in order of time that keeps balances, fees and limits, reads the
-features before each payment and notes it after, exactly as a node does."""
+"""From intentions to a history, in order of time: honest events in compiled runs, and between them the criminals, who
+act on what they see. With a fraud check, each payment meets it before the money moves."""
 
 from __future__ import annotations
 
-import tomllib
-from collections.abc import Callable, Iterator
+import heapq
+import itertools
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import numpy as np
 import numpy.typing as npt
 
-from fraud.compiled import njit
-from fraud.simulate import crimes, honest
-from fraud.simulate.town import AIRTIME, CURRENCY, FUNDING, OF_LAST_IN, PIN_RESET, SHARE, Ints, Town, found
+from fraud.simulate import books, crimes, honest
+from fraud.simulate.incident import Hand, Incident, Result, Script
+from fraud.simulate.town import (
+    AMOUNT,
+    CASE,
+    EXACT,
+    FIELDS,
+    FUNDING,
+    KIND,
+    LABEL,
+    PAYEE,
+    PAYER,
+    TIME,
+    Ints,
+    Town,
+    Typology,
+    found,
+)
 from node.ledger import features as f
-from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
-from node.ledger.statuses import TransferCode
 
-CHUNK_EVENTS = 500_000
-BALANCE_MAX_MINOR = 50_000_000  # of a customer
-TARIFF = Path(__file__).parents[2] / "node" / "payments" / "tariffs" / "kenya-2023-07-29.toml"
-_KINDS = ("send_money", "pay_till", "pay_bill", "buy_airtime")
-PRINCIPAL, AIRTIME_CODE, ISSUE = int(TransferCode.PRINCIPAL), int(TransferCode.AIRTIME), int(TransferCode.ISSUE)
-CUSTOMER = int(AccountKind.CUSTOMER)
-D_POSTED, C_POSTED, KIND, FLAGS, CREATED, PIN_SET = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED, f.PIN_SET
-F_TYPOLOGY, F_TIME, F_AMOUNT, F_PAYER, F_PAYEE, F_KIND, F_CASE = range(7)
+PART_PAYMENTS = 200_000
+_STEP_PAYMENTS_MAX = 64  # that a script makes without waiting in between
 
 OnProgress = Callable[[int, int], None]  # events done, events in all
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """One row for each payment that was made, in time order."""
+    """One row for each payment that was tried, in time order."""
 
     features: npt.NDArray[np.float32]  # (n, FEATURE_COUNT)
     typology: npt.NDArray[np.int8]  # Typology
@@ -43,117 +50,134 @@ class History:
     payees: Ints
     kinds: npt.NDArray[np.int8]  # PaymentKind
     cases: npt.NDArray[np.int32]  # which incident, 0 = none
+    weights: npt.NDArray[Any] | None = None  # for how many payments a row stands; None = each for itself
 
     @property
     def fraud(self) -> npt.NDArray[np.int8]:
         return (self.typology > 0).astype(np.int8)
 
+    @property
+    def row_weights(self) -> npt.NDArray[np.float64]:
+        return np.ones(len(self.typology)) if self.weights is None else self.weights.astype(np.float64)
 
-def simulate(customers: int, days: int, seed: int) -> History:
-    """The whole history at once. Raises ValueError for a town that is too small."""
-    parts = list(simulate_in_parts(customers, days, seed, lambda _done, _total: None))
-    names = History.__slots__
+    def only(self, rows: npt.NDArray[Any]) -> History:
+        """By a mask or by row numbers."""
+        columns = {name: getattr(self, name) for name in self.__slots__}
+        return History(**{name: column[rows] for name, column in columns.items() if column is not None})
+
+
+def joined(parts: Sequence[History]) -> History:
+    """Of parts without weights."""
+    names = (name for name in History.__slots__ if name != "weights")
     return History(*(np.concatenate([getattr(part, name) for part in parts]) for name in names))
 
 
-def simulate_in_parts(customers: int, days: int, seed: int, on_progress: OnProgress) -> Iterator[History]:
-    town = found(customers, days, seed)
+class Check(Protocol):
+    sieve: books.Sieve
+
+    def meet(self, columns: Ints, payment: Ints, row: npt.NDArray[np.float32], hand: Hand, luck: float) -> Result: ...
+
+
+def simulate(customers: int, days: int, seed: int, *, is_new: bool = False) -> History:
+    """The whole history at once, with nothing stopped. Raises ValueError for a town that is too small."""
+    return joined(list(simulate_in_parts(customers, days, seed, lambda _done, _total: None, is_new=is_new)))
+
+
+def simulate_in_parts(
+    customers: int, days: int, seed: int, on_progress: OnProgress, *, is_new: bool = False
+) -> Iterator[History]:
+    town = found(customers, days, seed, is_new=is_new)
     honest.live(town)
-    crimes.commit(town)
     events = town.events()
-    columns, bands = accounts_of(town), tariff_bands()
-    for begin in range(0, len(events), CHUNK_EVENTS):
-        part = events[begin : begin + CHUNK_EVENTS]
-        rows = np.empty((len(part), f.FEATURE_COUNT), dtype=np.float32)
-        facts = np.zeros((len(part), 7), dtype=np.int64)
-        made = int(_replay(columns, part, bands, rows, facts, np.zeros((4, 1), dtype=np.int64)))
-        on_progress(begin + len(part), len(events))
-        facts = facts[:made]
-        yield History(
-            features=rows[:made].copy(),
-            typology=facts[:, F_TYPOLOGY].astype(np.int8),
-            times_ns=facts[:, F_TIME].copy(),
-            amounts_minor=facts[:, F_AMOUNT].copy(),
-            payers=facts[:, F_PAYER].copy(),
-            payees=facts[:, F_PAYEE].copy(),
-            kinds=facts[:, F_KIND].astype(np.int8),
-            cases=facts[:, F_CASE].astype(np.int32),
+    replay = Replay(town, events, crimes.plots(town, crimes.usual_incidents(town)))
+    for part in replay.parts():
+        on_progress(replay.events_done, len(events))
+        yield part
+
+
+class Replay:
+    """One run through a town's days; the `Scene` of its incidents."""
+
+    def __init__(self, town: Town, events: Ints, plots: Sequence[crimes.Plot], check: Check | None = None) -> None:
+        self.town, self.now_ns, self.events_done = town, 0, 0
+        self.burnt_mules: set[int] = set()
+        self._events, self._times_ns = events, events[:, TIME].copy()
+        self._check, self._sieve = check, check.sieve if check else books.Sieve()
+        self._columns, self._bands = books.accounts_of(town), books.tariff_bands()
+        self._payments = np.empty((PART_PAYMENTS + _STEP_PAYMENTS_MAX, FIELDS), np.int64)
+        self._rows = np.empty((len(self._payments), f.FEATURE_COUNT), np.float32)
+        self._made = 0
+        self._waiting: list[tuple[int, int, Script]] = []
+        self._turns = itertools.count()
+        self.incidents = [plot.begin(self, case) for case, plot in enumerate(plots, 1)]
+
+    def parts(self) -> Iterator[History]:
+        """Incidents are played to their end, though the history ends with the town's last day."""
+        while self._waiting or self.events_done < len(self._events):
+            until_ns = self._waiting[0][0] if self._waiting else self.town.end_ns
+            due = int(self._times_ns.searchsorted(until_ns)) - self.events_done
+            if due:
+                self._live(min(due, PART_PAYMENTS - self._made))
+            else:
+                self._wake()
+            if self._made >= PART_PAYMENTS:
+                yield self._part()
+        yield self._part()
+
+    def _live(self, count: int) -> None:
+        events = self._events[self.events_done : self.events_done + count]
+        done, made, is_open = books.advance(
+            self._columns, self._bands, events, self._sieve, self._payments[self._made :], self._rows[self._made :]
+        )
+        self.events_done += done
+        self._made += made
+        if is_open:
+            self._settle(Hand.OWNER, 0.0)
+
+    def _wake(self) -> None:
+        self.now_ns, _, script = heapq.heappop(self._waiting)
+        wait_ns = next(script, None)
+        if wait_ns is not None:
+            self.start(script, self.now_ns + wait_ns)
+
+    def _settle(self, hand: Hand, luck: float) -> Result:
+        payment, row = self._payments[self._made - 1], self._rows[self._made - 1]
+        result = self._check.meet(self._columns, payment, row, hand, luck) if self._check else Result.PAID
+        if result is Result.PAID:
+            books.post(self._columns, self._bands, payment)
+        return result
+
+    def _part(self) -> History:
+        count, self._made = int(self._payments[: self._made, TIME].searchsorted(self.town.end_ns)), 0
+        made = self._payments[:count]
+        return History(
+            features=self._rows[:count].copy(),
+            typology=made[:, LABEL].astype(np.int8),
+            times_ns=made[:, TIME].copy(),
+            amounts_minor=made[:, AMOUNT].copy(),
+            payers=made[:, PAYER].copy(),
+            payees=made[:, PAYEE].copy(),
+            kinds=made[:, KIND].astype(np.int8),
+            cases=made[:, CASE].astype(np.int32),
         )
 
+    def start(self, script: Script, at_ns: int) -> None:
+        heapq.heappush(self._waiting, (at_ns, next(self._turns), script))
 
-def accounts_of(town: Town) -> Ints:
-    columns = np.zeros((town.issuer + 1, COLUMN_COUNT), dtype=np.int64)
-    columns[:, f.LEDGER] = CURRENCY.number
-    columns[:, CREATED] = town.joined_ns
-    columns[1 : town.customers + 1, KIND] = CUSTOMER
-    columns[1 : town.customers + 1, PIN_SET] = town.joined_ns[1 : town.customers + 1]
-    for accounts, kind in (
-        (town.agents, AccountKind.AGENT),
-        (town.merchants, AccountKind.TILL),
-        (town.billers, AccountKind.PAYBILL),
-        (town.airtime, AccountKind.AIRTIME),
-        (town.issuer, AccountKind.ISSUANCE),
-    ):
-        columns[accounts, KIND] = kind
-    columns[1 : town.airtime, FLAGS] = AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
-    return columns
+    def balance_minor(self, account: int) -> int:
+        return int(self._columns[account, f.C_POSTED] - self._columns[account, f.D_POSTED])
 
+    def pay(self, incident: Incident, hand: Hand, payer: int, payee: int, kind: int, amount_minor: int) -> Result:
+        label = Typology.MULE if hand is Hand.MULE else incident.strategy
+        event = np.array([self.now_ns, payer, payee, kind, EXACT, amount_minor, label, incident.case], np.int64)
+        if not books.prepare(self._columns, self._bands, event, self._payments[self._made], self._rows[self._made]):
+            return Result.IMPOSSIBLE
+        self._made += 1
+        return self._settle(hand, incident.luck)
 
-def tariff_bands() -> Ints:
-    """(kinds, bands, 3): from, to, fee in minor units, as the ledger's own tariff file has them; zeros pad."""
-    table = tomllib.loads(TARIFF.read_text(encoding="utf-8"))
-    bands = [np.array([band[:3] for band in table[kind]["bands"]], dtype=np.int64) * 100 for kind in _KINDS]
-    out = np.zeros((len(bands), max(map(len, bands)), 3), dtype=np.int64)
-    for number, rows in enumerate(bands):
-        out[number, : len(rows)] = rows
-    return out
+    def fund(self, account: int, amount_minor: int) -> None:
+        event = np.array([self.now_ns, self.town.issuer, account, FUNDING, EXACT, amount_minor, 0, 0], np.int64)
+        books.post(self._columns, self._bands, event)
 
-
-@njit
-def _fee(bands: Any, kind: int, amount: int) -> int:
-    """-1 = the tariff has no such amount."""
-    for k in range(bands.shape[1]):
-        # A band ends where the next begins: cents between two whole shillings belong to the lower one.
-        if bands[kind - 1, k, 1] and bands[kind - 1, k, 0] <= amount < bands[kind - 1, k, 1] + 100:
-            return bands[kind - 1, k, 2]
-    return -1
-
-
-@njit
-def _replay(columns: Any, events: Any, bands: Any, rows: Any, facts: Any, one: Any) -> int:
-    """The node's order of things: features first, then the money, then the features' update."""
-    made = 0
-    for i in range(len(events)):
-        now_ns, payer, payee, kind, mode, amount, label, case = events[i]
-        if mode == PIN_RESET:
-            columns[payer, PIN_SET] = now_ns
-            continue
-        available = columns[payer, C_POSTED] - columns[payer, D_POSTED]
-        if mode == SHARE:
-            amount = available * amount // 1_000_000
-        elif mode == OF_LAST_IN:
-            amount = columns[payer, f.LAST_IN_AMOUNT] * amount // 1_000_000
-        fee = 0
-        if kind != FUNDING:
-            amount = amount // 100 * 100
-            fee = _fee(bands, kind, amount)
-            if fee > 0 and (columns[payer, KIND] != CUSTOMER or columns[payee, KIND] != CUSTOMER):
-                fee = 0  # deposits are free, and what cash out costs is the agent's business here
-            if mode == SHARE and amount + fee > available:
-                amount -= (fee + 99) // 100 * 100
-            if fee < 0 or amount < 100 or amount + fee > available:
-                continue
-            room = BALANCE_MAX_MINOR - (columns[payee, C_POSTED] - columns[payee, D_POSTED])
-            if columns[payee, KIND] == CUSTOMER and amount > room:
-                continue
-            one[0, 0], one[1, 0], one[2, 0], one[3, 0] = payer, payee, amount, kind
-            f.extract(columns, one[0], one[1], one[2], one[3], now_ns, rows[made : made + 1])
-            fact = facts[made]
-            fact[F_TYPOLOGY], fact[F_TIME], fact[F_AMOUNT], fact[F_PAYER] = label, now_ns, amount, payer
-            fact[F_PAYEE], fact[F_KIND], fact[F_CASE] = payee, kind, case
-            made += 1
-        columns[payer, D_POSTED] += amount + fee
-        columns[payee, C_POSTED] += amount
-        code = AIRTIME_CODE if kind == AIRTIME else PRINCIPAL
-        f.update(columns, payer, payee, amount, ISSUE if kind == FUNDING else code, now_ns)
-    return made
+    def reset_pin(self, account: int) -> None:
+        self._columns[account, f.PIN_SET] = self.now_ns

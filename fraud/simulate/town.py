@@ -22,6 +22,8 @@ START_NS = 1_767_225_600_000_000_000  # 2026-01-01 00:00 UTC
 HOUR_NS, DAY_NS, MINUTE_NS, SECOND_NS = f.HOUR_NS, 24 * f.HOUR_NS, 60_000_000_000, 1_000_000_000
 FIRST_MIDNIGHT_NS = CURRENCY.clock.midnight_ns(START_NS)
 CUSTOMERS_MIN, DAYS_MIN = 200, 10
+LAUNCH_DAYS = 14  # within which a new operator's customers join
+COOL_DOWN_NS, COOL_DOWN_FROM_MINOR = DAY_NS, 1_000_000  # a node's rule after a PIN reset, as shipped
 # Share of payments by hour of the day, local time (PaySim's aggregates of a real operator).
 HOUR_SHARE = np.array(
     [3.3, 1.2, 0.28, 0.1, 0.1, 0.1, 0.2, 0.35, 0.95, 1.4, 1.2, 1.6, 2.5, 3.6, 4.4, 4.4, 6.1, 7.0, 10.6, 12.9, 12.9,
@@ -41,7 +43,7 @@ Ints = npt.NDArray[np.int64]
 
 class Typology(IntEnum):
     HONEST = 0
-    TAKE_OVER = 1  # SIM swap or stolen PIN, then the balance goes
+    TAKE_OVER = 1  # SIM swap or stolen PIN, then the balance goes at once
     MULE = 2  # passes stolen money on, over one hop or two
     SOCIAL = 3  # the victim is talked into paying
     FAKE_REVERSAL = 4  # "returns" money that never came
@@ -52,6 +54,12 @@ class Typology(IntEnum):
     AIRTIME_DRAIN = 9  # an account is emptied as airtime
     FLOAT_DRAIN = 10  # an agent's float goes after a faked confirmation
     FOUND = 11  # of an operator's own history: found to be fraud, of whatever kind
+    PRIMED = 12  # a little first, so that the mule is known, and the rest a day or some later
+    DAY_BY_DAY = 13  # about a fifth each day
+    AFTER_RESET = 14  # a new PIN, and then the cool-down is waited out or undercut
+    USUAL_AGENT = 15  # cash where the victim always gets it
+    CUT_UP = 16  # many payments of about the victim's usual size
+    CUSTOMER_CARE = 17  # a caller has the victim move the balance to a "safe account"
 
 
 @dataclass(slots=True)
@@ -74,7 +82,6 @@ class Town:
     friends: Ints  # (customers + 1, 8)
     chunks: list[Ints] = field(default_factory=list)
     single: list[tuple[int, ...]] = field(default_factory=list)
-    cases: int = 0
 
     @property
     def end_ns(self) -> int:
@@ -88,22 +95,21 @@ class Town:
         rows[:, MODE] = mode
         self.chunks.append(rows[rows[:, PAYER] != rows[:, PAYEE]])
 
-    def add(
-        self, at_ns: float, payer: int, payee: int, kind: int, amount: float, mode: int = EXACT, label: int = 0,
-        case: int = 0,
-    ) -> None:  # fmt: skip
+    def add(self, at_ns: float, payer: int, payee: int, kind: int, amount: float, mode: int = EXACT) -> None:
         if payer != payee:
-            self.single.append((int(at_ns), int(payer), int(payee), kind, mode, int(amount), label, case))
+            self.single.append((int(at_ns), int(payer), int(payee), kind, mode, int(amount), 0, 0))
 
     def events(self) -> Ints:
-        """In order of time; of equal times the earlier intention first."""
+        """In order of time; of equal times the earlier intention first. Only accounts that exist take part."""
         rows = np.concatenate([*self.chunks, np.array(self.single, dtype=np.int64).reshape(-1, FIELDS)])
         rows = rows[(rows[:, TIME] >= START_NS) & (rows[:, TIME] < self.end_ns)]
+        joined_ns = np.maximum(self.joined_ns[rows[:, PAYER]], self.joined_ns[rows[:, PAYEE]])
+        rows = rows[joined_ns <= rows[:, TIME]]
         return rows[np.argsort(rows[:, TIME], kind="stable")]
 
-    def moment(self, first_day: float = 3.0) -> int:
-        """Any moment from a day on, at the hours of the town."""
-        day = int(self.rng.uniform(first_day, self.days))
+    def moment(self, first_day: float, spare_days: int = 0) -> int:
+        """Any moment from a day on until some days before the end, at the hours of the town."""
+        day = int(self.rng.uniform(first_day, self.days - spare_days))
         hour = int(self.rng.choice(24, p=HOUR_SHARE))
         return FIRST_MIDNIGHT_NS + day * DAY_NS + hour * HOUR_NS + int(self.rng.integers(0, HOUR_NS))
 
@@ -121,13 +127,9 @@ class Town:
     def minutes(self, mean: float) -> int:
         return int(self.rng.exponential(mean) * MINUTE_NS) + 1_000_000_000
 
-    def case(self) -> int:
-        self.cases += 1
-        return self.cases
 
-
-def found(customers: int, days: int, seed: int) -> Town:
-    """Raises ValueError when the town would be too small to hold any crime."""
+def found(customers: int, days: int, seed: int, *, is_new: bool = False) -> Town:
+    """`is_new`: its operator begins on the first day. Raises ValueError when it would be too small for any crime."""
     if customers < CUSTOMERS_MIN or days < DAYS_MIN:
         raise ValueError(f"a town needs at least {CUSTOMERS_MIN} customers and {DAYS_MIN} days")
     rng = np.random.default_rng(seed)
@@ -141,6 +143,11 @@ def found(customers: int, days: int, seed: int) -> Town:
     )
     joined_days[agents] = -rng.uniform(30, 900, len(agents))
     joined_days[[edges[2], airtime, airtime + 1]] = -900  # one biller at least was always there
+    if is_new:
+        joined_days = rng.uniform(0, min(days, LAUNCH_DAYS), airtime + 2)
+        joined_days[customers + 1 :] *= rng.random(airtime + 1 - customers) < 0.4  # most shops are there at the launch
+        joined_days[[*agents, edges[1], edges[2], airtime, airtime + 1]] = 0
+    joined_days[0] = -900
     hours = HOUR_SHARE * rng.gamma(2.0, 1.0, (64, 24))
     near = rng.integers(0, len(agents), customers + 1)
     return Town(

@@ -1,0 +1,176 @@
+"""The town's accounts, compiled: balances, fees and limits. Features are read before each payment and it is noted
+after, by the nodes' own code."""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from fraud.compiled import njit
+from fraud.simulate.town import (
+    AIRTIME,
+    AMOUNT,
+    COOL_DOWN_FROM_MINOR,
+    COOL_DOWN_NS,
+    CURRENCY,
+    EXACT,
+    FUNDING,
+    MODE,
+    OF_LAST_IN,
+    PAYER,
+    PIN_RESET,
+    SHARE,
+    TIME,
+    Ints,
+    Town,
+)
+from fraud.simulate.town import KIND as EVENT_KIND
+from node.ledger import features as f
+from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
+from node.ledger.statuses import TransferCode
+
+BALANCE_MAX_MINOR = 50_000_000  # of a customer
+ROUND_UNITS_MINOR = (100, 100, 1_000, 1_000, 5_000, 5_000, 10_000, 10_000, 10_000)
+TARIFF = Path(__file__).parents[2] / "node" / "payments" / "tariffs" / "kenya-2023-07-29.toml"
+_KINDS = ("send_money", "pay_till", "pay_bill", "buy_airtime")
+PRINCIPAL, AIRTIME_CODE, ISSUE = int(TransferCode.PRINCIPAL), int(TransferCode.AIRTIME), int(TransferCode.ISSUE)
+CUSTOMER = int(AccountKind.CUSTOMER)
+D_POSTED, C_POSTED, KIND, FLAGS, CREATED, PIN_SET = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED, f.PIN_SET
+
+
+class Sieve(NamedTuple):
+    """Picks the few honest payments that a fraud check might stop, so that the others never leave compiled code. It
+    decides nothing. The trees are a model's, calibrated; by default nothing is picked."""
+
+    from_ns: int = 1 << 62
+    doubted_until_ns: Ints = np.zeros(0, np.int64)  # by account
+    odds_min: float = 0.0
+    stake_min_minor: float = 0.0  # odds times amount
+    bias: float = 0.0
+    depths: Ints = np.zeros(0, np.int64)
+    split_features: Ints = np.zeros((0, 0), np.int64)
+    borders: npt.NDArray[np.float32] = np.zeros((0, 0), np.float32)
+    leaf_offsets: Ints = np.zeros(0, np.int64)
+    leaves: npt.NDArray[np.float64] = np.zeros(0)
+
+
+def accounts_of(town: Town) -> Ints:
+    columns = np.zeros((town.issuer + 1, COLUMN_COUNT), dtype=np.int64)
+    columns[:, f.LEDGER] = CURRENCY.number
+    columns[:, CREATED] = town.joined_ns
+    columns[1 : town.customers + 1, KIND] = CUSTOMER
+    columns[1 : town.customers + 1, PIN_SET] = town.joined_ns[1 : town.customers + 1]
+    for accounts, kind in (
+        (town.agents, AccountKind.AGENT),
+        (town.merchants, AccountKind.TILL),
+        (town.billers, AccountKind.PAYBILL),
+        (town.airtime, AccountKind.AIRTIME),
+        (town.issuer, AccountKind.ISSUANCE),
+    ):
+        columns[accounts, KIND] = kind
+    columns[1 : town.airtime, FLAGS] = AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
+    return columns
+
+
+def tariff_bands() -> Ints:
+    """(kinds, bands, 3): from, to, fee in minor units, as the ledger's own tariff file has them; zeros pad."""
+    table = tomllib.loads(TARIFF.read_text(encoding="utf-8"))
+    bands = [np.array([band[:3] for band in table[kind]["bands"]], dtype=np.int64) * 100 for kind in _KINDS]
+    out = np.zeros((len(bands), max(map(len, bands)), 3), dtype=np.int64)
+    for number, rows in enumerate(bands):
+        out[number, : len(rows)] = rows
+    return out
+
+
+@njit
+def _fee(bands: Any, kind: int, amount: int) -> int:
+    """-1 = the tariff has no such amount."""
+    for k in range(bands.shape[1]):
+        # A band ends where the next begins: cents between two whole shillings belong to the lower one.
+        if bands[kind - 1, k, 1] and bands[kind - 1, k, 0] <= amount < bands[kind - 1, k, 1] + 100:
+            return bands[kind - 1, k, 2]
+    return -1
+
+
+@njit
+def _charge(columns: Any, bands: Any, payer: int, payee: int, kind: int, amount: int) -> int:
+    """Deposits are free, and what cash out costs is the agent's business here."""
+    fee = _fee(bands, kind, amount)
+    return fee if columns[payer, KIND] == CUSTOMER and columns[payee, KIND] == CUSTOMER else min(fee, 0)
+
+
+@njit
+def prepare(columns: Any, bands: Any, event: Any, payment: Any, row: Any) -> bool:
+    """Whether the ledger would take it. Then `payment` is the event with its amount, and `row` has its features."""
+    now_ns, payer, payee, kind, mode, amount, _, _ = event
+    available = columns[payer, C_POSTED] - columns[payer, D_POSTED]
+    if mode == SHARE:
+        amount = available * amount // 1_000_000
+        amount = min(amount, available - max(0, _charge(columns, bands, payer, payee, kind, amount)))
+    elif mode == OF_LAST_IN:
+        amount = columns[payer, f.LAST_IN_AMOUNT] * amount // 1_000_000
+    # Honest people round a part of their balance as they round anything, and as thieves do.
+    unit = ROUND_UNITS_MINOR[amount // 7 % len(ROUND_UNITS_MINOR)] if mode != EXACT and amount > 10_000 else 100
+    amount = amount // unit * unit
+    fee = _charge(columns, bands, payer, payee, kind, amount)
+    if fee < 0 or amount < 100 or amount + fee > available or payer == payee:
+        return False
+    room = BALANCE_MAX_MINOR - (columns[payee, C_POSTED] - columns[payee, D_POSTED])
+    if columns[payee, KIND] == CUSTOMER and amount > room:
+        return False
+    for field in range(len(event)):
+        payment[field] = event[field]
+    payment[AMOUNT] = amount
+    f.extract_one(columns[payer], columns[payee], payer, payee, amount, kind, now_ns, row)
+    return True
+
+
+@njit
+def post(columns: Any, bands: Any, payment: Any) -> None:
+    now_ns, payer, payee, kind, _, amount, _, _ = payment
+    fee = 0 if kind == FUNDING else _charge(columns, bands, payer, payee, kind, amount)
+    columns[payer, D_POSTED] += amount + fee
+    columns[payee, C_POSTED] += amount
+    code = AIRTIME_CODE if kind == AIRTIME else PRINCIPAL
+    f.update(columns, payer, payee, amount, ISSUE if kind == FUNDING else code, now_ns)
+
+
+@njit
+def _needs_a_decision(sieve: Any, columns: Any, payment: Any, row: Any) -> bool:
+    payer, now_ns = payment[PAYER], payment[TIME]
+    if now_ns < sieve.from_ns:
+        return False
+    if now_ns < sieve.doubted_until_ns[payer]:
+        return True
+    if now_ns < columns[payer, PIN_SET] + COOL_DOWN_NS and payment[AMOUNT] >= COOL_DOWN_FROM_MINOR:
+        return True
+    log_odds = sieve.bias
+    for tree in range(len(sieve.depths)):
+        leaf = sieve.leaf_offsets[tree]
+        for level in range(sieve.depths[tree]):
+            leaf += np.int64(row[sieve.split_features[tree, level]] > sieve.borders[tree, level]) << level
+        log_odds += sieve.leaves[leaf]
+    odds = np.exp(log_odds)
+    return bool(odds >= sieve.odds_min and odds * payment[AMOUNT] >= sieve.stake_min_minor)
+
+
+@njit
+def advance(columns: Any, bands: Any, events: Any, sieve: Any, payments: Any, rows: Any) -> tuple[int, int, bool]:
+    """Events done, payments written, and whether the last of them is not posted because it needs a decision."""
+    made = 0
+    for i in range(len(events)):
+        event = events[i]
+        if event[MODE] == PIN_RESET:
+            columns[event[PAYER], PIN_SET] = event[TIME]
+        elif event[EVENT_KIND] == FUNDING:
+            post(columns, bands, event)
+        elif prepare(columns, bands, event, payments[made], rows[made]):
+            if _needs_a_decision(sieve, columns, payments[made], rows[made]):
+                return i + 1, made + 1, True
+            post(columns, bands, payments[made])
+            made += 1
+    return len(events), made, False

@@ -1,0 +1,145 @@
+"""Honest lives change, and then look like a patient thief's work: people lose phones, move, marry, begin businesses,
+travel, try a number with a little first, pay in instalments, and take their savings out at the usual agent."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from fraud.simulate.errands import USUAL, Pay
+from fraud.simulate.town import (
+    DAY_NS,
+    FUNDING,
+    HOUR_NS,
+    OF_LAST_IN,
+    PAYEE,
+    PAYER,
+    PIN_RESET,
+    SEND,
+    SHARE,
+    TILL,
+    TIME,
+    Ints,
+    Town,
+    rounded,
+)
+
+TRIAL_AMOUNTS_MINOR = (1_000, 1_000, 1_000, 2_000, 5_000, 10_000, 20_000)
+LOSE_PHONES_MONTHLY, MOVE_MONTHLY = 0.008, 0.008  # about one in ten, each year
+
+
+def happen(town: Town, pay: Pay) -> None:
+    """After the everyday payments were drawn, since some of those change."""
+    _move(town)
+    _lose_phones(town, pay)
+    for act, monthly in (
+        (_marries, 0.001), (_begins_a_business, 0.002), (_travels, 0.03), (_sends_a_little_first, 0.02),
+        (_pays_in_instalments, 0.005), (_takes_out_savings, 0.005),
+    ):  # fmt: skip
+        for who, at_ns in zip(*_people(town, monthly), strict=True):
+            act(town, int(who), int(at_ns))
+
+
+def _people(town: Town, monthly: float) -> tuple[Ints, Ints]:
+    count = town.rng.poisson(town.customers * town.days / 30 * monthly)
+    return town.rng.integers(1, town.customers + 1, count), np.array([town.moment(1) for _ in range(count)], np.int64)
+
+
+def _by_account(town: Town, who: Ints, at_ns: Ints) -> Ints:
+    """The moment for each account; for all others it never comes."""
+    moments_ns = np.full(len(town.joined_ns), town.end_ns)
+    moments_ns[who] = at_ns
+    return moments_ns
+
+
+def _amount(town: Town, who: int, least: float, most: float) -> int:
+    return int(rounded(town.rng, town.typical[who] * town.rng.uniform(least, most)))
+
+
+def _move(town: Town) -> None:
+    """A landlord gets a deposit, and from then on all agents and shops are other ones."""
+    who, at_ns = _people(town, MOVE_MONTHLY)
+    moved_ns, elsewhere = _by_account(town, who, at_ns), np.arange(len(town.joined_ns))
+    for places in (town.agents, town.merchants):
+        elsewhere[places] = np.roll(places, len(places) // 2)
+    for rows in town.chunks:
+        for person, place in ((PAYER, PAYEE), (PAYEE, PAYER)):
+            after = rows[:, TIME] >= moved_ns[rows[:, person]]
+            rows[after, place] = elsewhere[rows[after, place]]
+    for one, moment_ns in zip(who.tolist(), at_ns.tolist(), strict=True):
+        town.add(moment_ns, one, town.customer(), SEND, _amount(town, one, 4, 14))
+
+
+def _lose_phones(town: Town, pay: Pay) -> None:
+    """Days of silence, a new PIN, and then what has waited; half pay for the new phone at once."""
+    rng = town.rng
+    who, at_ns = _people(town, LOSE_PHONES_MONTHLY)
+    lost_ns = _by_account(town, who, at_ns - rng.integers(1, 6, len(who)) * DAY_NS)
+    back_ns = _by_account(town, who, at_ns)
+    town.chunks = [
+        rows[(rows[:, TIME] < lost_ns[rows[:, PAYER]]) | (rows[:, TIME] > back_ns[rows[:, PAYER]])]
+        for rows in town.chunks
+    ]
+    town.add_many(at_ns, who, 0, FUNDING, 0, PIN_RESET)
+    for hours in (1, 30):
+        pay(town, who, at_ns + rng.integers(1, hours * HOUR_NS, len(who)), USUAL)
+    for one, moment_ns in zip(who[::2].tolist(), at_ns[::2].tolist(), strict=True):
+        seller, kind = (town.customer(), SEND) if rng.random() < 0.5 else (int(rng.choice(town.merchants)), TILL)
+        town.add(moment_ns + town.minutes(60), one, seller, kind, _amount(town, one, 3, 10))
+
+
+def _marries(town: Town, who: int, at_ns: int) -> None:
+    """Guests contribute for a week, and strangers get most of it for food, tents and music."""
+    rng = town.rng
+    for _ in range(int(rng.integers(8, 30))):
+        guest = town.customer()
+        town.add(
+            at_ns - int(rng.integers(7)) * DAY_NS - town.minutes(120), guest, who, SEND, _amount(town, guest, 0.5, 3)
+        )
+    for _ in range(int(rng.integers(2, 6))):
+        at_ns += town.minutes(400)
+        town.add(at_ns, who, town.customer(), SEND, rng.uniform(0.2, 0.6) * 1_000_000, SHARE)
+
+
+def _begins_a_business(town: Town, who: int, at_ns: int) -> None:
+    """Savings go to a supplier, again every few days, and strangers begin to pay."""
+    rng, supplier = town.rng, town.customer()
+    for day in range(21):
+        day_ns = at_ns + day * DAY_NS
+        if day == 0 or rng.random() < 0.2:
+            town.add(day_ns + town.minutes(90), who, supplier, SEND, rng.uniform(0.4, 0.9) * 1_000_000, SHARE)
+        for _ in range(int(rng.poisson(1.5))):
+            town.add(day_ns + town.minutes(200), town.customer(), who, SEND, _amount(town, who, 0.3, 1.5))
+
+
+def _travels(town: Town, who: int, at_ns: int) -> None:
+    """For some days every agent, shop and driver is a new one, at any hour."""
+    rng = town.rng
+    for _ in range(int(rng.integers(3, 9))):
+        payee, kind = ((town.agent(), SEND), (town.customer(), SEND), (rng.choice(town.merchants), TILL))[
+            rng.integers(3)
+        ]
+        town.add(at_ns, who, payee, kind, _amount(town, who, 0.5, 4))
+        at_ns += town.minutes(600)
+
+
+def _sends_a_little_first(town: Town, who: int, at_ns: int) -> None:
+    """To see that the number is right. The sum follows in minutes or on another day, and is often cashed."""
+    rng, payee, amount = town.rng, town.customer(), _amount(town, who, 2, 12)
+    town.add(at_ns, who, payee, SEND, rng.choice(TRIAL_AMOUNTS_MINOR))
+    at_ns += town.minutes(10) if rng.random() < 0.7 else int(rng.integers(1, 4)) * DAY_NS + town.minutes(90)
+    if rng.random() < 0.5:
+        town.add(at_ns - town.minutes(60), town.home[who, 0], who, SEND, amount)
+    town.add(at_ns, who, payee, SEND, amount)
+    if rng.random() < 0.5:
+        town.add(at_ns + town.minutes(400), payee, town.home[payee, 0], SEND, rng.uniform(0.6, 1) * 1e6, OF_LAST_IN)
+
+
+def _pays_in_instalments(town: Town, who: int, at_ns: int) -> None:
+    """A builder, or a relative in hospital: the same new number, day after day."""
+    payee = town.customer()
+    for day in range(int(town.rng.integers(3, 7))):
+        town.add(at_ns + day * DAY_NS + town.minutes(120), who, payee, SEND, _amount(town, who, 1, 4))
+
+
+def _takes_out_savings(town: Town, who: int, at_ns: int) -> None:
+    town.add(at_ns, who, town.home[who, 0], SEND, town.rng.uniform(0.5, 1) * 1_000_000, SHARE)

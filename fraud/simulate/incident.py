@@ -1,0 +1,187 @@
+"""What all criminals share: they see what became of a payment, try again when it was stopped, and have mules.
+
+A crime is a generator that pays through the scene and yields the nanoseconds that it waits. So what would follow from a
+stopped payment does not happen. Each incident draws its own numbers, so it begins alike under any fraud check.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Protocol
+
+import numpy as np
+
+from fraud.simulate.town import (
+    CURRENCY,
+    DAY_NS,
+    HOUR_NS,
+    HOUR_SHARE,
+    MINUTE_NS,
+    SECOND_NS,
+    SEND,
+    Town,
+    Typology,
+    rounded,
+)
+
+Script = Iterator[int]
+RETRIES_MAX = 3  # of one account in one incident
+PIECES_MAX = 16
+WORTH_IT_MINOR = 5_000
+PAYMENT_MAX_MINOR, FEE_MAX_MINOR = 25_000_000, 10_800
+RECRUITED_SHARE = 0.45  # of mules: customers of any age; the others' accounts are young
+YOUNG_NS = 30 * DAY_NS
+
+
+class Hand(Enum):
+    """Who holds the phone, which decides how a question is answered."""
+
+    OWNER = auto()
+    THIEF = auto()
+    DECEIVED = auto()
+    MULE = auto()
+
+
+class Result(Enum):
+    PAID = auto()
+    IMPOSSIBLE = auto()  # by balance or tariff
+    STOPPED = auto()  # refused, or left at a question: another try is possible
+    EXPOSED = auto()  # an analyst or the victim has understood
+
+
+class Scene(Protocol):
+    town: Town
+    now_ns: int
+    burnt_mules: set[int]
+
+    def balance_minor(self, account: int) -> int: ...
+
+    def pay(self, incident: Incident, hand: Hand, payer: int, payee: int, kind: int, amount_minor: int) -> Result: ...
+
+    def fund(self, account: int, amount_minor: int) -> None: ...
+
+    def reset_pin(self, account: int) -> None: ...
+
+    def start(self, script: Script, at_ns: int) -> None: ...
+
+
+def recruit(town: Town, rng: np.random.Generator, at_ns: int) -> int:
+    """A mule. Young or not, the account has an honest life as well."""
+    return resident(town, rng, at_ns - HOUR_NS, 0 if rng.random() < RECRUITED_SHARE else at_ns - YOUNG_NS)
+
+
+def resident(town: Town, rng: np.random.Generator, before_ns: int, after_ns: int = 0) -> int:
+    """A customer who joined between two moments; where few did, one of long standing."""
+    drawn = rng.integers(1, town.customers + 1, 200)
+    joined_ns = town.joined_ns[drawn]
+    fitting = drawn[(after_ns < joined_ns) & (joined_ns < before_ns)]
+    return int(fitting[0] if len(fitting) else drawn[joined_ns.argmin()])
+
+
+@dataclass(slots=True)
+class Incident:
+    scene: Scene
+    rng: np.random.Generator
+    case: int
+    strategy: Typology
+    victim: int
+    mule: int
+    luck: float  # 0..1, the same for all questions: a thief knows the answer or does not
+    cash_after_minutes: float = 15.0
+    taken_minor: int = 0  # has left the victim
+    passed_minor: int = 0  # of that, what came to mules
+    stuck_minor: int = 0  # of that, what mules could not get out
+    stops: dict[int, int] = field(default_factory=dict)  # by payer
+
+    def minutes(self, median: float) -> int:
+        return int(self.rng.lognormal(np.log(median), 0.7) * MINUTE_NS) + SECOND_NS
+
+    def days(self, count: int) -> int:
+        """Until an hour of a later day at which honest people pay, too."""
+        now_ns, hour = self.scene.now_ns, self.rng.choice(24, p=HOUR_SHARE) + self.rng.random()
+        return CURRENCY.clock.midnight_ns(now_ns) + count * DAY_NS + int(hour * HOUR_NS) - now_ns
+
+    def of_balance(self, least: float, most: float) -> int:
+        return int(self.scene.balance_minor(self.victim) * self.rng.uniform(least, most))
+
+    def of_usual(self, least: float, most: float) -> int:
+        return int(self.scene.town.typical[self.victim] * self.rng.uniform(least, most))
+
+    def clean_mule(self) -> int:
+        """One that the fraud check has met is not used again."""
+        if self.mule in self.scene.burnt_mules or self.mule == self.victim:
+            self.change_mule()
+        return self.mule
+
+    def change_mule(self) -> None:
+        self.mule = recruit(self.scene.town, self.rng, self.scene.now_ns)
+
+    def take(self, amount_minor: int, hand: Hand = Hand.THIEF, payee: int = 0, kind: int = SEND) -> Script:
+        """From the victim to a mule, or to a payee where it is gone at once."""
+        yield from self._move(hand, self.victim, payee, kind, amount_minor)
+
+    def _move(self, hand: Hand, payer: int, payee: int, kind: int, total_minor: int) -> Generator[int, None, int]:
+        """After each stop in smaller pieces. Returns what was paid."""
+        left_minor = piece_minor = total_minor
+        for _ in range(PIECES_MAX):
+            wanted_minor = min(
+                left_minor, piece_minor, PAYMENT_MAX_MINOR, self.scene.balance_minor(payer) - FEE_MAX_MINOR
+            )
+            if self._has_given_up(payer) or wanted_minor < max(WORTH_IT_MINOR, total_minor // 50):
+                break
+            amount_minor, to = int(rounded(self.rng, wanted_minor)), payee or self.clean_mule()
+            result = self.scene.pay(self, hand, payer, to, kind, amount_minor)
+            if result is Result.IMPOSSIBLE:
+                break
+            if result is not Result.PAID:
+                piece_minor = int(amount_minor * self.rng.uniform(0.25, 0.6))
+                yield self._after_stop(hand, payer, result)
+                continue
+            left_minor -= amount_minor
+            if hand is not Hand.MULE:
+                self.note_taken(amount_minor, 0 if payee else to)
+            yield self.minutes(4)
+            if left_minor < FEE_MAX_MINOR:
+                break
+        return total_minor - left_minor
+
+    def _has_given_up(self, payer: int) -> bool:
+        return self.stops.get(payer, 0) > RETRIES_MAX
+
+    def _after_stop(self, hand: Hand, payer: int, result: Result) -> int:
+        """The wait until the next try: minutes, a day, or until the ledger has forgotten the stop."""
+        self.stops[payer] = RETRIES_MAX + 1 if result is Result.EXPOSED else self.stops.get(payer, 0) + 1
+        if hand is Hand.MULE:
+            self.scene.burnt_mules.add(payer)
+        elif self.rng.random() < 0.5:
+            self.change_mule()
+        days = int(self.rng.choice([0, 1, 4], p=[0.65, 0.25, 0.1]))
+        return self.days(days) if days and not self._has_given_up(payer) else self.minutes(10)
+
+    def note_taken(self, amount_minor: int, mule: int = 0) -> None:
+        self.taken_minor += amount_minor
+        if mule:
+            self.passed_minor += amount_minor
+            days = int(self.cash_after_minutes // (24 * 60))
+            wait_ns = self.days(days) if days else self.minutes(self.cash_after_minutes)
+            self.scene.start(self._cash(mule, amount_minor), self.scene.now_ns + wait_ns)
+
+    def _cash(self, mule: int, loot_minor: int) -> Script:
+        """At the mule's own agent or at any, whole or in pieces; every fourth time over a second mule."""
+        town, rng = self.scene.town, self.rng
+        left_minor = loot_minor
+        if mule > town.customers or rng.random() < 0.25:
+            collector = recruit(town, rng, self.scene.now_ns)
+            passed_minor = yield from self._move(Hand.MULE, mule, collector, SEND, loot_minor)
+            left_minor -= passed_minor
+            if passed_minor:
+                self.scene.start(self._cash(collector, passed_minor), self.scene.now_ns + self.minutes(15))
+        else:
+            for pieces in range(int(rng.choice([1, 1, 1, 2, 3])), 0, -1):
+                agent = int(rng.choice(town.home[mule] if rng.random() < 0.5 else town.agents))
+                left_minor -= yield from self._move(Hand.MULE, mule, agent, SEND, left_minor // pieces)
+                yield self.minutes(15)
+        if self._has_given_up(mule):  # whatever else stays with a mule is as good as gone
+            self.stuck_minor += min(left_minor, self.scene.balance_minor(mule))

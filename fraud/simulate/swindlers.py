@@ -1,0 +1,89 @@
+"""Crimes without a stolen PIN: victims who are talked into paying, and agents who cheat or are cheated."""
+
+from __future__ import annotations
+
+from fraud.simulate.incident import Hand, Incident, Result, Script, resident
+from fraud.simulate.thieves import prime
+from fraud.simulate.town import DAY_NS, SEND, TILL, rounded
+
+BAND_FLOORS = (10_100, 50_100, 100_100, 150_100, 250_100, 350_100, 500_100)  # just above a commission's edge
+CLAIMS_MINOR = (100_000, 150_000, 200_000, 250_000, 300_000, 500_000, 863_000)
+GREEDY_AGENTS_ONE_IN = 12
+
+
+def social(swindle: Incident) -> Script:
+    """One to three times the usual; some victims do it again within the day."""
+    for _ in range(1 + int(swindle.rng.random() < 0.3)):
+        yield from swindle.take(swindle.of_usual(1, 3), Hand.DECEIVED)
+        yield swindle.minutes(300)
+
+
+def customer_care(swindle: Incident) -> Script:
+    """The account is said to be in danger. Half of the callers begin with a "test"."""
+    if swindle.rng.random() < 0.5:
+        prime(swindle, Hand.DECEIVED)
+        yield swindle.minutes(5)
+    yield from swindle.take(swindle.of_balance(0.4, 1.0), Hand.DECEIVED)
+
+
+def fake_reversal(swindle: Incident) -> Script:
+    """A faked message says that money came by mistake. All who are sent to one mule have read the same sum."""
+    claimed_minor = CLAIMS_MINOR[swindle.mule % len(CLAIMS_MINOR)]
+    yield from swindle.take(min(claimed_minor, swindle.of_usual(5, 7)), Hand.DECEIVED)
+
+
+def real_reversal(swindle: Incident) -> Script:
+    """Stolen money does come, and nearly all of it is asked on to a third number half an hour later."""
+    scene, rng = swindle.scene, swindle.rng
+    robbed = resident(scene.town, rng, scene.now_ns - 2 * DAY_NS)
+    amount_minor = int(rounded(rng, swindle.of_usual(2, 12)))
+    scene.fund(robbed, int(amount_minor * 1.1))
+    yield swindle.minutes(90)
+    if scene.pay(swindle, Hand.THIEF, robbed, swindle.victim, SEND, amount_minor) is Result.PAID:
+        yield swindle.minutes(25)
+        yield from swindle.take(int(amount_minor * rng.uniform(0.95, 1.0)), Hand.DECEIVED)
+
+
+def fake_till(swindle: Incident) -> Script:
+    """One of the youngest tills sells nothing: strangers pay it once, and the money does not stay there for long."""
+    scene, town = swindle.scene, swindle.scene.town
+    tills = town.merchants[town.joined_ns[town.merchants] < scene.now_ns // DAY_NS * DAY_NS]
+    youngest = tills[town.joined_ns[tills].argsort(kind="stable")][-max(1, len(tills) // 8) :]
+    till, amount_minor = (
+        int(youngest[swindle.mule % len(youngest)]),
+        int(rounded(swindle.rng, swindle.of_usual(0.8, 4))),
+    )
+    yield swindle.minutes(1)
+    if scene.pay(swindle, Hand.DECEIVED, swindle.victim, till, TILL, amount_minor) is Result.PAID:
+        swindle.note_taken(amount_minor, till)
+
+
+def _greedy_agent(swindle: Incident) -> int:
+    return int(swindle.rng.choice(swindle.scene.town.agents[::GREEDY_AGENTS_ONE_IN]))
+
+
+def split_deposits(swindle: Incident) -> Script:
+    """The operator loses commission; no customer loses anything."""
+    rng, agent = swindle.rng, _greedy_agent(swindle)
+    floor_minor = int(rng.choice(BAND_FLOORS))
+    for _ in range(int(rng.integers(2, 7))):
+        amount_minor = floor_minor + int(rng.choice([0, 900, 4_900, 9_900, rng.integers(0, 50) * 100]))
+        swindle.scene.pay(swindle, Hand.OWNER, agent, swindle.victim, SEND, amount_minor)
+        yield swindle.minutes(2.5)
+
+
+def direct_deposit(swindle: Incident) -> Script:
+    """The sender hands cash to an agent for somebody far away: the operator loses the fee for a transfer."""
+    yield swindle.minutes(1)
+    amount_minor = int(rounded(swindle.rng, swindle.of_usual(0.5, 4)))
+    swindle.scene.pay(swindle, Hand.OWNER, _greedy_agent(swindle), swindle.victim, SEND, amount_minor)
+
+
+def float_drain(swindle: Incident) -> Script:
+    """A faked confirmation has an agent pay out float to strangers, again and again until somebody notices."""
+    rng = swindle.rng
+    swindle.victim = int(rng.choice(swindle.scene.town.agents))
+    for _ in range(int(rng.integers(1, 4))):
+        yield from swindle.take(int(rng.uniform(1_000_000, 7_500_000)), Hand.DECEIVED)
+        swindle.change_mule()
+        yield swindle.minutes(8)

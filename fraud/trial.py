@@ -1,0 +1,147 @@
+"""`kibubu fraud trial`: a model decides in a town that it has never seen, and the town reacts. One run says both what
+thieves get away with and whom the check meets among honest people.
+
+A month passes unchecked, so that people have histories; the second is measured. Money is counted once an incident,
+against what the same incidents take where nothing is checked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any
+
+import numpy as np
+
+from fraud import burden
+from fraud.burden import MONTH_DAYS
+from fraud.model import Model
+from fraud.simulate import DAY_NS, START_NS, History, Typology, crimes, honest
+from fraud.simulate.check import ASSUMED, Answers, FraudCheck
+from fraud.simulate.incident import Incident
+from fraud.simulate.replay import Replay, joined
+from fraud.simulate.town import LAUNCH_DAYS, TIME, found
+from node.ledger.fraud_costs import Costs
+
+INCIDENTS_PER_CUSTOMER = 0.1  # so many, since a few rich victims make most of the money
+FIRST_DAYS, HALF_MONTH_DAYS = 3, 15
+FRAUD_SHARES = (1e-2, 3e-3, 1e-3, 3e-4, 1e-4, 1e-5)
+OTHER_ANSWERS = {
+    "no thief knows the answer": replace(ASSUMED, thief_knows_share=0.0),
+    "3 in 10 thieves know it": replace(ASSUMED, thief_knows_share=0.3),
+    "every thief knows it": replace(ASSUMED, thief_knows_share=1.0),
+    "1 in 4 owners fails": replace(ASSUMED, owner_fails_share=0.25),
+}
+ALL = "all"
+_SPARE_DAYS = 5  # at the end, in which no incident begins
+_CHECKED_FROM_NS = START_NS + MONTH_DAYS * DAY_NS
+
+Figures = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class _Run:
+    history: History
+    incidents: list[Incident]
+    check: FraudCheck
+
+    def burden(self, days: int) -> burden.Burden:
+        """Victims and mules are left out: a question to them is no false alarm."""
+        history = self.history
+        is_honest = ~np.isin(history.payers, history.payers[history.typology > 0])
+        return burden.by_group(history, is_honest, *self.check.honest_stops(history), days)
+
+
+class Trial:
+    """A grown town with its crimes, and a new operator's town without any. Raises ValueError where they are too small."""
+
+    def __init__(self, customers: int, seed: int) -> None:
+        self._seed = seed
+        self._grown = found(customers, 2 * MONTH_DAYS, seed)
+        self._new = found(customers, LAUNCH_DAYS, seed, is_new=True)
+        honest.live(self._grown)
+        honest.live(self._new)
+        self._events, launch = self._grown.events(), self._new.events()
+        self._first_events = launch[launch[:, TIME] < START_NS + FIRST_DAYS * DAY_NS]
+        self._plots = crimes.plots(self._grown, int(customers * INCIDENTS_PER_CUSTOMER), MONTH_DAYS + 1, _SPARE_DAYS)
+
+    @cached_property
+    def _at_stake_minor(self) -> list[int]:
+        replay = Replay(self._grown, self._events, self._plots)
+        for _ in replay.parts():
+            pass
+        return [incident.taken_minor for incident in replay.incidents]
+
+    def run(self, model: Model, costs: Costs | None = None, answers: Answers = ASSUMED) -> Figures:
+        """`costs`: instead of the card's."""
+        runs = []
+        for town, events, plots, from_ns in (
+            (self._grown, self._events, self._plots, _CHECKED_FROM_NS), (self._new, self._first_events, [], START_NS),
+        ):  # fmt: skip
+            check = FraudCheck(town, model, costs or model.costs, answers, from_ns, self._seed)
+            replay = Replay(town, events, plots, check)
+            history = joined([part.only(part.times_ns >= from_ns) for part in replay.parts()])
+            runs.append(_Run(history, replay.incidents, check))
+        grown, new = runs
+        return {
+            "losses": self._losses(grown.incidents),
+            "month": grown.burden(MONTH_DAYS),
+            "half_month": grown.burden(HALF_MONTH_DAYS),
+            "first_days": new.burden(FIRST_DAYS),
+        }
+
+    def whole(self, model: Model, *, with_curve: bool) -> Figures:
+        """The run with the card's thresholds; with the curve, also runs at other fraud shares and assumptions."""
+        figures = {"customers": self._grown.customers, "seed": self._seed, **self.run(model)}
+        if with_curve:
+            figures["by_fraud_share"] = {
+                f"1 in {1 / share:,.0f}": headline(self.run(model, replace(model.costs, fraud_share=share)))
+                for share in FRAUD_SHARES
+            }
+            figures["by_answers"] = {name: headline(self.run(model, answers=one)) for name, one in OTHER_ANSWERS.items()}
+        return figures
+
+    def _losses(self, incidents: Sequence[Incident]) -> Figures:
+        """Deposits are never stopped, so crimes with an agent's float are no part of the sum."""
+        strategies = np.array([one.strategy for one in incidents])
+        at_stake = np.array(self._at_stake_minor)
+        taken, passed, stuck = np.array([(one.taken_minor, one.passed_minor, one.stuck_minor) for one in incidents]).T
+        kinds = {kind.name.lower(): strategies == kind for kind in crimes.CRIMES}
+        kinds[ALL] = strategies != Typology.FLOAT_DRAIN
+        losses = {
+            name: _loss(at_stake[rows], taken[rows], stuck[rows]) for name, rows in kinds.items() if at_stake[rows].any()
+        }
+        return losses | ({"mule": _loss(passed, passed, stuck)} if passed.any() else {})
+
+
+def _loss(at_stake_minor: Any, taken_minor: Any, stuck_minor: Any) -> dict[str, float]:
+    total_minor, gone_minor, counted = int(at_stake_minor.sum()), taken_minor - stuck_minor, at_stake_minor > 0
+    gone_share = float(gone_minor.sum() / total_minor)
+    return {
+        "incidents": int(counted.sum()),
+        "at_stake_minor": total_minor,
+        "taken_share": float(taken_minor.sum() / total_minor),
+        "gone_share": gone_share,
+        "gone_share_error": float(np.linalg.norm(gone_minor - gone_share * at_stake_minor) / total_minor),
+        "lost_half_share": float((2 * gone_minor > at_stake_minor)[counted].mean()),
+    }
+
+
+TARGETS = {
+    "take_over": 0.05, "primed": 0.25, "day_by_day": 0.30, "after_reset": 0.30, "usual_agent": 0.30,
+    "honest_met": 0.015, "first_days_held": 0.001, "after_reset_held": 0.05,
+}  # fmt: skip
+
+
+def headline(figures: Figures) -> dict[str, float]:
+    """The figures that have a target; one is missing where a town was too small to have such a case."""
+    shares = {name: loss["gone_share"] for name, loss in figures["losses"].items() if name in TARGETS}
+    for name, period, group, share in (
+        ("honest_met", "half_month", burden.EVERYBODY, "payers_met_share"),
+        ("first_days_held", "first_days", burden.EVERYBODY, "payments_held_share"),
+        ("after_reset_held", "month", burden.AFTER_RESET, "payments_held_share"),
+    ):
+        if group in figures[period]:
+            shares[name] = figures[period][group][share]
+    return shares
