@@ -39,7 +39,9 @@ def by_group(history: History, honest: Mask, held: Mask, challenged: Mask, days:
         AFTER_RESET: customers & (feature(history, "pin_reset_age_h") < 24),
         "shops that pay out": honest & (kinds == AccountKind.TILL),
     }
-    return {name: _of(history.payers[rows], held[rows], challenged[rows]) for name, rows in groups.items() if rows.any()}
+    return {
+        name: _of(history.payers[rows], held[rows], challenged[rows]) for name, rows in groups.items() if rows.any()
+    }
 
 
 def _of(payers: npt.NDArray[Any], held: Mask, challenged: Mask) -> dict[str, float]:

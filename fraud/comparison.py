@@ -16,11 +16,11 @@ import numpy.typing as npt
 
 from fraud.evaluate import at_alert_rate, average_precision, calibration_error, fit_platt, platt, victims_saved
 from fraud.fitting import Budget, probabilities
+from fraud.later_days import ALERT_RATES, PREVALENCES
 from fraud.rivals import RIVALS
 from fraud.simulate import History, Typology
-from fraud.train import ALERT_RATES, HONEST_ROWS_MAX, Split, learn
+from fraud.train import HONEST_ROWS_MAX, Split, learn
 
-PREVALENCES = (1e-3, 1e-4, 1e-5)
 ALERTS_FOR_TYPOLOGIES = 0.005
 Floats = npt.NDArray[np.float64]
 Echo = Callable[[str], None]

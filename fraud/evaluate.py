@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
-from scipy.special import expit
+from scipy.special import expit, logit
 
 Floats = npt.NDArray[np.float64]
 
@@ -37,51 +37,59 @@ def average_precision(
     return float(np.sum(np.diff(found, prepend=0.0) * found / alerts) / positives)
 
 
-def calibration_error(labels: npt.NDArray[Any], probabilities: npt.NDArray[Any], bins: int = 20) -> float:
-    """Expected calibration error over bins of equal weight: |mean probability - share of fraud|, weighted by rows."""
-    order = np.argsort(probabilities, kind="stable")
-    parts = [part for part in np.array_split(order, bins) if len(part)]
-    gaps = [abs(float(np.mean(probabilities[part]) - np.mean(labels[part]))) * len(part) for part in parts]
-    return sum(gaps) / len(labels)
+def calibration_error(
+    labels: npt.NDArray[Any], probabilities: npt.NDArray[Any], bins: int = 20, weights: Floats | None = None
+) -> float:
+    """Expected calibration error over bins of as many rows each: |mean probability - share of fraud|, by weight."""
+    weights = np.ones(len(labels)) if weights is None else weights
+    gaps = ((probabilities - labels) * weights)[np.argsort(probabilities, kind="stable")]
+    return sum(abs(float(part.sum())) for part in np.array_split(gaps, bins)) / float(weights.sum())
 
 
 def at_alert_rate(
-    labels: npt.NDArray[Any], scores: npt.NDArray[Any], amounts: npt.NDArray[Any], alert_rate: float
-) -> AtAlertRate:
+    labels: npt.NDArray[Any], scores: npt.NDArray[Any], amounts: npt.NDArray[Any], alert_rate: float,
+    weights: Floats | None = None,
+) -> AtAlertRate:  # fmt: skip
     """The highest-scored share of all payments raise an alert."""
-    alerts = max(1, int(len(labels) * alert_rate))
-    order = np.argsort(-scores, kind="stable")[:alerts]
-    caught = labels[order].astype(bool)
-    stolen = float(np.sum(amounts[labels.astype(bool)]))
+    weights = np.ones(len(labels)) if weights is None else weights
+    order = np.argsort(-scores, kind="stable")
+    order = order[: max(1, int(np.cumsum(weights[order]).searchsorted(weights.sum() * alert_rate, side="right")))]
+    frauds = labels * weights
+    stolen = frauds * amounts
     return AtAlertRate(
         alert_rate=alert_rate,
         threshold=float(scores[order[-1]]),
-        precision=float(np.mean(caught)),
-        recall=float(np.sum(caught) / max(1, np.sum(labels))),
-        value_recall=float(np.sum(amounts[order][caught])) / stolen if stolen else 0.0,
+        precision=float(frauds[order].sum() / weights[order].sum()),
+        recall=float(frauds[order].sum() / max(1, frauds.sum())),
+        value_recall=float(stolen[order].sum() / stolen.sum()) if stolen.any() else 0.0,
     )
 
 
-def fit_platt(raw: Floats, labels: npt.NDArray[Any]) -> tuple[float, float]:
+def prior_shift(from_share: float, to_share: float) -> float:
+    """What is added to log-odds when fraud is another share of all payments, and all else is alike."""
+    return float(logit(to_share) - logit(from_share))
+
+
+def fit_platt(raw: Floats, labels: npt.NDArray[Any], weights: Floats | float = 1.0) -> tuple[float, float]:
     """Slope and shift of the log-odds that fit the labels best (Platt 1999), by Newton's method with halved steps."""
     columns = np.stack([raw, np.ones(len(raw))], axis=1)
     at = np.array([1.0, 0.0])
-    loss = _log_loss(columns @ at, labels)
+    loss = _log_loss(columns @ at, labels, weights)
     for _ in range(50):
         p = expit(columns @ at)
-        hessian = (columns * (p * (1 - p))[:, None]).T @ columns + 1e-3 * np.eye(2)
-        step = np.linalg.solve(hessian, columns.T @ (labels - p))
-        while _log_loss(columns @ (at + step), labels) > loss and np.abs(step).max() > 1e-9:
+        hessian = (columns * (weights * p * (1 - p))[:, None]).T @ columns + 1e-3 * np.eye(2)
+        step = np.linalg.solve(hessian, columns.T @ (weights * (labels - p)))
+        while _log_loss(columns @ (at + step), labels, weights) > loss and np.abs(step).max() > 1e-9:
             step /= 2
         at = at + step
-        loss = _log_loss(columns @ at, labels)
+        loss = _log_loss(columns @ at, labels, weights)
         if np.abs(step).max() < 1e-9:
             break
     return (float(at[0]), float(at[1])) if at[0] > 0 else (1.0, 0.0)  # what turns the order around is no calibration
 
 
-def _log_loss(log_odds: Floats, labels: npt.NDArray[Any]) -> float:
-    return float(np.sum(np.logaddexp(0.0, log_odds) - labels * log_odds))
+def _log_loss(log_odds: Floats, labels: npt.NDArray[Any], weights: Floats | float) -> float:
+    return float(np.sum(weights * (np.logaddexp(0.0, log_odds) - labels * log_odds)))
 
 
 def platt(raw: Floats, slope: float, shift: float) -> Floats:

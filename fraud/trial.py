@@ -99,7 +99,9 @@ class Trial:
                 f"1 in {1 / share:,.0f}": headline(self.run(model, replace(model.costs, fraud_share=share)))
                 for share in FRAUD_SHARES
             }
-            figures["by_answers"] = {name: headline(self.run(model, answers=one)) for name, one in OTHER_ANSWERS.items()}
+            figures["by_answers"] = {
+                name: headline(self.run(model, answers=one)) for name, one in OTHER_ANSWERS.items()
+            }
         return figures
 
     def _losses(self, incidents: Sequence[Incident]) -> Figures:
@@ -110,7 +112,9 @@ class Trial:
         kinds = {kind.name.lower(): strategies == kind for kind in crimes.CRIMES}
         kinds[ALL] = strategies != Typology.FLOAT_DRAIN
         losses = {
-            name: _loss(at_stake[rows], taken[rows], stuck[rows]) for name, rows in kinds.items() if at_stake[rows].any()
+            name: _loss(at_stake[rows], taken[rows], stuck[rows])
+            for name, rows in kinds.items()
+            if at_stake[rows].any()
         }
         return losses | ({"mule": _loss(passed, passed, stuck)} if passed.any() else {})
 

@@ -88,3 +88,9 @@ def hold_probability(amount_minor: float, costs: Costs) -> float:
     """The probability from which a payment of this amount is held: for people who read cards and settings."""
     saved = costs.loss_share * (1.0 - costs.hold_leaks_share) * amount_minor
     return max(costs.alert_from, costs.wrong_hold_minor / (costs.wrong_hold_minor + saved))
+
+
+def challenge_probability(amount_minor: float, costs: Costs) -> float:
+    """The probability from which a question about this amount costs less than letting it go."""
+    saved = costs.loss_share * (1.0 - costs.challenge_leaks_share) * amount_minor
+    return max(costs.challenge_from, costs.challenge_friction_minor / (costs.challenge_friction_minor + saved))

@@ -1,0 +1,72 @@
+"""A model's card, for programs (card.json, metrics.json) and for people (CARD.md)."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from jinja2 import Environment, PackageLoader, StrictUndefined, select_autoescape
+
+from fraud import burden, trial_tables
+from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE
+from fraud.simulate.check import ASSUMED
+from fraud.simulate.incident import RETRIES_MAX
+from fraud.trial_tables import Table, in_words
+from node.ledger.fraud_costs import Costs, challenge_probability, hold_probability
+
+Card = dict[str, Any]
+_TEMPLATES = Environment(
+    loader=PackageLoader("fraud", ""), autoescape=select_autoescape(), undefined=StrictUndefined, trim_blocks=True,
+    keep_trailing_newline=True,
+)  # fmt: skip
+_TEMPLATES.filters["as"] = format
+
+
+def write_card(card: Card, folder: Path) -> None:
+    (folder / CARD_FILE).write_text(json.dumps(card, indent=1) + "\n", encoding="utf-8")
+    (folder / METRICS_FILE).write_text(json.dumps(card["report"], indent=2) + "\n", encoding="utf-8")
+    (folder / CARD_TEXT).write_text(card_text(card), encoding="utf-8")
+
+
+def card_text(card: Card) -> str:
+    trial = card.get("trial")
+    of_trial = [trial_tables.targets({"this model": trial}), *trial_tables.details(trial)] if trial else []
+    return _TEMPLATES.get_template("card.md.template").render(
+        card, trial_tables=_markdown(of_trial), later_tables=_markdown(later_tables(card["report"])),
+        borders=_markdown([_borders(Costs(**card["costs"]))]), assumed=ASSUMED, retries=RETRIES_MAX,
+    )  # fmt: skip
+
+
+def later_tables(report: Card) -> list[Table]:
+    kinds = [["kind of fraud", "payments", "held or refused", "money that meets a hold or a question"]]
+    for name, count in report["frauds_by_typology"].items():
+        shares = (f"{report[key][name]:.1%}" for key in ("recall_by_typology", "value_met_by_typology"))
+        kinds.append([in_words(name), f"{count:,}", *shares])
+    rarer = [["fraud is, and is set to", "honest payments met", "victims' money met", "fraud among what is met"]]
+    rarer += [
+        [
+            f"1 in {1 / row['fraud_share']:,.0f}",
+            f"{row['honest_met_share']:.4%}",
+            f"{row['value_met_share']:.1%}",
+            f"{row['precision']:.1%}",
+        ]
+        for row in report["at_fraud_shares"]
+    ]
+    groups = report["honest_by_group"]
+    return [kinds, *([burden.rows_of(groups, report["days"])] if groups else []), rarer]
+
+
+def _borders(costs: Costs) -> Table:
+    rows = [["amount, shillings", "a question from a probability of", "where nobody can be asked, held from"]]
+    for amount in (100, 1_000, 10_000, 100_000):
+        borders = (border(amount * 100, costs) for border in (challenge_probability, hold_probability))
+        rows.append([f"{amount:,}", *(f"{border:.4f}" for border in borders)])
+    return rows
+
+
+def _markdown(tables: list[Table]) -> str:
+    return "\n\n".join(
+        "\n".join(f"| {' | '.join(row)} |" for row in (header, ["---"] * len(header), *rows))
+        for header, *rows in tables
+    )

@@ -1,0 +1,63 @@
+"""A trial's figures as tables, header first: the same in the terminal and in a model's card."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from fraud import burden
+from fraud.trial import ALL, TARGETS, Figures, headline
+
+Table = list[list[str]]
+WORDS = {
+    "take_over": "everything at once",
+    "primed": "a little first, the rest later",
+    "day_by_day": "a fifth each day",
+    "after_reset": "after a PIN reset",
+    "usual_agent": "at the victim's usual agent",
+    "social": "talked into paying",
+    "float_drain": "an agent's float (deposits are never stopped)",
+    ALL: "all customers' losses",
+    "mule": "mules' onward hops, of what reached them",
+    "honest_met": "honest customers met in 15 days",
+    "first_days_held": "held in a new operator's first 3 days",
+    "after_reset_held": "held in the day after a PIN reset",
+}
+
+
+def in_words(name: str) -> str:
+    return WORDS.get(name, name.replace("_", " "))
+
+
+def _percent(share: float | None) -> str:
+    return "-" if share is None else f"{share:.{2 if share < 0.03 else 1}%}"
+
+
+def targets(by_model: Mapping[str, Figures]) -> Table:
+    rows = [["money that gets away; honest people", "target: under", *by_model]]
+    for name, target in TARGETS.items():
+        shares = (headline(figures).get(name) for figures in by_model.values())
+        cells = (_percent(share) + (" (missed)" if share and share >= target else "") for share in shares)
+        rows.append([in_words(name), f"{target * 100:g}%", *cells])
+    return rows
+
+
+def losses(figures: Figures) -> Table:
+    rows = [["strategy", "incidents", "KES at stake", "leaves the victim", "gets away", "standard error", "victims who lose most of it"]]  # fmt: skip
+    for name, loss in figures["losses"].items():
+        shares = (f"{loss[key]:.1%}" for key in ("taken_share", "gone_share", "gone_share_error", "lost_half_share"))
+        rows.append([in_words(name), f"{loss['incidents']:,}", f"{loss['at_stake_minor'] // 100:,}", *shares])
+    return rows
+
+
+def _curve(title: str, runs: Mapping[str, Mapping[str, float]]) -> Table:
+    rows = ([name, *(_percent(shares.get(target)) for target in TARGETS)] for name, shares in runs.items())
+    return [[title, *map(in_words, TARGETS)], *rows]
+
+
+def details(figures: Figures) -> list[Table]:
+    curves = (("fraud_share", "by_fraud_share"), ("if instead", "by_answers"))
+    return [
+        losses(figures),
+        burden.rows_of(figures["month"], burden.MONTH_DAYS),
+        *(_curve(title, figures[key]) for title, key in curves if key in figures),
+    ]
