@@ -60,6 +60,13 @@ def rows_of(burden: Burden, days: float) -> list[list[str]]:
     """A table, header first."""
     shares = ("payers_met_share", "payers_held_share", "payments_challenged_share", "payments_held_share")
     return [
-        [f"honest payers, {days:.3g} days", "number", "met a hold or a question", "met a hold", "payments questioned", "payments held"],
+        [
+            f"honest payers, {days:.3g} days",
+            "number",
+            "met a hold or a question",
+            "met a hold",
+            "payments questioned",
+            "payments held",
+        ],
         *([name, f"{group['payers']:,}", *(f"{group[key]:.2%}" for key in shares)] for name, group in burden.items()),
-    ]  # fmt: skip
+    ]

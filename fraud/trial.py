@@ -7,9 +7,9 @@ against what the same incidents take where nothing is checked.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
-from functools import cached_property
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import cached_property, partial
 from typing import Any
 
 import numpy as np
@@ -17,11 +17,12 @@ import numpy as np
 from fraud import burden
 from fraud.burden import MONTH_DAYS
 from fraud.model import Model
-from fraud.simulate import DAY_NS, START_NS, History, Typology, crimes, honest
+from fraud.simulate import DAY_NS, START_NS, Typology, crimes, honest
 from fraud.simulate.check import ASSUMED, Answers, FraudCheck
 from fraud.simulate.incident import Incident
+from fraud.simulate.proofs import Proofs
 from fraud.simulate.replay import Replay, joined
-from fraud.simulate.town import LAUNCH_DAYS, TIME, found
+from fraud.simulate.town import LAUNCH_DAYS, TIME, Town, found
 from node.ledger.fraud_costs import Costs
 
 INCIDENTS_PER_CUSTOMER = 0.1  # so many, since a few rich victims make most of the money
@@ -35,65 +36,62 @@ OTHER_ANSWERS = {
 }
 ALL = "all"
 _SPARE_DAYS = 5  # at the end, in which no incident begins
-_CHECKED_FROM_NS = START_NS + MONTH_DAYS * DAY_NS
 
 Figures = dict[str, Any]
 
 
-@dataclass(frozen=True, slots=True)
-class _Run:
-    history: History
-    incidents: list[Incident]
-    check: FraudCheck
+class _Stage:
+    """A town whose honest intentions are drawn, to be played under one fraud check after another."""
 
-    def burden(self, days: int) -> burden.Burden:
-        """Victims and mules are left out: a question to them is no false alarm."""
-        history = self.history
+    def __init__(self, town: Town, checked_from_day: int, days: int) -> None:
+        honest.live(town)
+        events = town.events()
+        self.town, self.events = town, events[events[:, TIME] < START_NS + (checked_from_day + days) * DAY_NS]
+        self._from_ns, self._proofs = START_NS + checked_from_day * DAY_NS, Proofs(town, self.events)
+
+    def play(
+        self, plots: Sequence[crimes.Plot], model: Model, costs: Costs, answers: Answers
+    ) -> tuple[list[Incident], Callable[[int], burden.Burden]]:
+        """The incidents, and the burden of so many last days. Victims and mules are left out of that: a question to
+        them is no false alarm."""
+        check = FraudCheck(self._proofs, model, costs, answers, self._from_ns)
+        replay = Replay(self.town, self.events, plots, check)
+        history = joined([part.only(part.times_ns >= self._from_ns) for part in replay.parts()])
         is_honest = ~np.isin(history.payers, history.payers[history.typology > 0])
-        return burden.by_group(history, is_honest, *self.check.honest_stops(history), days)
+        return replay.incidents, partial(burden.by_group, history, is_honest, *check.stops(history))
 
 
 class Trial:
-    """A grown town with its crimes, and a new operator's town without any. Raises ValueError where they are too small."""
+    """A grown town with its crimes, and a new operator's town without any. Raises ValueError if they are too small."""
 
     def __init__(self, customers: int, seed: int) -> None:
-        self._seed = seed
-        self._grown = found(customers, 2 * MONTH_DAYS, seed)
-        self._new = found(customers, LAUNCH_DAYS, seed, is_new=True)
-        honest.live(self._grown)
-        honest.live(self._new)
-        self._events, launch = self._grown.events(), self._new.events()
-        self._first_events = launch[launch[:, TIME] < START_NS + FIRST_DAYS * DAY_NS]
-        self._plots = crimes.plots(self._grown, int(customers * INCIDENTS_PER_CUSTOMER), MONTH_DAYS + 1, _SPARE_DAYS)
+        self._customers, self._seed = customers, seed
+        self._grown = _Stage(found(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
+        self._new = _Stage(found(customers, LAUNCH_DAYS, seed, is_new=True), 0, FIRST_DAYS)
+        incidents = int(customers * INCIDENTS_PER_CUSTOMER)
+        self._plots = crimes.plots(self._grown.town, incidents, MONTH_DAYS + 1, _SPARE_DAYS)
 
     @cached_property
     def _at_stake_minor(self) -> list[int]:
-        replay = Replay(self._grown, self._events, self._plots)
+        replay = Replay(self._grown.town, self._grown.events, self._plots)
         for _ in replay.parts():
             pass
         return [incident.taken_minor for incident in replay.incidents]
 
     def run(self, model: Model, costs: Costs | None = None, answers: Answers = ASSUMED) -> Figures:
         """`costs`: instead of the card's."""
-        runs = []
-        for town, events, plots, from_ns in (
-            (self._grown, self._events, self._plots, _CHECKED_FROM_NS), (self._new, self._first_events, [], START_NS),
-        ):  # fmt: skip
-            check = FraudCheck(town, model, costs or model.costs, answers, from_ns, self._seed)
-            replay = Replay(town, events, plots, check)
-            history = joined([part.only(part.times_ns >= from_ns) for part in replay.parts()])
-            runs.append(_Run(history, replay.incidents, check))
-        grown, new = runs
+        incidents, grown = self._grown.play(self._plots, model, costs or model.costs, answers)
+        _, new = self._new.play([], model, costs or model.costs, answers)
         return {
-            "losses": self._losses(grown.incidents),
-            "month": grown.burden(MONTH_DAYS),
-            "half_month": grown.burden(HALF_MONTH_DAYS),
-            "first_days": new.burden(FIRST_DAYS),
+            "losses": self._losses(incidents),
+            "month": grown(MONTH_DAYS),
+            "half_month": grown(HALF_MONTH_DAYS),
+            "first_days": new(FIRST_DAYS),
         }
 
     def whole(self, model: Model, *, with_curve: bool) -> Figures:
         """The run with the card's thresholds; with the curve, also runs at other fraud shares and assumptions."""
-        figures = {"customers": self._grown.customers, "seed": self._seed, **self.run(model)}
+        figures = {"customers": self._customers, "seed": self._seed, **self.run(model)}
         if with_curve:
             figures["by_fraud_share"] = {
                 f"1 in {1 / share:,.0f}": headline(self.run(model, replace(model.costs, fraud_share=share)))

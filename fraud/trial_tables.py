@@ -42,7 +42,17 @@ def targets(by_model: Mapping[str, Figures]) -> Table:
 
 
 def losses(figures: Figures) -> Table:
-    rows = [["strategy", "incidents", "KES at stake", "leaves the victim", "gets away", "standard error", "victims who lose most of it"]]  # fmt: skip
+    rows = [
+        [
+            "strategy",
+            "incidents",
+            "KES at stake",
+            "leaves the victim",
+            "gets away",
+            "standard error",
+            "victims who lose most of it",
+        ]
+    ]
     for name, loss in figures["losses"].items():
         shares = (f"{loss[key]:.1%}" for key in ("taken_share", "gone_share", "gone_share_error", "lost_half_share"))
         rows.append([in_words(name), f"{loss['incidents']:,}", f"{loss['at_stake_minor'] // 100:,}", *shares])

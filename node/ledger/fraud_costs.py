@@ -30,6 +30,9 @@ class Costs:
     fraud_share: float = 0.0  # of all payments, which probabilities are shifted to; 0 = as in the model's training
 
 
+STOP_LOG_ODDS = 4.0
+"""Added for each of the payer's recent stops that no right answer has cleared. A stopped thief tries a smaller amount,
+which a history where nothing was stopped cannot teach."""
 FRAUD_SHARE_MAX = 0.5
 COST_MAX = 10**15  # also refuses infinity, of which no average can be taken
 _SHARES = ("loss_share", "hold_leaks_share", "alert_from", "challenge_leaks_share", "challenge_from")

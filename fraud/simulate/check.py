@@ -1,0 +1,132 @@
+"""A node's fraud check inside the town, and the people who answer it. Model, costs and the ledger's memory of stops are
+the product's own code; the order of the steps is that of node/service/payments/stages/risk.py."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+import numpy.typing as npt
+
+from fraud.model import Model
+from fraud.simulate.books import Sieve
+from fraud.simulate.incident import Hand, Result
+from fraud.simulate.proofs import Proofs
+from fraud.simulate.replay import History
+from fraud.simulate.town import (
+    AIRTIME,
+    AMOUNT,
+    COOL_DOWN_FROM_MINOR,
+    COOL_DOWN_NS,
+    HOUR_NS,
+    KIND,
+    PAYEE,
+    PAYER,
+    SECOND_NS,
+    TILL,
+    TIME,
+    Ints,
+)
+from node.ledger import doubts
+from node.ledger import features as f
+from node.ledger.columns import AccountKind
+from node.ledger.doubts import Standing
+from node.ledger.fraud_costs import Costs
+from node.ledger.records import TransferFlag
+from node.ledger.statuses import FraudDecision, TransferCode
+
+SPARED_NS = HOUR_NS
+_ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
+_ROUNDING = 0.99  # the sieve picks a little more than it must, since it adds in another order
+
+Row = npt.NDArray[np.float32]
+
+
+@dataclass(frozen=True, slots=True)
+class Answers:
+    """Assumptions. A guess at three digits is right once in 1,000: thieves who pass are family, or took the ID, too."""
+
+    thief_knows_share: float = 0.1
+    owner_fails_share: float = 0.08
+    deceived_goes_on_share: float = 0.5
+    analyst_misses_share: float = 0.05
+
+
+ASSUMED = Answers()
+
+
+def sieve_of(model: Model, costs: Costs, accounts: int, from_ns: int) -> Sieve:
+    trees, slope = model.trees, model.card["platt"][0]
+    cheapest_minor = min(costs.challenge_friction_minor, costs.wrong_hold_minor, costs.wrong_refusal_minor)
+    return Sieve(
+        from_ns, np.zeros(accounts, np.int64), _ROUNDING * min(costs.alert_from, costs.challenge_from),
+        _ROUNDING * cheapest_minor, slope * trees.bias + model.shift(costs), trees.depths, trees.split_features,
+        trees.borders, trees.leaf_offsets, slope * trees.scale * trees.leaves,
+    )  # fmt: skip
+
+
+class FraudCheck:
+    def __init__(self, proofs: Proofs, model: Model, costs: Costs, answers: Answers, from_ns: int) -> None:
+        self.sieve = sieve_of(model, costs, proofs.accounts, from_ns)
+        self._proofs, self._model, self._costs, self._answers = proofs, model, costs, answers
+        self._held: list[int] = []  # payments, each known by time + payer
+        self._challenged: list[int] = []
+
+    def stops(self, history: History) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
+        """Which payments were held or refused, and which were questioned."""
+        keys = history.times_ns + history.payers
+        return np.isin(keys, np.array(self._held, np.int64)), np.isin(keys, np.array(self._challenged, np.int64))
+
+    def meet(self, columns: Ints, payment: Ints, row: Row, hand: Hand, luck: float) -> Result:
+        payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
+        if payer[f.KIND] == AccountKind.AGENT:
+            return Result.PAID
+        can_prove = self._proofs.exist(payer, payment)
+        decision = self.decide(payer, payment, row, can_prove=can_prove)
+        if decision is _ALLOW:
+            return Result.PAID
+        key = now_ns + int(payment[PAYER])
+        owner_luck, analyst_luck = np.random.default_rng(key).random(2)
+        doubts.note_stop(payer, can_prove and decision is _CHALLENGE, now_ns)
+        self.sieve.doubted_until_ns[payment[PAYER]] = now_ns + (doubts.REMEMBERED_S + 1) * SECOND_NS
+        if decision is _CHALLENGE:
+            self._challenged.append(key)
+            if hand is Hand.DECEIVED and luck >= self._answers.deceived_goes_on_share:
+                return Result.EXPOSED
+            if hand is Hand.THIEF and can_prove and luck >= self._answers.thief_knows_share:
+                return Result.STOPPED
+            is_wrong = bool(hand is Hand.OWNER and can_prove and owner_luck < self._answers.owner_fails_share)
+            doubts.note_answer(payer, can_prove, not is_wrong, now_ns)
+            if not is_wrong:
+                return Result.PAID
+        self._held.append(key)
+        cannot_wait = payment[KIND] in (TILL, AIRTIME) or columns[payment[PAYEE], f.KIND] == AccountKind.AGENT
+        if cannot_wait or decision is FraudDecision.REFUSE:
+            return Result.STOPPED
+        if hand is not Hand.OWNER and analyst_luck >= self._answers.analyst_misses_share:
+            return Result.EXPOSED
+        doubts.note_end(payer, int(TransferCode.VERDICT), int(TransferFlag.POST))
+        return Result.PAID
+
+    def decide(self, payer: Ints, payment: Ints, row: Row, *, can_prove: bool) -> FraudDecision:
+        scored = self._model.score(row[None, :], self._costs)
+        decision, now_ns = FraudDecision(scored.decisions[0]), int(payment[TIME])
+        if payer[f.KIND] != AccountKind.CUSTOMER:
+            return decision
+        standing = doubts.standing(payer, now_ns)
+        if scored.challenges[0] and (can_prove or decision is _ALLOW):
+            decision = _CHALLENGE
+        if decision not in (_ALLOW, _CHALLENGE):
+            return decision
+        if standing == Standing.FAILED:
+            return _HOLD
+        if standing == Standing.PROVEN and now_ns < doubts.changed_ns(payer) + SPARED_NS:
+            return _ALLOW
+        if standing == Standing.OPEN or _cools_down(payer, payment):
+            return _CHALLENGE if can_prove else _HOLD
+        return decision
+
+
+def _cools_down(payer: Ints, payment: Ints) -> bool:
+    was_reset = payer[f.PIN_SET] > max(payer[f.CREATED] + f.FIRST_PIN_NS, payment[TIME] - COOL_DOWN_NS)
+    return bool(was_reset and payment[AMOUNT] >= COOL_DOWN_FROM_MINOR)
