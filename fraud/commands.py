@@ -12,7 +12,7 @@ from typing import Protocol
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
-from fraud import bands, report, train
+from fraud import bands, report, shipped, train, trial_tables
 from fraud.comparison import compare
 from fraud.fitting import Budget
 from fraud.ledger.replay import AccountFacts, LogEntry
@@ -21,6 +21,7 @@ from fraud.model import load_model
 from fraud.paysim import train as paysim
 from fraud.simulate import simulate
 from fraud.simulate.files import read_history, write_simulated
+from fraud.trial import Trial
 from node.ledger.fraud_costs import Costs, costs_from
 
 Echo = Callable[[str], None]
@@ -59,11 +60,12 @@ def train_kibubu(
 ) -> None:
     """From a Parquet file, or from a town that is simulated for it. Raises DataError (a ValueError)."""
     if data is None:
-        history = simulate(customers, days, seed)
-        source = {"source": "fraud/simulate", "customers": customers, "days": days, "seed": seed}
+        card = shipped.make(
+            customers, days, seed, output, search.of(shipped.BUDGET, seed), echo, allow_leaky=allow_leaky
+        )
     else:
         history, source = read_history(data), {"source": data.name}
-    card = train.train(history, source, seed, output, search.of(train.BUDGET, seed), echo, allow_leaky=allow_leaky)
+        card = train.train(history, source, seed, output, search.of(train.BUDGET, seed), echo, allow_leaky=allow_leaky)
     echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
     echo(train.last_line(card["report"]))
 
@@ -135,6 +137,15 @@ def decide(data: Path | None, customers: int, days: int, seed: int, model_dir: P
         history.cases[later], costs,
     )  # fmt: skip
     return bands.rows_of(tried)
+
+
+def try_models(folders: list[Path], customers: int, seed: int, *, with_curve: bool) -> list[trial_tables.Table]:
+    """The targets for each model, then the details of the first. Raises ModelError (a ValueError)."""
+    first, *others = (load_model(folder) for folder in folders)
+    trial = Trial(customers, seed)
+    figures = trial.whole(first, with_curve=with_curve)
+    beside = {f"beside it, {model.sha256[:8]}": trial.run(model) for model in others}
+    return [trial_tables.targets({first.sha256[:8]: figures} | beside), *trial_tables.details(figures)]
 
 
 def simulate_to(output: Path, customers: int, days: int, seed: int, echo: Echo) -> None:

@@ -37,6 +37,7 @@ class Budget:
         (8, 0.05, 12.0, 0.4),
     )
     search_s: float = 0.0  # after it no further setting is tried; 0 = all are
+    threads: int = THREADS
 
     def searching(self, trials: int, minutes: float, seed: int) -> Budget:
         """With so many drawn settings behind its first one; minutes 0 = without a limit of time."""
@@ -50,7 +51,7 @@ class Budget:
         """Much data is learned with the first setting and fewer seeds: it needs less care and takes longer."""
         if rows <= ROWS_FOR_A_SEARCH_MAX or self.search_s or len(self.settings) > PLAIN_SETTINGS_MAX:
             return self  # little data, or a search that somebody asked for
-        return Budget(self.trees_max, min(2, self.seeds), self.settings[:1])
+        return replace(self, seeds=min(2, self.seeds), settings=self.settings[:1])
 
 
 QUICK = Budget(trees_max=60, seeds=1, settings=((5, 0.2, 6.0, 0.7),))
@@ -100,7 +101,7 @@ def fit(
     trees = max(20, int(best.trees * (1.0 + SLICE / 2)))
     members = []
     for number in range(budget.seeds):
-        member = _classifier(best.setting, trees, seed + number, monotone)
+        member = _classifier(best.setting, trees, seed + number, monotone, budget.threads)
         members.append(member.fit(everything))
         echo(f"trained on all of the training time with seed {seed + number}")
     merged = members[0] if len(members) == 1 else sum_models(members, weights=[1.0 / len(members)] * len(members))
@@ -119,11 +120,13 @@ class _Choice:
     auprc: float
 
 
-def _classifier(setting: Setting, trees: int, seed: int, monotone: Sequence[int] | None) -> CatBoostClassifier:
+def _classifier(
+    setting: Setting, trees: int, seed: int, monotone: Sequence[int] | None, threads: int
+) -> CatBoostClassifier:
     depth, rate, l2, share = setting
     return CatBoostClassifier(
         iterations=trees, depth=depth, learning_rate=rate, l2_leaf_reg=l2, rsm=share, random_seed=seed,
-        thread_count=THREADS, loss_function="Logloss", bootstrap_type="Bernoulli", subsample=0.8, border_count=128,
+        thread_count=threads, loss_function="Logloss", bootstrap_type="Bernoulli", subsample=0.8, border_count=128,
         allow_writing_files=False, verbose=False,
         monotone_constraints=list(monotone) if monotone is not None else None,
     )  # fmt: skip
@@ -134,7 +137,7 @@ def _try(
     budget: Budget, monotone: Sequence[int] | None,
 ) -> _Choice:  # fmt: skip
     """The number of trees is where AUPRC on the slice is best, not log-loss: rare frauds barely move the latter."""
-    classifier = _classifier(setting, budget.trees_max, seed, monotone)
+    classifier = _classifier(setting, budget.trees_max, seed, monotone, budget.threads)
     classifier.fit(learn, eval_set=watch, early_stopping_rounds=PATIENCE, use_best_model=False)
     step = max(10, classifier.tree_count_ // 30)
     counts = [*range(step, classifier.tree_count_, step), classifier.tree_count_]

@@ -16,10 +16,10 @@ import numpy.typing as npt
 from catboost import CatBoostClassifier
 
 from fraud.drift import RANGES
-from fraud.evaluate import platt
+from fraud.evaluate import platt, prior_shift
 from fraud.trees import Trees, TreesError, trees_of
 from node.ledger import features
-from node.ledger.fraud_costs import Costs, CostsError, challenges, costs_from, decisions
+from node.ledger.fraud_costs import STOP_LOG_ODDS, Costs, CostsError, challenges, costs_from, decisions
 from node.ledger.statuses import FraudDecision
 
 MODEL_FILE, CARD_FILE, CARD_TEXT, METRICS_FILE = "model.cbm", "card.json", "CARD.md", "metrics.json"
@@ -28,6 +28,7 @@ REASONS = 3
 OWN_ROWS_MAX = 256  # up to here the compiled trees are quicker than CatBoost; `calibrate` measures it anew
 CALIBRATION_ROWS = (8, 32, 64, 128, 256, 512, 1_024, 2_048)
 AMOUNT = features.FEATURE_NAMES.index("amount_minor")
+_STOPS = features.FEATURE_NAMES.index("payer_stops")
 _ALLOW = int(FraudDecision.ALLOW)
 _NEEDED = ("model_sha256", "feature_schema", "platt", "costs", "golden", "drift", "report")
 
@@ -76,14 +77,17 @@ class Model:
         raw = self._classifier.predict(columns, prediction_type="RawFormulaVal", thread_count=1)
         return np.asarray(raw, np.float64)
 
-    def probabilities(self, rows: Floats) -> npt.NDArray[np.float64]:
+    def probabilities(self, rows: Floats, costs: Costs | None = None) -> npt.NDArray[np.float64]:
         """Calibrated, (n,)."""
-        return self._calibrated(self.raw(rows))
+        raw = self.raw(rows)
+        if self.feature_count > _STOPS:
+            raw += rows[:, _STOPS] * (STOP_LOG_ODDS / self._slope)
+        return platt(raw, self._slope, self.shift(costs or self.costs))
 
     def score(self, rows: Floats, costs: Costs | None = None) -> Scored:
         """rows: float32 (n, FEATURE_COUNT); costs: instead of the card's. Reasons are given for what is not allowed."""
         costs = costs or self.costs
-        probabilities = self._calibrated(self.raw(rows)).astype(np.float32)
+        probabilities = self.probabilities(rows, costs).astype(np.float32)
         reasons = np.zeros((len(rows), REASONS), dtype=np.uint8)
         if probabilities.max(initial=0) < min(
             costs.alert_from, costs.challenge_from
@@ -96,8 +100,12 @@ class Model:
             reasons[alerted] = strongest(self.trees.contributions(self.own_columns(rows[alerted])))
         return Scored(probabilities, reasons, decided, challenged)
 
-    def _calibrated(self, raw: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
-        return platt(raw, self._slope, self._shift)
+    def shift(self, costs: Costs) -> float:
+        """Of the log-odds: the calibration's, and what the share of fraud in `costs` adds."""
+        if not costs.fraud_share:
+            return self._shift
+        own_share = self.card.get("fraud_share") or self.card["data"]["fraud_share_in_training"]
+        return self._shift + prior_shift(own_share, costs.fraud_share)
 
     def calibrate(self, perf_counter: Callable[[], float] = time.perf_counter) -> int:
         """Measure from how many rows on CatBoost is the quicker engine here; also warms both."""

@@ -67,13 +67,35 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
     Console(width=140).print(table)
 
 
+@fraud.command("trial")
+@click.option("--customers", type=click.IntRange(200, 200_000), default=40_000, show_default=True, help="Simulated.")
+@click.option("--seed", type=click.IntRange(0), default=1_007, show_default=True)
+@click.option("--model", type=click.Path(path_type=Path), help="A folder; without it the shipped model.")
+@click.option("--beside", type=click.Path(path_type=Path), help="Another one; without it that of release 0.1.0.")
+@click.option("--curve", is_flag=True, help="Also at other shares of fraud, and if people answered otherwise.")
+def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool) -> None:
+    """What thieves who know the rules get away with, and whom the check meets among honest people, in one town."""
+    from fraud.commands import SHIPPED_MODEL, try_models
+
+    folders = [model or SHIPPED_MODEL, beside or SHIPPED_MODEL / "first"]
+    try:
+        tables = try_models(folders, customers, seed, with_curve=curve)
+    except (ValueError, OSError) as error:
+        raise click.ClickException(str(error)) from error
+    for header, *rows in tables:
+        table = Table(*header)
+        for row in rows:
+            table.add_row(*row)
+        Console(width=160).print(table)
+
+
 @fraud.command("simulate")
 @click.option("--customers", type=click.IntRange(200, 5_000_000), default=20_000, show_default=True)
 @click.option("--days", type=click.IntRange(10, 3_650), default=60, show_default=True)
 @click.option("--seed", type=int, default=7, show_default=True)
 @click.option("--output", type=click.Path(path_type=Path), default=Path("history.parquet"), show_default=True)
 def simulate_town(*, customers: int, days: int, seed: int, output: Path) -> None:
-    """A town of mobile-money users with ten kinds of fraud in it, as Parquet for `train` and `evaluate`."""
+    """A town of mobile-money users with thieves and swindlers in it, as Parquet for `train` and `evaluate`."""
     from fraud.commands import simulate_to
 
     try:
