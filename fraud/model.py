@@ -7,13 +7,14 @@ import json
 import math
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 from catboost import CatBoostClassifier
+from scipy.special import logit
 
 from fraud.drift import RANGES
 from fraud.evaluate import platt, prior_shift
@@ -24,6 +25,7 @@ from node.ledger.statuses import FraudDecision
 
 MODEL_FILE, CARD_FILE, CARD_TEXT, METRICS_FILE = "model.cbm", "card.json", "CARD.md", "metrics.json"
 SHIPPED = Path(__file__).parent / "model"
+FIRST = Path(__file__).parent / "first_model"  # of release 0.1.0, for its nodes, which send fewer features
 REASONS = 3
 OWN_ROWS_MAX = 256  # up to here the compiled trees are quicker than CatBoost; `calibrate` measures it anew
 CALIBRATION_ROWS = (8, 32, 64, 128, 256, 512, 1_024, 2_048)
@@ -45,6 +47,7 @@ class Scored:
     reasons: npt.NDArray[np.uint8]  # (n, 3), feature number + 1, strongest first, 0 = none
     decisions: npt.NDArray[np.uint8]  # FraudDecision
     challenges: npt.NDArray[np.bool_]  # a question to the payer costs less than the decision
+    as_trained: Floats | None = None  # the probabilities before they were shifted to another share of fraud
 
 
 class Model:
@@ -55,6 +58,7 @@ class Model:
         self._own_rows_max = OWN_ROWS_MAX
         self.feature_count = trees.features_total  # a model of an earlier release reads the first columns only
         self.card = card
+        self.fraud_share = _fraud_share(card)
         self.costs = costs
         self.sha256 = sha256
         self.version = int(sha256[:8], 16)
@@ -125,6 +129,14 @@ class Model:
         for name, raw in (("own trees", self.trees.raw(rows)), ("CatBoost", self._raw_of_catboost(rows))):
             if not np.allclose(raw, expected, rtol=0, atol=1e-9):
                 raise ModelError(f"{CARD_FILE}: golden: {name} says otherwise than when the model was trained")
+
+
+def _fraud_share(card: dict[str, Any]) -> float:
+    """That its probabilities are right for, 0 = the card does not say. Raises ModelError."""
+    share = card.get("fraud_share", card["report"].get("fraud_share", 0.0))
+    if not _are_numbers([share], 1) or not 0 <= share < 1:
+        raise ModelError(f"{CARD_FILE}: fraud_share: must be a number from 0 to below 1")
+    return float(share)
 
 
 def _best_s(engine: Callable[[Floats], Any], rows: Floats, perf_counter: Callable[[], float]) -> float:

@@ -24,7 +24,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from fraud.config import FraudConfig, load_config
-from fraud.model import Model, ModelError, Scored, load_model
+from fraud.model import FIRST, Model, ModelError, Scored, load_model
 from fraud.reading_apart import load_apart
 from fraud.slots import Slots, disagreements
 from kibubu_client.channels import server_credentials
@@ -106,15 +106,16 @@ class ModelCollector(Collector):
 
 
 def rows_of(request: fraud_pb2.ScoreRequest) -> np.ndarray[Any, np.dtype[np.float32]]:
-    """float32 (rows, FEATURE_COUNT). Raises BadRequestError."""
-    if request.feature_schema != features.FEATURE_SCHEMA:
+    """float32 (rows, the schema's features). Raises BadRequestError."""
+    count = features.COUNTS_BY_SCHEMA.get(request.feature_schema)
+    if count is None:
         raise BadRequestError(f"feature_schema: must be {features.FEATURE_SCHEMA}, is {request.feature_schema}")
     if not 1 <= request.rows <= ROWS_MAX:
         raise BadRequestError(f"rows: must be 1 to {ROWS_MAX}, is {request.rows}")
-    expected = request.rows * features.FEATURE_COUNT * 4
+    expected = request.rows * count * 4
     if len(request.features) != expected:
         raise BadRequestError(f"features: must be {expected} bytes for {request.rows} rows, is {len(request.features)}")
-    rows = np.frombuffer(request.features, "<f4").reshape(request.rows, features.FEATURE_COUNT)
+    rows = np.frombuffer(request.features, "<f4").reshape(request.rows, count)
     if not bool(np.isfinite(rows).all()):
         raise BadRequestError("features: must be finite numbers")
     return rows
@@ -156,13 +157,14 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         started_at = time.perf_counter()
         try:
             rows, costs = rows_of(request), costs_of(request)
-        except BadRequestError as error:
+            version = self._slots.model_for(rows).version
+        except (BadRequestError, ModelError) as error:
             self._metrics.refused.labels("bad_request").inc()
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
-        version = self._slots.champion.version
         scored = self._slots.score(rows, costs)
-        self._metrics.note(scored, time.perf_counter() - started_at)
-        asyncio.get_running_loop().call_soon(self._note, rows, scored, costs)  # when the answer is on its way
+        if not request.is_trial:
+            self._metrics.note(scored, time.perf_counter() - started_at)
+            asyncio.get_running_loop().call_soon(self._note, rows, scored, costs)  # when the answer is on its way
         return fraud_pb2.ScoreResponse(
             probabilities=scored.probabilities.astype("<f4", copy=False).tobytes(),
             reasons=scored.reasons.tobytes(),
@@ -222,7 +224,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
 
 
 def build_server(
-    config: FraudConfig, model: Model, registry: CollectorRegistry
+    config: FraudConfig, model: Model, registry: CollectorRegistry, first: Model | None = None
 ) -> tuple[grpc.aio.Server, health.aio.HealthServicer, int]:
     """The server, its health and its port. Raises OSError when the address cannot be listened on."""
     options = [
@@ -233,7 +235,7 @@ def build_server(
         ("grpc.so_reuseport", 0),
         ("grpc.http2.min_ping_interval_without_data_ms", 5_000),  # callers ping as kibubu_client/channels.py says
     ]
-    server, slots = grpc.aio.server(options=options), Slots(model)
+    server, slots = grpc.aio.server(options=options), Slots(model, first)
     fraud_pb2_grpc.add_FraudServiceServicer_to_server(FraudServicer(slots, Metrics(registry, slots)), server)
     health_servicer = health.aio.HealthServicer()
     health_pb2_grpc.add_HealthServicer_to_server(health_servicer, server)
@@ -263,7 +265,7 @@ async def serve(config: FraudConfig, model: Model) -> None:
     for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         registry.register(collector)
     note_certificate(config, registry)
-    server, server_health, _ = build_server(config, model, registry)
+    server, server_health, _ = build_server(config, model, registry, load_model(FIRST))
     serve_metrics(host_and_port(config.metrics_address), registry)
     rows = warm_up(model)
     _log.info("up to %d rows are scored by the compiled trees, more by CatBoost", rows)

@@ -17,7 +17,9 @@ _log = logging.getLogger("kibubu.fraud")
 
 
 class Slots:
-    def __init__(self, champion: Model) -> None:
+    def __init__(self, champion: Model, first: Model | None = None) -> None:
+        """`first` scores for nodes that send fewer features than the champion reads."""
+        self._first = first
         self.champion = champion
         self.challenger: Model | None = None
         self.previous: Model | None = None
@@ -44,14 +46,24 @@ class Slots:
         if self.challenger is not None and self.challenger.sha256 == model.sha256:
             self.challenger = None
 
+    def model_for(self, rows: npt.NDArray[np.float32]) -> Model:
+        """Raises ModelError."""
+        for model in (self.champion, self.previous, self._first):
+            if model is not None and model.feature_count <= rows.shape[1]:
+                return model
+        raise ModelError(f"feature_schema: no model here reads only {rows.shape[1]} features")
+
     def score(self, rows: npt.NDArray[np.float32], costs: Costs | None = None) -> Scored:
         """The champion's scores, which decide."""
-        return self.champion.score(rows, costs)
+        return self.model_for(rows).score(rows, costs)
 
     def note(self, rows: npt.NDArray[np.float32], scored: Scored, costs: Costs | None = None) -> Scored | None:
         """Work that no payment waits for: the drift and the challenger's scores. A failing challenger is dropped."""
-        self.drift.note(self.champion.own_columns(rows), scored.probabilities)
-        if self.challenger is None:
+        if self.champion.feature_count > rows.shape[1]:
+            return None
+        probabilities = scored.probabilities if scored.as_trained is None else scored.as_trained
+        self.drift.note(self.champion.own_columns(rows), probabilities)
+        if self.challenger is None or self.challenger.feature_count > rows.shape[1]:
             return None
         try:
             return self.challenger.score(rows, costs)

@@ -72,6 +72,7 @@ WORDS = {
     "rule_refuse_list": "the refuse-list names payer or payee",
     "rule_pin_cool_down": "a large amount, and the PIN was reset within the cool-down",
     "rule_sim_cool_down": "the SIM was swapped within the cool-down, and the amount is not small",
+    "rule_unproven": "an earlier question to the payer is open, or was answered wrongly",
     "rule_cap": "the amount is above the cap",
 }
 
@@ -80,6 +81,7 @@ QUESTIONS = {
     2: "did somebody say that money came to you by mistake, and ask for it back?",
     3: "the last three digits of the number that is paid",
     4: "the last three digits of a number that was paid before",
+    5: "the last three digits of the payer's ID",
 }
 """By the number of kibubu.payments.v1.Question."""
 ANSWERS = {1: "right", 2: "wrong", 3: "yes", 4: "let it be checked"}

@@ -19,7 +19,9 @@ from node.ledger import tiers
 from node.ledger.columns import AccountKind
 from node.ledger.compiled import cache
 from node.ledger.entry import encode_entry
-from node.ledger.overlay import FIELDS, extract_in_order
+from node.ledger import doubts, relations, sight
+from node.ledger.history import Int64s
+from node.ledger.overlay import FIELDS
 from node.ledger.records import PAYMENT, TRANSFER, Records, TransferFlag
 from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import TransferCode
@@ -118,4 +120,16 @@ def _extract(store: LedgerStore) -> None:
     payments, _ = payments_of(store.columns, words_of(bytes(packed)), np.array([1], dtype=np.int64))
     found, scores_ppm = np.ones(1, dtype=np.uint8), np.zeros(1, dtype=np.int64)
     write_decisions(words_of(packed), payments, found, scores_ppm, found, 1)
-    extract_in_order(store.columns, np.zeros((0, FIELDS), dtype=np.int64), payment, _START_NS)
+    sight.look(store.columns, 0, np.zeros((0, FIELDS), dtype=np.int64), 0, payment, b"\0", _START_NS)
+    _doubt(store.columns[:2].copy())
+
+
+def _doubt(columns: Int64s) -> None:
+    """What a question and its answer run."""
+    row = columns[1]
+    doubts.note_stop(row, True, _START_NS)
+    doubts.note_answer(row, True, True, doubts.changed_ns(row))
+    doubts.standing(row, _START_NS)
+    doubts.standings(columns, np.ones(1, np.int64), _START_NS, np.empty(1, np.uint8))
+    relations.largest_minor(relations.find(row, 2))
+    relations.usual_minor(row, relations.OUT_WORD)

@@ -221,7 +221,7 @@ class Node:
             rules=rules, thresholds=thresholds, in_flight=in_flight,
         )  # fmt: skip
         pipeline.on_storage_failure = self._die
-        policy = ScoringPolicy(config.scored_codes, config.unscored_allow_max_minor, rules)
+        policy = ScoringPolicy(config.scored_codes, config.unscored_allow_max_minor, rules, thresholds)
         thread = ThreadPoolExecutor(1, "kibubu-features")
         transfers = TransferPipeline(
             self._store, admission, fraud, metrics, policy,

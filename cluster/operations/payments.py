@@ -109,6 +109,7 @@ def pay(
     """What became of it, in a line; `ask` puts the fraud check's question to the payer. Raises CallError where it was
     refused."""
     request = _P.MakePaymentRequest(payment=payment, pin=pin, secret=secret, answer=answer)
+    request.payment.question_max = _P.QUESTION_ID_DIGITS
     outcome = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).MakePayment, request).outcome
     if outcome.question:
         request.answer = ask(QUESTIONS.get(outcome.question, "9 = have it checked"))

@@ -15,12 +15,14 @@ import numpy.typing as npt
 from kibubu.raft.v1 import raft_pb2
 
 from fraud.compiled import njit
+from fraud.ledger.rounds import RecentPast
+from node.ledger import doubts, ruleset, sight
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountKind
-from node.ledger.entry import decode_entry
+from node.ledger.entry import Entry, decode_entry
 from node.ledger.generation import may_follow
-from node.ledger.records import OUTCOME, OutcomeFlag, Records, TransferFlag, reference_of
-from node.ledger.statuses import FraudDecision, PaymentKind
+from node.ledger.records import OUTCOME, OutcomeFlag, Records, TransferFlag, answered_id, reference_of, split_id
+from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, TransferCode
 
 _K = PaymentKind
 # What the model takes a kind for, as node/payments/kinds says (the tests compare); what is not here is not scored.
@@ -32,8 +34,11 @@ SCORED_AS: dict[int, int] = {
 _NOT_HELD = (
     FraudDecision.NOT_SCORED, FraudDecision.ALLOW, FraudDecision.ALLOW_UNSCORED, FraudDecision.ALLOW_ANSWERED,
 )  # fmt: skip
+CODES: dict[int, int] = {_K.BUY_AIRTIME: TransferCode.AIRTIME, _K.SEND_TO_UNREGISTERED: TransferCode.VOUCHER}
+_STOPPED = (PaymentStatus.PAYMENT_CHALLENGED, PaymentStatus.REFUSED_BY_FRAUD_CHECK)
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _DUPLICATE = int(OutcomeFlag.DUPLICATE)
+_BALANCES = ("debit_balance_minor", "debit_available_minor", "credit_balance_minor", "credit_available_minor")
 ROWS_MIN = 1_024
 REQUESTS_REMEMBERED_MAX = 65_536  # ids of commands: a retry sets no PIN a second time
 
@@ -42,8 +47,11 @@ PAID = np.dtype(
     [
         ("id_lo", "<u8"), ("id_hi", "<u8"), ("time_ns", "<i8"), ("payer", "<i8"), ("payee", "<i8"),
         ("kind", "<i8"), ("amount_minor", "<i8"), ("held", "<i8"), ("score_ppm", "<i8"), ("model", "<i8"),
+        ("decision", "u1"), ("answer", "u1"), ("watched", "u1"), ("differs", "u1"), ("ledger", "<u4"),
     ]
 )  # fmt: skip
+"""held: or asked, or refused. An answer has a record of its own, under its question's id. watched: sight.Watched.
+differs: the features have not the checksum that the leader noted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,11 +88,13 @@ class Replay:
     columns: Ints = field(default_factory=lambda: np.zeros((ROWS_MIN, COLUMN_COUNT), np.int64))
     pending: dict[int, tuple[int, int, int]] = field(default_factory=dict)  # reference: debit, credit, amount
     born_with_pin: set[int] = field(default_factory=set)  # moments at which accounts were opened with a PIN
+    rules: int = ruleset.FIRST
+    recent: RecentPast = field(default_factory=RecentPast)
     _requests: dict[bytes, None] = field(default_factory=dict)
 
     def take(self, entries: Sequence[LogEntry]) -> tuple[Records, npt.NDArray[np.float32]]:
-        """PAID records of the payments that moved or reserved money, and their features, in the log's order. Raises
-        ValueError when positions are left out."""
+        """PAID records of the payments that moved or reserved money or that the fraud check stopped, and their
+        features, in the log's order. Raises ValueError when positions are left out."""
         paid, rows = [np.zeros(0, PAID)], [np.zeros((0, f.FEATURE_COUNT), np.float32)]
         for one in entries:
             if not may_follow(one.position, one.entry, self.position):
@@ -92,18 +102,12 @@ class Replay:
                     f"position {one.position} comes after {self.position}: the log must be whole; if a backup was "
                     "restored since, read it anew into an empty folder"
                 )
+            self.position, self.timestamp_ns = one.position, one.timestamp_ns
             if one.entry:
                 records, features = self._entry(one)
                 paid.append(records)
                 rows.append(features)
-            self.position, self.timestamp_ns = one.position, one.timestamp_ns
         return np.concatenate(paid), np.concatenate(rows)
-
-    def learn_currencies(self) -> None:
-        """Of accounts that release 0.1.0 has met, which did not note them."""
-        unknown = np.flatnonzero((self.columns[:, f.CREATED] != 0) & (self.columns[:, f.LEDGER] == 0))
-        for facts in self.facts_of(unknown.tolist()) if len(unknown) else ():
-            self.columns[facts.number, f.LEDGER] = facts.ledger
 
     def _entry(self, one: LogEntry) -> tuple[Records, npt.NDArray[np.float32]]:
         opened = decode_entry(one.entry)
@@ -115,36 +119,44 @@ class Replay:
         applied = (outcomes["status"] == 0) & (outcomes["flags"] & _DUPLICATE == 0)
         sides = self._sides(opened.transfers, outcomes)
         sides[~applied] = 0  # a refused transfer may name accounts that do not exist
-        self._meet(np.unique(sides))
-        wanted = self._wanted(opened.payments, applied)
-        self._meet(np.union1d(wanted["payer_account"], wanted["payee_account"]))
-        rows = np.zeros((len(wanted), f.FEATURE_COUNT), np.float32)
-        transfers = opened.transfers
+        scored, is_wanted = _scored(opened.payments, applied)
+        named = np.unique(np.r_[sides.ravel(), scored["payer_account"], scored["payee_account"]].astype(np.int64))
+        self._meet(named)
+        self._will_change(named)
+        if self.rules >= ruleset.RELATIONS:
+            for payer, record in doubts.eventful(scored, len(self.columns)):
+                doubts.note_payment(self.columns[payer], record, one.timestamp_ns)
+        paid, payments = _paid(scored, one.timestamp_ns), self._as_payments(scored)
+        rows, transfers = np.zeros((len(scored), f.FEATURE_COUNT), np.float32), opened.transfers
         _replay(
-            self.columns, sides, transfers["amount_minor"], transfers["code"].astype(np.int64),
-            transfers["flags"] & _ENDS != 0, applied, outcomes["debit_balance_minor"],
-            outcomes["debit_available_minor"], outcomes["credit_balance_minor"], outcomes["credit_available_minor"],
-            self._to_score(wanted), one.timestamp_ns, rows,
+            self.columns, sides, _fields(transfers, "amount_minor", "code", "flags", "timeout_s"),
+            _fields(outcomes, *_BALANCES), scored["first_transfer"].astype(np.int64), payments, one.timestamp_ns,
+            self.rules >= ruleset.RELATIONS, rows,
         )  # fmt: skip
         self._note_pending(one.position, transfers, outcomes, sides, applied)
-        return _paid(wanted, one.timestamp_ns), rows
+        paid["differs"] = self._as_the_leader_saw(opened, scored, payments, rows)
+        return paid[is_wanted], rows[is_wanted]
 
-    def _wanted(self, payments: Records, applied: npt.NDArray[np.bool_]) -> Records:
-        """Those that are scored and whose first leg was applied, in the order of their legs."""
-        if not len(payments):
-            return payments
-        scored = np.isin(payments["kind"], list(SCORED_AS)) & (payments["legs"] > 0)
-        first = np.minimum(payments["first_transfer"], max(0, len(applied) - 1))
-        wanted = payments[scored & (applied[first] if len(applied) else False)]
-        return wanted[np.argsort(wanted["first_transfer"], kind="stable")]
+    def _as_the_leader_saw(self, entry: Entry, scored: Records, payments: Ints, rows: Any) -> npt.NDArray[np.bool_]:
+        """Replaces the rows whose records say what the leader saw; returns which of them differ all the same."""
+        noted, differs = np.flatnonzero(scored["sight"]), np.zeros(len(scored), np.bool_)
+        for part in np.split(noted, np.flatnonzero(scored["sight"][noted] & sight.BEGINS_ROUND))[1:]:
+            rows[part], is_same = self.recent.features(
+                self.columns, scored[part], payments[part], self.position, entry.timestamp_ns
+            )
+            differs[part] = ~is_same
+        return differs
 
-    def _to_score(self, wanted: Records) -> Ints:
-        """(n, 5): offset of the first leg, payer, payee, amount, kind as the model was taught it."""
-        kinds = np.array([int(SCORED_AS[kind]) for kind in wanted["kind"].tolist()], np.int64)
-        names = ("first_transfer", "payer_account", "payee_account", "amount_minor")
-        columns = [wanted[name].astype(np.int64) for name in names]
-        asks_biller = (wanted["kind"] == _K.PAY_REQUEST) & (self.columns[columns[2], f.KIND] == AccountKind.PAYBILL)
-        return np.stack([*columns, np.where(asks_biller, int(_K.PAY_BILL), kinds)], axis=1)
+    def _will_change(self, accounts: Ints) -> None:
+        self.recent.keep(self.position, accounts, self.columns[accounts])
+
+    def _as_payments(self, scored: Records) -> Ints:
+        """As node/ledger/overlay takes them, with the kinds that the model was taught."""
+        kinds, facts = scored["kind"].tolist(), _fields(scored, "payer_account", "payee_account", "amount_minor")
+        taught = np.array([SCORED_AS[kind] for kind in kinds], np.int64)
+        codes = np.array([CODES.get(kind, TransferCode.PRINCIPAL) for kind in kinds], np.int64)
+        asks_biller = (scored["kind"] == _K.PAY_REQUEST) & (self.columns[facts[:, 1], f.KIND] == AccountKind.PAYBILL)
+        return np.column_stack([facts, np.where(asks_biller, int(_K.PAY_BILL), taught), codes])
 
     def _sides(self, transfers: Records, outcomes: Records) -> Ints:
         """(n, 2): the accounts; those of what ends a reservation are the reservation's."""
@@ -167,10 +179,11 @@ class Replay:
     def _release(self, reference: int) -> None:
         debit, _, amount = self.pending.pop(reference, (0, 0, 0))
         if debit:
+            self._will_change(np.array([debit]))
             self.columns[debit, f.D_PENDING] -= amount
 
     def _commands(self, packed: bytes, timestamp_ns: int) -> None:
-        """Of all commands only those that say when a PIN was set are in the features."""
+        """Of all commands only those that say when a PIN was set, and which rules hold, are in the features."""
         for command in raft_pb2.Commands.FromString(packed).commands:
             if command.request_id in self._requests:
                 continue
@@ -180,10 +193,13 @@ class Replay:
             action = command.WhichOneof("action")
             if action == "create_account" and command.create_account.pin_verifier:
                 self.born_with_pin.add(timestamp_ns)
+            elif action == "put_document" and command.put_document.kind == ruleset.KIND:
+                self.rules = ruleset.parse_version(command.put_document.body)
             elif action == "set_pin_verifier":
                 number = command.set_pin_verifier.account_number
                 self._meet(np.array([number], dtype=np.uint64))
                 if number < len(self.columns) and self.columns[number, f.CREATED]:
+                    self._will_change(np.array([number]))
                     self.columns[number, f.PIN_SET] = timestamp_ns
 
     def _meet(self, numbers: npt.NDArray[Any]) -> None:
@@ -206,36 +222,56 @@ class Replay:
         self.columns = np.concatenate([self.columns, more])
 
 
+def _fields(records: Records, *names: str) -> Ints:
+    return np.stack([records[name].astype(np.int64) for name in names], axis=1)
+
+
+def _scored(payments: Records, applied: npt.NDArray[np.bool_]) -> tuple[Records, npt.NDArray[np.bool_]]:
+    """The payments that were in a round, and which of them to learn from: not what the ledger then refused."""
+    moved = (payments["legs"] > 0) & np.append(applied, False)[np.minimum(payments["first_transfer"], len(applied))]
+    is_wanted = moved | np.isin(payments["status"], _STOPPED)
+    is_scored = np.isin(payments["kind"], list(SCORED_AS)) & (is_wanted | (payments["decision"] != 0))
+    return payments[is_scored], is_wanted[is_scored]
+
+
 def _paid(wanted: Records, timestamp_ns: int) -> Records:
     paid = np.zeros(len(wanted), PAID)
     for name, source in (
         ("id_lo", "id_lo"), ("id_hi", "id_hi"), ("payer", "payer_account"), ("payee", "payee_account"),
         ("kind", "kind"), ("amount_minor", "amount_minor"), ("score_ppm", "score_ppm"), ("model", "model_version"),
+        ("decision", "decision"), ("answer", "answer"), ("ledger", "ledger"),
     ):  # fmt: skip
         paid[name] = wanted[source]
     paid["time_ns"] = timestamp_ns
     paid["held"] = ~np.isin(wanted["decision"], _NOT_HELD)
+    paid["watched"] = wanted["sight"] >> sight.WATCHED_SHIFT
+    for name, half in zip(("id_lo", "id_hi"), split_id(answered_id(0)), strict=True):
+        paid[name][wanted["answer"] != 0] ^= np.uint64(half)
     return paid
 
 
 @njit
 def _replay(
-    columns: Any, sides: Any, amounts: Any, codes: Any, ends: Any, applied: Any, debit_balance: Any,
-    debit_available: Any, credit_balance: Any, credit_available: Any, to_score: Any, now_ns: int, out: Any,
+    columns: Any, sides: Any, transfers: Any, balances: Any, firsts: Any, payments: Any, now_ns: int,
+    has_relations: bool, out: Any,
 ) -> None:  # fmt: skip
+    """Moves the rows on, and reads each payment's features just before the place of its first leg."""
     at = 0
-    for i in range(len(sides)):
-        while at < len(to_score) and to_score[at, 0] == i:
-            _, payer, payee, amount, kind = to_score[at]
+    for i in range(len(sides) + 1):
+        while at < len(payments) and firsts[at] <= i:
+            payer, payee, amount, kind, _ = payments[at]
             f.extract_one(columns[payer], columns[payee], payer, payee, amount, kind, now_ns, out[at])
             at += 1
-        debit, credit = sides[i]
-        if not applied[i] or debit == 0 or credit == 0:
+        if i == len(sides) or sides[i, 0] == 0 or sides[i, 1] == 0:
             continue
-        _balance(columns[debit], debit_balance[i], debit_available[i])
-        _balance(columns[credit], credit_balance[i], credit_available[i])
-        if not ends[i]:
-            f.update(columns, debit, credit, amounts[i], codes[i], now_ns)
+        debit, credit = sides[i]
+        amount, code, flags, timeout_s = transfers[i]
+        _balance(columns[debit], balances[i, 0], balances[i, 1])
+        _balance(columns[credit], balances[i, 2], balances[i, 3])
+        if not flags & _ENDS:
+            f.note_transfer(columns, debit, credit, amount, code, now_ns, has_relations, timeout_s != 0)
+        elif has_relations:
+            doubts.note_end(columns[debit], code, flags)
 
 
 @njit

@@ -112,7 +112,7 @@ PAYMENT = np.dtype(
         ("stop_s", "<u2"),  #          so long its payer may stop it, 0 = it moved at once
         ("question", "u1"),  # word 15.5: Question, asked by this record or answered by it
         ("answer", "u1"),  #          Answer; not NONE = this record is what became of it (answered_id)
-        ("sight", "<u4"),  #          what the leader saw when it scored this (node/payments/sight.py), 0 = not noted
+        ("sight", "<u4"),  #          what the leader saw when it scored this (sight.py), 0 = not noted
     ]
 )
 PAYMENT_WORDS = 16

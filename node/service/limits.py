@@ -60,6 +60,7 @@ RETURNABLE_SHOWN_MAX = 10
 RECENT_WALK_MAX = 200  # transfers that are looked at for them
 VOUCHERS_SHOWN_MAX = 10
 LAST_PAYEES_MAX = 3
+PROOF_NUMBERS_MAX = 10  # that answer the fraud check's question rightly: a guess succeeds once in 100 at most
 SAVED_BILLERS_MAX = 8
 QUOTES_REMEMBERED_MAX, QUOTE_REMEMBERED_S = 200_000, 300  # 50 MB; longer than a USSD session lasts
 TRAILS_MAX, TRAIL_DEBITS_MAX = 50_000, 8  # lists whose walk is remembered, about 30 MB; payees met in each

@@ -70,6 +70,9 @@ class NodeMetrics:
         self.fraud_decisions = Counter(
             "kibubu_fraud_decisions", "Fraud decisions made by this node", ["decision"], registry=registry
         )
+        self.fraud_watched = Counter(
+            "kibubu_fraud_watched", "Payments that a model that watches would stop", ["decision"], registry=registry
+        )
         self.fraud_answers = Counter(
             "kibubu_fraud_answers", "Answers to questions of the fraud check", ["question", "answer"], registry=registry
         )

@@ -124,6 +124,7 @@ class PaymentAnswers:
     async def _pay(self, ask: AskPay | AskAnswer, *, pin: str = "", answer: str = "") -> Answer:
         order, step, offer = ask.order, ask.step, ask.offer
         payment = self._payment(order, self._ids.of_payment(order, step))
+        payment.question_max = payments_pb2.QUESTION_ID_DIGITS
         payment.save_biller = order.kind is Kind.PAY_BILL
         promise = await self._promises.shown(ask.screen, what_of(order)) if order.to_currency else None
         if promise is not None:

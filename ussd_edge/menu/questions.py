@@ -13,15 +13,23 @@ CHECK_IT = "9"
 _STRANGER = N_('Did a stranger, or somebody from "customer care", tell you to pay this?')
 _MONEY_BACK = N_("Did somebody say that money came to you by mistake, and ask for it back?")
 _RECEIVER = N_("Please check: which are the last 3 digits of the number that you pay?")
-_RECENT = N_("Only you know this: the last 3 digits of a number that you paid before?")
+_OLD_PAYEE = N_("Type the last 3 digits of a number you paid long ago, not lately.")
+_ID = N_("To be safe, type the last 3 digits of your ID number.")
 _YES_OR_NO = (N_("1 Yes"), N_("2 No"))
+_TALKED_INTO = (N_("1 A stranger or 'customer care' told me to pay"),)
 _ELSE = (N_("9 Check it for me"), N_("0 Do not pay"))
-_QUESTIONS = {1: (_STRANGER, True), 2: (_MONEY_BACK, True), 3: (_RECEIVER, False), 4: (_RECENT, False)}
+_QUESTIONS: dict[int, tuple[str, tuple[str, ...]]] = {
+    1: (_STRANGER, _YES_OR_NO),
+    2: (_MONEY_BACK, _YES_OR_NO),
+    3: (_RECEIVER, ()),
+    4: (_OLD_PAYEE, _TALKED_INTO),
+    5: (_ID, _TALKED_INTO),
+}
 _DIGITS = re.compile(r"[0-9]{3}", re.ASCII)
 
 
 def accepts(question: int, text: str) -> bool:
-    if text == CHECK_IT:
+    if text == CHECK_IT or (text == "1" and _choices(question)):
         return True
     return text in ("1", "2") if _is_yes_or_no(question) else _DIGITS.fullmatch(text) is not None
 
@@ -32,10 +40,14 @@ def complaint(question: int) -> str:
 
 def shown(question: int, words: Words) -> str:
     """A question that this edge does not know yet can still be left to an analyst."""
-    prompt, is_yes_or_no = _QUESTIONS.get(question, ("", False))
-    lines = [prompt, *(_YES_OR_NO if is_yes_or_no else ()), *_ELSE]
+    prompt, choices = _QUESTIONS.get(question, ("", ()))
+    lines = [prompt, *choices, *_ELSE]
     return "\n".join(words(line) for line in lines if line)
 
 
 def _is_yes_or_no(question: int) -> bool:
-    return _QUESTIONS.get(question, ("", False))[1]
+    return _choices(question) == _YES_OR_NO
+
+
+def _choices(question: int) -> tuple[str, ...]:
+    return _QUESTIONS.get(question, ("", ()))[1]

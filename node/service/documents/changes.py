@@ -14,7 +14,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import tiers, usage
 from node.ledger.currencies import BY_NUMBER, CURRENCIES
-from node.ledger.ruleset import RETURNS_AND_NUMBERS
+from node.ledger.ruleset import RELATIONS, RETURNS_AND_NUMBERS
 from node.ledger.tiers import parse_tiers
 from node.payments import billers
 from node.payments.rates import PERCENT_UNUSUAL, Rate, parse_rate
@@ -25,6 +25,7 @@ from node.service.documents import refused_certificates
 from node.service.documents.tariffs import KIND as TARIFF
 from node.service.documents.tariffs import TariffsInForce
 from node.service.fraud import rules as fraud_rules
+from node.service.fraud import thresholds
 from node.service.fraud.rules import FraudRules, Listed, rules_of
 from node.service.review import labels as review_labels
 from node.storage.books.ledger_store import LedgerStore
@@ -49,6 +50,7 @@ class DocumentChanges:
             RATES: self._of_rate,
             tiers.KIND: self._of_tiers,
             fraud_rules.KIND: self._of_fraud_rules,
+            thresholds.KIND: self._of_thresholds,
             refused_certificates.KIND: self._of_certificates,
             customer_settings.KIND: self._of_customers,
             billers.KIND: self._of_biller,
@@ -147,6 +149,12 @@ class DocumentChanges:
         if running and not after.lists:
             changes.add(f"lists: none is left, of {len(running)} that are in force", unusual=True)
         return changes
+
+    def _of_thresholds(self, put: raft_pb2.PutDocument) -> Changes:
+        for name in tomllib.loads(put.body.decode()):
+            if name in thresholds.LATER_FIELDS and self._store.rules < RELATIONS:
+                raise ValueError(f"{name}: some node runs an older release, which cannot read it: upgrade it first")
+        return self._of_table(put)
 
     def _of_certificates(self, put: raft_pb2.PutDocument) -> Changes:
         stored, now_s = self._store.document(put.kind, put.key), self._time_ns() / 1e9

@@ -99,6 +99,7 @@ class FraudClient:
         self._thresholds = thresholds
         self._address, self._shown = address, Shown(TlsFiles(ca, cert, key))
         self._connection = _Connection(address, self._shown)
+        self._schema = features.FEATURE_SCHEMA  # a sidecar of an earlier release takes the first features only
         self._unanswered = 0  # in a row, on this connection
         self._closing: set[asyncio.Task[None]] = set()
         self._deadline_s = deadline_ms / 1_000
@@ -126,7 +127,9 @@ class FraudClient:
 
     async def _ask_whether_it_is_there(self, connection: _Connection) -> None:
         try:
-            await connection.stub.GetModel(fraud_pb2.GetModelRequest(), timeout=FIRST_CALL_S)
+            model = await connection.stub.GetModel(fraud_pb2.GetModelRequest(), timeout=FIRST_CALL_S)
+            is_known = model.feature_schema in features.COUNTS_BY_SCHEMA
+            self._schema = model.feature_schema if is_known else features.FEATURE_SCHEMA
             connection.stream.open()
         except grpc.aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
@@ -153,9 +156,8 @@ class FraudClient:
         if not self._breaker.lets_through():
             self._miss("breaker_open")
             return None
-        request = fraud_pb2.ScoreRequest(
-            feature_schema=features.FEATURE_SCHEMA, rows=len(rows), features=rows.astype("<f4", copy=False).tobytes()
-        )
+        packed = rows[:, : features.COUNTS_BY_SCHEMA[self._schema]].astype("<f4", copy=False).tobytes()
+        request = fraud_pb2.ScoreRequest(feature_schema=self._schema, rows=len(rows), features=packed)
         thresholds = self._thresholds()
         if thresholds.version:
             request.costs.CopyFrom(fraud_pb2.Costs(**asdict(thresholds.costs)))

@@ -14,6 +14,7 @@ from typing import Any
 
 from kibubu_client.phones import REGION_OF, country_of
 from kibubu_process.country_clock import HOME, Clock, clock_of
+from node.ledger.features import FIRST_PIN_NS
 from node.ledger.statuses import FraudDecision
 from node.service.documents.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
@@ -23,7 +24,6 @@ RULE_REASON_FIRST = 200  # reasons below are features; from here on they are rul
 LISTED_MAX = 1_000
 HOUR_NS = 3_600_000_000_000
 _CLOCKS_BY_COUNTRY = {country: clock_of(currency) for currency, country in REGION_OF.items()}
-_FIRST_PIN_NS = HOUR_NS  # a PIN that is set this soon after the account began is its first, not a reset
 
 
 class Rule(IntEnum):
@@ -35,6 +35,7 @@ class Rule(IntEnum):
     PIN_COOL_DOWN = 3
     CAP = 4
     SIM_COOL_DOWN = 5
+    UNPROVEN = 6  # an earlier question is open, or was answered wrongly
 
 
 _VERDICTS = {"allow": Rule.ALLOW_LIST, "hold": Rule.HOLD_LIST, "refuse": Rule.REFUSE_LIST}
@@ -93,7 +94,7 @@ class FraudRules:
             return (decision, None) if is_kept else (FraudDecision.ALLOW, Rule.ALLOW_LIST)
         if Rule.HOLD_LIST in on:
             return _raised(decision, FraudDecision.HOLD, Rule.HOLD_LIST)
-        was_reset = pin_set_ns > created_ns + _FIRST_PIN_NS and now_ns < pin_set_ns + self.pin_cool_down_h * HOUR_NS
+        was_reset = pin_set_ns > created_ns + FIRST_PIN_NS and now_ns < pin_set_ns + self.pin_cool_down_h * HOUR_NS
         if was_reset and amount_minor >= self.pin_cool_down_from_minor:
             return _raised(decision, FraudDecision.HOLD, Rule.PIN_COOL_DOWN)
         if self.cap_minor and amount_minor >= self.cap_minor:

@@ -7,19 +7,25 @@ from __future__ import annotations
 
 import json
 import tomllib
-from dataclasses import asdict, dataclass, field
+from collections.abc import Callable
+from dataclasses import asdict, dataclass, field, replace
+from functools import lru_cache
 from typing import Any
 
+from node.ledger.doubts import REMEMBERED_S
 from node.ledger.fraud_costs import Costs, costs_from
 from node.ledger.statuses import Answer
 from node.service.documents.in_force import InForce
+from node.service.fraud import mode
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "fraud_thresholds", "all"
 TWO_PERSON = "two_person_above_minor"
 TWO_PERSON_ABOVE_MINOR = 5_000_000
-HOLD, REFUSE = "hold", "refuse"
-WORDS = ("challenge_yes", "challenge_wrong")
+HOLD, REFUSE, ASK = "hold", "refuse", "ask"
+WORDS = {"challenge_yes": (HOLD, REFUSE), "challenge_wrong": (HOLD, REFUSE), "pin_cool_down": (ASK, HOLD)}
+SPARES, SPARES_H, SPARES_H_MAX = "challenge_spares_h", 24, REMEMBERED_S // 3_600
+LATER_FIELDS = ("fraud_share", "pin_cool_down", SPARES)  # release 0.1.0 ignores a document that has one of them
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +35,9 @@ class Thresholds:
     two_person_above_minor: int = TWO_PERSON_ABOVE_MINOR  # a held payment above it is decided by two analysts who agree
     challenge_yes: str = REFUSE  # what follows where the payer says that somebody told them to pay: hold or refuse
     challenge_wrong: str = HOLD  # ... and from a wrong answer: honest people forget, too
+    pin_cool_down: str = ASK  # what the cool-down after a new PIN does where the owner can be told from a thief
+    challenge_spares_h: int = SPARES_H  # so long a right proof spares further questions
+    is_watching: bool = False  # from a document of its own (mode.py)
 
     def refuses(self, answer: Answer) -> bool:
         """Of an answer that is not right."""
@@ -38,7 +47,7 @@ class Thresholds:
         return 2 if amount_minor > self.two_person_above_minor else 1
 
     def to_toml(self) -> str:
-        words = {name: getattr(self, name) for name in WORDS}
+        words = {name: getattr(self, name) for name in (*WORDS, SPARES)}
         rows: dict[str, Any] = {**asdict(self.costs), TWO_PERSON: self.two_person_above_minor, **words}
         return "".join(f"{name} = {json.dumps(value)}\n" for name, value in rows.items())
 
@@ -54,13 +63,23 @@ def thresholds_from(body: bytes, version: int = 0) -> Thresholds:
         raise ValueError(f"{TWO_PERSON}: must be a whole number from 0, is {two_person!r}")
     words = {name: table.pop(name) for name in WORDS if name in table}
     for name, word in words.items():
-        if word not in (HOLD, REFUSE):
-            raise ValueError(f"{name}: must be {HOLD} or {REFUSE}, is {word!r}")
-    return Thresholds(version, costs_from(table), two_person, **words)
+        if word not in WORDS[name]:
+            raise ValueError(f"{name}: must be {' or '.join(WORDS[name])}, is {word!r}")
+    spares_h = table.pop(SPARES, SPARES_H)
+    if type(spares_h) is not int or not 0 <= spares_h <= SPARES_H_MAX:
+        raise ValueError(f"{SPARES}: must be a whole number from 0 to {SPARES_H_MAX}, is {spares_h!r}")
+    return Thresholds(version, costs_from(table), two_person, challenge_spares_h=spares_h, **words)
 
 
-def thresholds_in_force(store: LedgerStore) -> InForce[Thresholds]:
-    return InForce(store, KIND, KEY, lambda one: thresholds_from(one.body, one.version), Thresholds())
+def thresholds_in_force(store: LedgerStore) -> Callable[[], Thresholds]:
+    thresholds = InForce(store, KIND, KEY, lambda one: thresholds_from(one.body, one.version), Thresholds())
+    is_watching = InForce(store, mode.KIND, mode.KEY, lambda one: mode.is_watching(one.body), False)
+    return lambda: _watching(thresholds()) if is_watching() else thresholds()
+
+
+@lru_cache(maxsize=1)
+def _watching(thresholds: Thresholds) -> Thresholds:
+    return replace(thresholds, is_watching=True)
 
 
 def check_document(key: str, body: bytes) -> str:

@@ -80,6 +80,7 @@ class Order(Struct, frozen=True, gc=False):
     promise: Promise = Promise()
     signing: Signing = Signing()
     posting: Posting = Posting()
+    question_max: int = 0  # the last Question that the caller says it can show
     refuses_repeat: bool = False  # also without a rule of the payer's (repeats.py)
     known_until_ns: int = 0  # the payer knows of the same payments up to then, and wants this one too
 

@@ -13,7 +13,6 @@ import json
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
-from node.ledger.features import PAYEES, RING
 from node.ledger.records import answered_id
 from node.ledger.statuses import Answer, FraudDecision, Question
 from node.payments.plan import derived_id
@@ -21,6 +20,7 @@ from node.payments.questions import ANSWER_S, DIGITS, is_well_formed, question_f
 from node.service.calls.errors import InvalidRequestError
 from node.service.fraud.thresholds import Thresholds
 from node.service.payments.order import Order
+from node.service.payments.proofs import id_endings, payee_endings
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
@@ -32,7 +32,7 @@ _MILD = frozenset({
 
 
 def choose(view: LedgerView, order: Order, reasons: tuple[int, ...]) -> Question:
-    return question_for(reasons, receiver=_receiver(view, order), recent=_recent(view, order))
+    return question_for(reasons, receiver=_receiver(view, order))
 
 
 def is_late(view: LedgerView, stored: StoredPayment) -> bool:
@@ -49,21 +49,19 @@ def with_answer(view: LedgerView, order: Order, challenged: StoredPayment, text:
     question = Question(int(challenged.record["question"]))
     if not is_well_formed(question, text):
         raise InvalidRequestError(f"answer: must be {_form(question)}, or 9 to have it checked")
-    answer = worth(question, text, receiver=_receiver(view, order), recent=_recent(view, order))
-    return replace(order, signing=replace(order.signing, question=question, answer=answer))
+    if question is Question.RECENT_DIGITS:
+        endings = payee_endings(view, order, view.time_ns())
+        answer = worth(question, text, numbers=endings.secret, shown=endings.shown)
+    else:
+        numbers = id_endings(view, order) if question is Question.ID_DIGITS else [_receiver(view, order)]
+        answer = worth(question, text, numbers=numbers)
+    return replace(order, question_max=question, signing=replace(order.signing, question=question, answer=answer))
 
 
 def _receiver(view: LedgerView, order: Order) -> str:
     if order.terms.reference_is_payee:
         return order.reference.decode()
     return view.parties.handle_of(order.payee_account, order.terms.payee_key)
-
-
-def _recent(view: LedgerView, order: Order) -> list[str]:
-    """Numbers of those whom the payer has paid, the last four different ones."""
-    ring = view.store.columns[order.payer_account, PAYEES : PAYEES + RING].tolist()
-    others = (account for account in ring if account and account != order.payee_account)
-    return [number for account in others if (number := view.parties.handle_of(account, "msisdn"))]
 
 
 def decided(answer: Answer, decision: FraudDecision, thresholds: Thresholds) -> FraudDecision:

@@ -38,6 +38,7 @@ class Rounds:
         self._view = view
         self._risk = risk
         self._in_flight = in_flight
+        self._scored_rounds = 0  # that are in flight
         self._admission = admission
         self._metrics = metrics
         self._stored = StoredPayments(view)
@@ -61,8 +62,9 @@ class Rounds:
 
         before, payments = self._in_flight.rows(), as_payments(scored)
         flight = self._in_flight.add(payments)
+        rounds, self._scored_rounds = self._scored_rounds, self._scored_rounds + bool(scored)
         try:
-            assessed = await self._risk.assess(scored, before, payments, now_ns, make_chains)
+            assessed = await self._risk.assess(scored, before, rounds, payments, now_ns, make_chains)
             make_chains()
             for at, risk in zip(places, assessed, strict=True):
                 risks[at] = risk
@@ -71,6 +73,7 @@ class Rounds:
             logged = await self._propose(clearances, risks, chains)
         finally:
             self._in_flight.remove(flight)
+            self._scored_rounds -= bool(scored)
         outcomes = [logged.get(one.order.payment_id) or refusal(one.refusal) for one in clearances]
         self._count(clearances, outcomes)
         return outcomes

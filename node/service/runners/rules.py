@@ -13,6 +13,7 @@ from node.ledger import ruleset
 from node.payments.plan import derived_id
 from node.service.calls.admission import Admission
 from node.service.calls.errors import ServiceError
+from node.service.fraud import mode
 from node.service.runners.background import repeat
 from node.storage.books.ledger_store import LedgerStore
 
@@ -39,10 +40,19 @@ class RulesRunner:
             return False
         put = raft_pb2.PutDocument(kind=ruleset.KIND, key=ruleset.KEY, body=str(version).encode(), author=AUTHOR)
         request_id = derived_id(version, "rules").to_bytes(16, "big")  # whoever leads: once for each version
+        commands = [raft_pb2.Command(request_id=request_id, put_document=put)]
+        if not self._store.accounts_total:
+            commands.append(_begin_by_watching())
         try:
-            await self._admission.submit(commands=[raft_pb2.Command(request_id=request_id, put_document=put)])
+            await self._admission.submit(commands=commands)
         except ServiceError as error:
             _log.warning("version %d of the ledger's rules waits on: %s", version, type(error).__name__)
             return False
         _log.info("version %d of the ledger's rules is in force: every node knows it", version)
         return True
+
+
+def _begin_by_watching() -> raft_pb2.Command:
+    """A ledger without accounts is a new operator's, whose customers no model has seen. What was set already stays."""
+    put = raft_pb2.PutDocument(kind=mode.KIND, key=mode.KEY, body=mode.WATCH, author=AUTHOR, replaces_version=0)
+    return raft_pb2.Command(request_id=derived_id(1, "fraud mode").to_bytes(16, "big"), put_document=put)

@@ -33,6 +33,7 @@ from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.policy import decisions_without_score
 from node.service.fraud.rules import NO_LISTS, RULE_REASON_FIRST, FraudRules, Listed
+from node.service.fraud.thresholds import Thresholds
 from node.service.limits import (
     OUTCOME_WAIT_S,
     QUEUED_TRANSFERS_MAX,
@@ -58,6 +59,7 @@ class ScoringPolicy:
     codes: tuple[int, ...] = ()  # none = nothing is scored
     unscored_allow_max_minor: int = 0
     rules: Callable[[], FraudRules] = lambda: NO_LISTS
+    thresholds: Callable[[], Thresholds] = Thresholds
 
 
 @dataclass(slots=True)
@@ -273,6 +275,10 @@ class TransferPipeline:
                 scores.decisions.copy(), ppm, scores.reasons[:, 0].copy(), scores.model_version,
                 scores.thresholds_version,
             )  # fmt: skip
+        if self._policy.thresholds().is_watching:
+            for stop in (FraudDecision.HOLD, FraudDecision.REFUSE):
+                self._metrics.fraud_watched.labels(stop.name.lower()).inc(int((decided.decisions == stop).sum()))
+            decided.decisions[:] = FraudDecision.ALLOW_UNSCORED if scores is None else FraudDecision.ALLOW
         self._apply_rules(decided, wanted, now_ns)
         for number, count in enumerate(np.bincount(decided.decisions).tolist()):
             if count:

@@ -26,7 +26,7 @@ def asked(question: int) -> SmallLedger:
 
 
 @pytest.mark.parametrize("language", list(WORDS))
-@pytest.mark.parametrize("question", [1, 2, 3, 4])
+@pytest.mark.parametrize("question", [1, 2, 3, 4, 5])
 def test_every_question_fits_a_screen_with_its_complaint(question: int, language: str) -> None:
     words = WORDS[language]
     text = words.complaint(questions.complaint(question)) + "\n" + questions.shown(question, words)
@@ -101,6 +101,11 @@ def test_the_answer_goes_with_the_place_of_the_pin() -> None:
     assert isinstance(pay, AskPay)
     assert isinstance(answer, AskAnswer)
     assert (answer.step, answer.order, answer.answer) == (pay.step, pay.order, "005")
+
+
+def test_who_was_talked_into_paying_can_say_so_instead_of_a_proof() -> None:
+    assert [questions.accepts(question, "1") for question in (3, 4, 5)] == [False, True, True]
+    assert not questions.accepts(5, "2")
 
 
 def test_too_late_is_said() -> None:

@@ -19,7 +19,7 @@ from node.service.payments.repeats import RECORDED_AS, REPEATED
 from node.service.payments.stages.clearance import Clearance
 from node.service.payments.stages.risk import Risk
 
-_PAYMENT = struct.Struct("<QQQQqqqQIHHHBBIIBBBBII20sIHBB4x")  # the layout of records.PAYMENT
+_PAYMENT = struct.Struct("<QQQQqqqQIHHHBBIIBBBBII20sIHBBI")  # the layout of records.PAYMENT
 _HELD, _YES = PaymentStatus.HELD_FOR_REVIEW, Answer.YES
 
 NOT_LOGGED = frozenset({
@@ -75,7 +75,7 @@ def record_of(clearance: Clearance, risk: Risk, chain: Chain, part: slice) -> by
         price.fee.excise_minor, order.content_hash, part.start, order.terms.kind, part.stop - part.start, status,
         risk.decision, clearance.pin_verdict, risk.score_ppm, risk.model_version, reason_1, reason_2, reason_3,
         order.terms.signer, price.tariff_version, order.ledger, order.reference, risk.thresholds_version, chain.stop_s,
-        risk.question or order.signing.question, order.signing.answer,
+        risk.question or order.signing.question, order.signing.answer, risk.sight,
     )  # fmt: skip
 
 

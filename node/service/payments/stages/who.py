@@ -42,6 +42,8 @@ def order_of(
         return order
     if payment.HasField("quoted_fee_minor"):
         order = replace(order, promise=replace(order.promise, fee_max_minor=payment.quoted_fee_minor))
+    if payment.question_max > order.question_max:
+        order = replace(order, question_max=payment.question_max)
     if payment.refuse_repeat or payment.again:
         known_until_ns = (payment.as_of_ns or _FOR_EVER_NS) if payment.again else 0
         order = replace(order, refuses_repeat=payment.refuse_repeat, known_until_ns=known_until_ns)

@@ -26,11 +26,14 @@ class ScoreRequest(_message.Message):
     ROWS_FIELD_NUMBER: _builtins.int
     FEATURES_FIELD_NUMBER: _builtins.int
     COSTS_FIELD_NUMBER: _builtins.int
+    IS_TRIAL_FIELD_NUMBER: _builtins.int
     feature_schema: _builtins.int
     """hash of the feature names and their order; another schema is refused"""
     rows: _builtins.int
     features: _builtins.bytes
     """float32 little-endian, row by row"""
+    is_trial: _builtins.bool
+    """past payments, for a comparison of models: they count in no metric"""
     @_builtins.property
     def costs(self) -> Global___Costs:
         """what a decision costs, as the ledger has it in force; without it the model's card decides"""
@@ -42,10 +45,11 @@ class ScoreRequest(_message.Message):
         rows: _builtins.int = ...,
         features: _builtins.bytes = ...,
         costs: Global___Costs | None = ...,
+        is_trial: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs", "feature_schema", b"feature_schema", "features", b"features", "rows", b"rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs", "feature_schema", b"feature_schema", "features", b"features", "is_trial", b"is_trial", "rows", b"rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -103,7 +103,9 @@ class _QuestionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Question.Val
     QUESTION_RECEIVER_DIGITS: _Question.ValueType  # 3
     """the last three digits of the number that is paid"""
     QUESTION_RECENT_DIGITS: _Question.ValueType  # 4
-    """the last three digits of a number that was paid before"""
+    """the last three digits of a number that was paid long ago; or 1: somebody told me to pay"""
+    QUESTION_ID_DIGITS: _Question.ValueType  # 5
+    """the last three digits of the ID that the account was opened with; or 1, likewise"""
 
 class Question(_Question, metaclass=_QuestionEnumTypeWrapper):
     """What the fraud check asks before a payment is made. The answer 9 is always possible: do not ask, check it."""
@@ -116,7 +118,9 @@ QUESTION_MONEY_BACK: Question.ValueType  # 2
 QUESTION_RECEIVER_DIGITS: Question.ValueType  # 3
 """the last three digits of the number that is paid"""
 QUESTION_RECENT_DIGITS: Question.ValueType  # 4
-"""the last three digits of a number that was paid before"""
+"""the last three digits of a number that was paid long ago; or 1: somebody told me to pay"""
+QUESTION_ID_DIGITS: Question.ValueType  # 5
+"""the last three digits of the ID that the account was opened with; or 1, likewise"""
 Global___Question: _TypeAlias = Question  # noqa: Y015
 
 class _PaymentEnd:
@@ -195,6 +199,7 @@ Global___PinState: _TypeAlias = PinState  # noqa: Y015
 class Payment(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    QUESTION_MAX_FIELD_NUMBER: _builtins.int
     PAYMENT_ID_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
     PAYER_MSISDN_FIELD_NUMBER: _builtins.int
@@ -214,6 +219,8 @@ class Payment(_message.Message):
     AGAIN_FIELD_NUMBER: _builtins.int
     AS_OF_NS_FIELD_NUMBER: _builtins.int
     SAVE_BILLER_FIELD_NUMBER: _builtins.int
+    question_max: Global___Question.ValueType
+    """the last question that the caller can show; those up to 4 are asked of every caller"""
     payment_id: _builtins.bytes
     """16 bytes, big-endian: the idempotency key"""
     kind: Global___PaymentKind.ValueType
@@ -259,6 +266,7 @@ class Payment(_message.Message):
     def __init__(
         self,
         *,
+        question_max: Global___Question.ValueType = ...,
         payment_id: _builtins.bytes = ...,
         kind: Global___PaymentKind.ValueType = ...,
         payer_msisdn: _builtins.str = ...,
@@ -281,7 +289,7 @@ class Payment(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "quoted_fee_minor", b"quoted_fee_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "currency", b"currency", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "currency", b"currency", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "question_max", b"question_max", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__quoted_fee_minor: _TypeAlias = _typing.Literal["quoted_fee_minor"]  # noqa: Y015
     _WhichOneofArgType__quoted_fee_minor: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor"]  # noqa: Y015

@@ -1,0 +1,72 @@
+"""What a leader saw when it scored a payment, in 32 bits of the payment's record. From them and the log, training makes
+the very numbers again that were scored (fraud/ledger/rounds.py). Applying an entry does not read them.
+
+    bits 0..11   the low bits of the time of scoring, in ticks
+         12..19  the low bits of the position that the accounts' rows were at
+         20..21  how many of the rounds before it were in flight
+         22      set for the first scored payment of a round
+         23..29  a checksum of the features, never 0
+         30..31  Watched
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from node.ledger.columns import Column
+from node.ledger.compiled import njit
+from node.ledger.features import FEATURE_NAMES
+from node.ledger.overlay import Payments, lay_over
+from node.ledger.records import OFFSET_BITS
+from node.ledger.statuses import Answer
+
+TICK_NS, TICKS, POSITIONS, ROUNDS_MAX = 4_000_000, 1 << 12, 1 << 8, 3
+BEGINS_ROUND, CHECKSUM, WATCHED_SHIFT = 1 << 22, 127 << 23, 30
+_STOPS, _LAST = FEATURE_NAMES.index("payer_stops"), int(Column.LAST_REFERENCE)
+
+Rows = npt.NDArray[np.float32]
+
+
+class Watched(IntEnum):
+    """What the model would have done, had it not only watched."""
+
+    ALLOW = 0
+    ASK = 1
+    HOLD = 2
+    REFUSE = 3
+
+
+def look(
+    columns: Any, position: int, in_flight: Payments, rounds: int, payments: Payments, answers: bytes, now_ns: int
+) -> tuple[Rows, npt.NDArray[np.int64]]:
+    """The features of a round's payments, and the sight of each. `position` was applied before this call; `answers`
+    has each payment's Answer, for a question does not count against the payment that answers it."""
+    overlay, tick = lay_over(columns, in_flight, payments), now_ns // TICK_NS
+    rows = overlay.extract(tick * TICK_NS)
+    if answers.strip(b"\0"):
+        for at, answer in enumerate(answers):
+            rows[at, _STOPS] = 0 if answer == Answer.RIGHT else max(0, rows[at, _STOPS] - bool(answer))
+    sights = np.empty(len(rows), np.int64)
+    _stamp(rows.view(np.uint32), overlay.rows, position, tick % TICKS | min(rounds, ROUNDS_MAX) << 20, sights)
+    return rows, sights
+
+
+@njit
+def _stamp(rows: Any, accounts: Any, position: int, common: int, sights: Any) -> None:
+    for i in range(len(accounts)):  # another thread may have applied more meanwhile
+        position = max(position, accounts[i, _LAST] >> OFFSET_BITS)
+    for i in range(len(rows)):
+        total = 0
+        for k in range(rows.shape[1]):
+            total += np.int64(rows[i, k]) * (k + 1)
+        sights[i] = common | (position % POSITIONS) << 12 | (total % 127 + 1) << 23 | (0 if i else BEGINS_ROUND)
+
+
+def seen(sight: int, position: int, proposed_ns: int) -> tuple[int, int, int]:
+    """Time, position and rounds in flight, of a record in the entry of this position and time."""
+    tick, before = proposed_ns // TICK_NS, position - 1
+    return (tick - (tick - sight) % TICKS) * TICK_NS, before - (before - (sight >> 12)) % POSITIONS, sight >> 20 & 3

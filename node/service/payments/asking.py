@@ -1,0 +1,77 @@
+"""Whether a payer is asked, given what the model says and how the account's earlier questions ended."""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from node.ledger import doubts, relations
+from node.ledger.columns import Column
+from node.ledger.doubts import Standing
+from node.ledger.features import HOUR_NS
+from node.ledger.statuses import Answer, FraudDecision, PaymentKind
+from node.ledger.tiers import NS
+from node.ledger.usage import SIM_SHIFT
+from node.service.fraud.thresholds import ASK, Thresholds
+from node.service.payments.order import Order
+from node.service.payments.proofs import Proof, proof_for
+from node.service.payments.view import LedgerView
+
+_ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
+_MILD = (_ALLOW, FraudDecision.ALLOW_UNSCORED, _CHALLENGE)
+
+
+class Asking:
+    """Of one payment. For one that comes with its answer, CHALLENGE means that the answer decides."""
+
+    def __init__(self, view: LedgerView, order: Order, thresholds: Thresholds, now_ns: int) -> None:
+        self._view, self._order, self._thresholds, self._now_ns = view, order, thresholds, now_ns
+        self._row = view.store.columns[order.payer_account]
+        self._standing = doubts.standing(self._row, now_ns)
+
+    @cached_property
+    def proof(self) -> Proof:
+        order = self._order
+        if not order.terms.may_be_asked:
+            return Proof()
+        proof = proof_for(self._view, order, self._now_ns)
+        if order.signing.answer and order.signing.question != proof.question:
+            return Proof(order.signing.question) if order.signing.question in doubts.PROOFS else Proof()
+        return proof
+
+    def instead_of(self, decision: FraudDecision) -> FraudDecision:
+        """Where the model would rather ask than decide so. A question that anybody can answer replaces no hold."""
+        if not self._order.terms.may_be_asked or not (decision is _ALLOW or self.proof.lifts_hold):
+            return decision
+        return _ALLOW if self._is_proven() and (decision is _ALLOW or self._was_paid_as_much()) else _CHALLENGE
+
+    def in_doubt(self, decision: FraudDecision) -> FraudDecision:
+        """Neither a smaller amount nor another guess gets round a proof."""
+        if self._standing < Standing.OPEN or decision not in _MILD or self._is_harmless():
+            return decision
+        return _CHALLENGE if self._standing == Standing.OPEN and self.proof.question else _HOLD
+
+    def in_cool_down(self, decision: FraudDecision) -> FraudDecision:
+        """After a new PIN, of a payment that would not be held otherwise."""
+        if self._thresholds.pin_cool_down != ASK or not self.proof.lifts_hold:
+            return _HOLD
+        return decision if self._order.signing.answer is Answer.RIGHT or self._is_proven() else _CHALLENGE
+
+    def _is_proven(self) -> bool:
+        """Lately, and with the PIN and the SIM of today."""
+        since_ns = max(
+            self._now_ns - self._thresholds.challenge_spares_h * HOUR_NS + NS,
+            int(self._row[Column.PIN_SET_NS]),
+            (int(self._row[Column.TIER]) >> SIM_SHIFT) * NS,
+        )
+        return bool(self._standing == Standing.PROVEN and doubts.changed_ns(self._row) > since_ns)
+
+    def _was_paid_as_much(self) -> bool:
+        """At least half: a thief must not ride on the owner's answer to a mule that got ten shillings."""
+        relation = relations.find(self._row, self._order.payee_account)
+        return bool(2 * relations.largest_minor(relation) >= self._order.amount_minor)
+
+    def _is_harmless(self) -> bool:
+        """An agent's deposit, or airtime for the own phone, with which to call for help."""
+        order = self._order
+        is_own = order.reference.decode() == self._view.parties.handle_of(order.payer_account, "msisdn")
+        return order.terms.is_only_watched or (order.terms.kind is PaymentKind.BUY_AIRTIME and is_own)
