@@ -29,7 +29,7 @@ from cluster.commands.simulate import simulate
 from cluster.ids import new_id
 from cluster.layout import HOME_VARIABLE, NODE_IDS, PROMETHEUS, Layout, LayoutError, layout_from_environment
 from cluster.money import AmountError, currency_of, money, parse_amount_minor
-from cluster.operations import inspection, lifecycle, processes, proposals
+from cluster.operations import fraud_mode, inspection, lifecycle, processes, proposals
 from cluster.operations import rolling as rolling_restart
 from cluster.operations.accounts import AccountNameError, find_account
 from cluster.operations.same_settings import setting_lines
@@ -83,13 +83,13 @@ def up(*, prometheus: bool, empty: bool) -> None:
     with _clear_errors():
         lifecycle.up(layout, click.echo, with_prometheus=prometheus, empty=empty)
         with operator_caller(layout) as caller:
-            has_demo = demo.is_there(caller)
+            has_demo, mode = demo.is_there(caller), fraud_mode.read(caller)
     if empty and has_demo:
         click.echo(f"the demo's people were here before; a new {HOME_VARIABLE} begins without them")
-    _print_addresses(layout, has_demo=has_demo)
+    _print_addresses(layout, mode, has_demo=has_demo)
 
 
-def _print_addresses(layout: Layout, *, has_demo: bool) -> None:
+def _print_addresses(layout: Layout, mode: str, *, has_demo: bool) -> None:
     click.echo("\nKibubu is up.")
     click.echo(f"  nodes       {'  '.join(layout.api_addresses)}   (gRPC, mutual TLS)")
     click.echo(f"  USSD edge   http://{layout.edge_address}/ussd/africastalking")
@@ -98,6 +98,9 @@ def _print_addresses(layout: Layout, *, has_demo: bool) -> None:
     click.echo(f"  a phone     http://{layout.edge_address}/phone   (in the browser; dial {SERVICE_CODE})")
     click.echo(f"  Prometheus  {f'http://{layout.prometheus_address}' if has_prometheus else 'left out'}")
     click.echo(f"  analysts    http://{layout.review_address}/   (`kibubu fraud analyst NAME` makes a login)")
+    is_show = has_demo and mode == fraud_mode.DECIDE
+    aside = "   (for the demo; a real cluster begins by watching)" if is_show else ""
+    click.echo(f"  fraud       {fraud_mode.MEANINGS[mode]}{aside}")
     click.echo(f"  state       {layout.home}")
     if has_demo:
         _print_demo(layout)

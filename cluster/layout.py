@@ -94,6 +94,11 @@ class Layout:
         return tuple(self.api_address(node_id) for node_id in NODE_IDS)
 
     @property
+    def own_fraud_model(self) -> Path:
+        """A link to the operator's model, once one was shown to be better."""
+        return self.home / "models" / "in-use"
+
+    @property
     def fraud_address(self) -> str:
         return self._address(FRAUD, self.port_base + 41)
 

@@ -15,6 +15,7 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 from fraud import bands, report, shipped, train, trial_tables
 from fraud.comparison import compare
 from fraud.fitting import Budget
+from fraud.ledger.learning import split_with_enough_frauds
 from fraud.ledger.replay import AccountFacts, LogEntry
 from fraud.ledger.store import HistoryFolder
 from fraud.model import load_model
@@ -83,6 +84,17 @@ class Log(Protocol):
     def labels(self) -> dict[bytes, bool]: ...
 
 
+def read_ledger(log: Log, folder: Path, echo: Echo) -> HistoryFolder:
+    """Brings the folder up to date. Raises DataError (a ValueError)."""
+    kept = HistoryFolder(folder, log.cluster_id, log.accounts)
+    began = kept.replay.position
+    new = kept.follow(log.pages(began + 1))
+    echo(f"read the log from position {began + 1:,} to {kept.replay.position:,}: {new:,} new payments, in {folder}")
+    if kept.differing:
+        echo(f"the features of {kept.differing:,} of them differ from those that were scored")
+    return kept
+
+
 def train_ledger(
     log: Log,
     folder: Path,
@@ -95,18 +107,16 @@ def train_ledger(
     allow_leaky: bool,
 ) -> None:
     """From a running cluster's own history, kept in `folder` as far as it was read. Raises DataError (a ValueError)."""
-    kept = HistoryFolder(folder, log.cluster_id, log.accounts)
-    began = kept.replay.position
-    new = kept.follow(log.pages(began + 1))
-    echo(f"read the log from position {began + 1:,} to {kept.replay.position:,}: {new:,} new payments, in {folder}")
+    kept = read_ledger(log, folder, echo)
     labels = log.labels()
     history = kept.history(labels, maturity_days)
     echo(
         f"{len(labels):,} labels; {len(history.typology):,} payments are older than {maturity_days:g} days, of which "
         f"{int(history.fraud.sum()):,} were fraud"
     )
+    unseen_from_ns = int(history.times_ns[split_with_enough_frauds(history).later][0])
     source = {"source": f"the ledger of {log.cluster_id}", "position": kept.replay.position,
-              "label_maturity_days": maturity_days}  # fmt: skip
+              "label_maturity_days": maturity_days, "unseen_from_ns": unseen_from_ns}  # fmt: skip
     budget = search.of(train.BUDGET, seed)
     card = train.train(history, source, seed, output, budget, echo, allow_leaky=allow_leaky, by_payments=True)
     echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")

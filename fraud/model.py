@@ -7,7 +7,7 @@ import json
 import math
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -47,7 +47,6 @@ class Scored:
     reasons: npt.NDArray[np.uint8]  # (n, 3), feature number + 1, strongest first, 0 = none
     decisions: npt.NDArray[np.uint8]  # FraudDecision
     challenges: npt.NDArray[np.bool_]  # a question to the payer costs less than the decision
-    as_trained: Floats | None = None  # the probabilities before they were shifted to another share of fraud
 
 
 class Model:
@@ -106,10 +105,14 @@ class Model:
 
     def shift(self, costs: Costs) -> float:
         """Of the log-odds: the calibration's, and what the share of fraud in `costs` adds."""
-        if not costs.fraud_share:
+        if not costs.fraud_share or not self.fraud_share:
             return self._shift
-        own_share = self.card.get("fraud_share") or self.card["data"]["fraud_share_in_training"]
-        return self._shift + prior_shift(own_share, costs.fraud_share)
+        return self._shift + prior_shift(self.fraud_share, costs.fraud_share)
+
+    def as_trained(self, probabilities: Floats, costs: Costs | None) -> Floats:
+        """Without the shift to another share of fraud, which is no drift."""
+        back = self._shift - self.shift(costs or self.costs)
+        return platt(logit(probabilities), 1.0, back).astype(np.float32) if back else probabilities
 
     def calibrate(self, perf_counter: Callable[[], float] = time.perf_counter) -> int:
         """Measure from how many rows on CatBoost is the quicker engine here; also warms both."""

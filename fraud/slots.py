@@ -61,7 +61,7 @@ class Slots:
         """Work that no payment waits for: the drift and the challenger's scores. A failing challenger is dropped."""
         if self.champion.feature_count > rows.shape[1]:
             return None
-        probabilities = scored.probabilities if scored.as_trained is None else scored.as_trained
+        probabilities = self.champion.as_trained(scored.probabilities, costs)
         self.drift.note(self.champion.own_columns(rows), probabilities)
         if self.challenger is None or self.challenger.feature_count > rows.shape[1]:
             return None

@@ -15,11 +15,10 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_process.config import ConfigError
 from node.consensus.contract import LogEntry
-from node.ledger import tiers
+from node.ledger import doubts, relations, sight, tiers
 from node.ledger.columns import AccountKind
 from node.ledger.compiled import cache
 from node.ledger.entry import encode_entry
-from node.ledger import doubts, relations, sight
 from node.ledger.history import Int64s
 from node.ledger.overlay import FIELDS
 from node.ledger.records import PAYMENT, TRANSFER, Records, TransferFlag

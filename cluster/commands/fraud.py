@@ -10,6 +10,7 @@ import click
 from rich.console import Console
 from rich.table import Table
 
+from cluster.commands.fraud_models import change_mode, change_model, show_impact
 from cluster.commands.person import AS, AUTHOR, ID, caller_as
 from cluster.layout import LayoutError, existing_layout, layout_from_environment
 from cluster.setup.certificates import CertificateError
@@ -306,20 +307,6 @@ def set_thresholds(*, changes: tuple[str, ...], author: str, person: str) -> Non
         click.echo(settings.change(caller, changes, author or person))
 
 
-@fraud.command("model")
-@click.option("--use", type=click.Path(path_type=Path, exists=True, file_okay=False), help="Take this folder's model.")
-@click.option("--challenge", type=click.Path(path_type=Path, exists=True, file_okay=False), help="Into the shadow.")
-@click.option("--roll-back", is_flag=True, help="Back to the model that was in use before.")
-def change_model(*, use: Path | None, challenge: Path | None, roll_back: bool) -> None:
-    """Which models the running sidecar has; take another into use, at once and after its checks."""
-    from cluster.operations import models
-
-    if (use is not None) + (challenge is not None) + roll_back > 1:
-        raise click.UsageError("one of --use, --challenge and --roll-back")
-    with caller_as(OPERATOR) as caller:
-        sidecar, folder = existing_layout().fraud_address, use or challenge
-        if folder is not None:
-            models.load(caller, sidecar, folder, as_challenger=use is None)
-        if roll_back:
-            models.roll_back(caller, sidecar)
-        click.echo(models.describe(caller, sidecar))
+fraud.add_command(change_model)
+fraud.add_command(change_mode)
+fraud.add_command(show_impact)

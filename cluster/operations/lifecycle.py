@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping
 
 from cluster.calls import Caller, operator_caller
 from cluster.layout import EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, PROMETHEUS, REVIEW, SMS, Layout
-from cluster.operations import processes
+from cluster.operations import fraud_mode, processes
 from cluster.operations.health import checks, listens, node_status, proves_role, wait_healthy
 from cluster.operations.wellness import wait_well
 from cluster.packages import ensure_packages
@@ -63,7 +63,10 @@ def up(
 def begin_ledger(caller: Caller, *, empty: bool) -> None:
     """The accounts that are there from the start. One that began empty, without the demo's people, stays so: an
     operator's ledger must not get customers whose PIN everybody knows by a later `kibubu up`."""
-    if (empty or system_accounts.are_there(caller)) and not demo.is_there(caller):
+    has_begun, has_demo = system_accounts.are_there(caller), demo.is_there(caller)
+    if not has_begun and not has_demo:
+        fraud_mode.change(caller, fraud_mode.WATCH if empty else fraud_mode.DECIDE, OPERATOR)
+    if (empty or has_begun) and not has_demo:
         system_accounts.seed(caller)
     else:
         demo.seed(caller)

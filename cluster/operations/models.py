@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 from typing import Any
 
 import grpc
+import numpy as np
+import numpy.typing as npt
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
 from cluster.calls import DEADLINE_S, Caller
+from cluster.layout import Layout
+from cluster.setup.config_files import write_fraud_config
 from kibubu_client.channels import COMMAND_TO_SIDECAR
 
+TRIAL_ROWS = 512  # in a call, so that no payment waits long behind it
 LOAD_TIMEOUT_S = 60.0  # a model is read, checked and measured first
 
 
@@ -30,6 +36,40 @@ def load(caller: Caller, address: str, folder: Path, *, as_challenger: bool) -> 
 def roll_back(caller: Caller, address: str) -> None:
     """Raises CallError when there is no model to go back to."""
     _ask(caller, address, "RollBackModel", fraud_pb2.RollBackModelRequest())
+
+
+def champion(caller: Caller, address: str) -> str:
+    return str(_ask(caller, address, "GetModel", fraud_pb2.GetModelRequest()).model_sha256)
+
+
+def probabilities(caller: Caller, address: str, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
+    """By the sidecar itself: the folder of its model may have been overwritten since."""
+    model, packed = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest()), bytearray()
+    for first in range(0, len(rows), TRIAL_ROWS):
+        part = rows[first : first + TRIAL_ROWS, : len(model.feature_names)]
+        request = fraud_pb2.ScoreRequest(
+            feature_schema=model.feature_schema, rows=len(part), features=part.tobytes(), is_trial=True
+        )
+        packed += _ask(caller, address, "Score", request).probabilities
+    return np.frombuffer(packed, "<f4")
+
+
+def keep(layout: Layout, folder: Path, sha256: str) -> None:
+    """A copy in the cluster's home, which the next training does not overwrite."""
+    copy = layout.own_fraud_model.with_name(sha256)
+    copy.mkdir(parents=True, exist_ok=True)
+    for name in ("model.cbm", "card.json") if not copy.samefile(folder) else ():
+        shutil.copyfile(folder / name, copy / name)
+
+
+def start_with_champion(caller: Caller, layout: Layout) -> None:
+    """The sidecar's next start takes the model in use if it was kept, else the configured one."""
+    link, sha256 = layout.own_fraud_model, champion(caller, layout.fraud_address)
+    if link.parent.exists():
+        link.unlink(missing_ok=True)
+        if link.with_name(sha256).exists():
+            link.symlink_to(sha256)
+        write_fraud_config(layout)
 
 
 def describe(caller: Caller, address: str) -> str:

@@ -40,7 +40,8 @@ QUESTIONS = {
     _P.QUESTION_STRANGER: 'did a stranger, or "customer care", tell you to pay this? 1 yes, 2 no, 9 check it',
     _P.QUESTION_MONEY_BACK: "did somebody say that money came by mistake, and ask for it? 1 yes, 2 no, 9 check it",
     _P.QUESTION_RECEIVER_DIGITS: "the last three digits of the number that is paid, or 9 to have it checked",
-    _P.QUESTION_RECENT_DIGITS: "the last three digits of a number that was paid before, or 9 to have it checked",
+    _P.QUESTION_RECENT_DIGITS: "the last three digits of a number paid long ago; 1 a stranger told me to, 9 check it",
+    _P.QUESTION_ID_DIGITS: "the last three digits of the payer's ID; 1 a stranger told me to pay, 9 check it",
 }
 
 

@@ -21,6 +21,8 @@ KIND, KEY = "fraud_thresholds", "all"
 TWO_PERSON = "two_person_above_minor"
 TWO_PERSON_ABOVE_MINOR = 5_000_000
 WORDS = {"challenge_yes": "refuse", "challenge_wrong": "hold"}  # what follows from an answer: hold or refuse
+LATER: dict[str, float | str] = {"fraud_share": 0.0, "pin_cool_down": "ask", "challenge_spares_h": 24}
+"""Written only where they differ from these defaults, since nodes of release 0.1.0 cannot read them."""
 
 
 def show(caller: Caller) -> str:
@@ -36,11 +38,13 @@ def change(caller: Caller, changes: Sequence[str], author: str) -> str:
         name, equals, text = one.partition("=")
         if not equals or name not in table:
             raise CallError(f"{name}: must be NAME=VALUE with one of {', '.join(table)}")
+        is_word = isinstance(table[name], str)
         try:
-            table[name] = text if name in WORDS else int(text) if text.lstrip("-").isdecimal() else float(text)
+            table[name] = text if is_word else int(text) if text.lstrip("-").isdecimal() else float(text)
         except ValueError as error:
             raise CallError(f"{name}: must be a number, is {text!r}") from error
-    body = "".join(f"{name} = {json.dumps(value)}\n" for name, value in table.items()).encode()
+    written = {name: value for name, value in table.items() if LATER.get(name) != value}
+    body = "".join(f"{name} = {json.dumps(value)}\n" for name, value in written.items()).encode()
     request = config_pb2.PutDocumentRequest(
         request_id=secrets.token_bytes(16), kind=KIND, key=KEY, body=body, author=author, replaces_version=version
     )
@@ -56,7 +60,7 @@ def _read(caller: Caller) -> tuple[int, dict[str, float | str], str]:
     """(version, table with the defaults filled in, author); version 0 = never set."""
     request = config_pb2.GetDocumentRequest(kind=KIND, key=KEY)
     answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, request)
-    table: dict[str, float | str] = {**asdict(Costs()), TWO_PERSON: TWO_PERSON_ABOVE_MINOR, **WORDS}
+    table: dict[str, float | str] = {**asdict(Costs()), TWO_PERSON: TWO_PERSON_ABOVE_MINOR, **WORDS, **LATER}
     if answer.found:
         table |= tomllib.loads(answer.document.body.decode())
     return answer.document.version, table, answer.document.author

@@ -39,7 +39,7 @@ def prepare(layout: Layout) -> None:
     _mark_new_cluster(layout)
     for node_id in NODE_IDS:
         _write(layout.config_file(node_id), node_config(layout, node_id))
-    _write(layout.config_file(FRAUD), fraud_config(layout))
+    write_fraud_config(layout)
     _write(layout.config_file(EDGE), edge_config(layout))
     _write(layout.config_file(SMS), sms_config(layout))
     _write(layout.config_file(REVIEW), review_config(layout))
@@ -105,8 +105,13 @@ checkpoint_interval_s = {_CHECKPOINT_INTERVAL_S}
 {peers}"""
 
 
+def write_fraud_config(layout: Layout) -> None:
+    _write(layout.config_file(FRAUD), fraud_config(layout))
+
+
 def fraud_config(layout: Layout) -> str:
-    return f"""model_dir = {_quoted(layout.fraud_model_dir)}
+    model_dir = layout.own_fraud_model if layout.own_fraud_model.exists() else layout.fraud_model_dir
+    return f"""model_dir = {_quoted(model_dir)}
 
 [listen]
 grpc = {_quoted(layout.fraud_address)}

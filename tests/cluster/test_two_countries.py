@@ -180,7 +180,11 @@ def test_a_training_history_of_the_first_release_gets_local_hours(night: Night, 
     )
     old.follow([entries(night.node)])
     assert old.history({}, 0).features[-1, HOUR] == 2  # Nairobi's, at midnight in Lagos
-    hours = HistoryFolder(tmp_path, "c", facts_of(night.node)).history({}, 0).features[:, HOUR]
+    state = tmp_path / "state.json"
+    state.write_text(state.read_text().replace(str(f.FEATURE_SCHEMA), str(f.schema_of(f.FIRST_FEATURE_COUNT))))
+    new = HistoryFolder(tmp_path, "c", facts_of(night.node))
+    new.follow([entries(night.node, new.replay.position + 1)])
+    hours = new.history({}, 0).features[:, HOUR]
     assert hours.tolist() == [23, 23, 23, 0, 0] * len(COUNTRIES)
 
 

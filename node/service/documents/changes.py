@@ -24,8 +24,8 @@ from node.service.customers import settings as customer_settings
 from node.service.documents import refused_certificates
 from node.service.documents.tariffs import KIND as TARIFF
 from node.service.documents.tariffs import TariffsInForce
+from node.service.fraud import mode, thresholds
 from node.service.fraud import rules as fraud_rules
-from node.service.fraud import thresholds
 from node.service.fraud.rules import FraudRules, Listed, rules_of
 from node.service.review import labels as review_labels
 from node.storage.books.ledger_store import LedgerStore
@@ -50,6 +50,7 @@ class DocumentChanges:
             RATES: self._of_rate,
             tiers.KIND: self._of_tiers,
             fraud_rules.KIND: self._of_fraud_rules,
+            mode.KIND: self._of_fraud_mode,
             thresholds.KIND: self._of_thresholds,
             refused_certificates.KIND: self._of_certificates,
             customer_settings.KIND: self._of_customers,
@@ -149,6 +150,11 @@ class DocumentChanges:
         if running and not after.lists:
             changes.add(f"lists: none is left, of {len(running)} that are in force", unusual=True)
         return changes
+
+    def _of_fraud_mode(self, put: raft_pb2.PutDocument) -> Changes:
+        if mode.is_watching(put.body) and self._store.accounts_total and self._store.rules < RELATIONS:
+            raise ValueError("mode: some node runs an older release, which would go on deciding: upgrade it first")
+        return self._of_table(put)
 
     def _of_thresholds(self, put: raft_pb2.PutDocument) -> Changes:
         for name in tomllib.loads(put.body.decode()):

@@ -20,6 +20,7 @@ from node.payments.tariff_changes import circle_text
 from node.payments.tariffs import TariffError, tariff_of
 from node.service.customers import settings as customer_settings
 from node.service.documents import refused_certificates, two_persons
+from node.service.fraud import mode as fraud_mode
 from node.service.fraud import rules as fraud_rules
 from node.service.fraud import thresholds as fraud_thresholds
 from node.service.review import labels as review_labels
@@ -69,6 +70,7 @@ KINDS: dict[str, Rule] = {
     "tiers": _tiers,
     "tariff": _tariff,
     review_labels.KIND: review_labels.check_document,
+    fraud_mode.KIND: fraud_mode.check_document,
     fraud_rules.KIND: fraud_rules.check_document,
     fraud_thresholds.KIND: fraud_thresholds.check_document,
     two_persons.KIND: _two_persons,

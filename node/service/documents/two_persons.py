@@ -20,6 +20,7 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.documents import KIND_FORM
 from node.ledger.records import TRANSFER, TransferFlag
 from node.service.documents.in_force import InForce
+from node.service.fraud import mode as fraud_mode
 from node.service.fraud import thresholds as fraud_thresholds
 from node.service.fraud.thresholds import thresholds_from, thresholds_in_force
 from node.service.transfers.ends import Marks, whole_chains
@@ -89,6 +90,8 @@ class TwoPersonRules:
             return two_persons_from(put.body).asks_less_than(self._in_force())
         if put.kind in self._in_force().documents:
             return True
+        if put.kind == fraud_mode.KIND:  # watching lifts every threshold
+            return fraud_thresholds.KIND in self._in_force().documents
         if put.kind != fraud_thresholds.KIND:
             return False
         return thresholds_from(put.body).two_person_above_minor > self._thresholds().two_person_above_minor

@@ -16,6 +16,7 @@ from node.service.payments.order import Order
 from node.service.payments.proofs import Proof, proof_for
 from node.service.payments.view import LedgerView
 
+SPARES_ANYBODY_H = 1  # so long a proof also spares mild questions about other payees
 _ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
 _MILD = (_ALLOW, FraudDecision.ALLOW_UNSCORED, _CHALLENGE)
 
@@ -42,7 +43,10 @@ class Asking:
         """Where the model would rather ask than decide so. A question that anybody can answer replaces no hold."""
         if not self._order.terms.may_be_asked or not (decision is _ALLOW or self.proof.lifts_hold):
             return decision
-        return _ALLOW if self._is_proven() and (decision is _ALLOW or self._was_paid_as_much()) else _CHALLENGE
+        spares_h = self._thresholds.challenge_spares_h
+        if not self._was_paid_as_much():
+            spares_h = min(spares_h, SPARES_ANYBODY_H) if decision is _ALLOW else 0
+        return _ALLOW if self._is_proven(spares_h) else _CHALLENGE
 
     def in_doubt(self, decision: FraudDecision) -> FraudDecision:
         """Neither a smaller amount nor another guess gets round a proof."""
@@ -54,19 +58,22 @@ class Asking:
         """After a new PIN, of a payment that would not be held otherwise."""
         if self._thresholds.pin_cool_down != ASK or not self.proof.lifts_hold:
             return _HOLD
-        return decision if self._order.signing.answer is Answer.RIGHT or self._is_proven() else _CHALLENGE
+        is_right = self._order.signing.answer is Answer.RIGHT
+        return decision if is_right or self._is_proven(self._thresholds.challenge_spares_h) else _CHALLENGE
 
-    def _is_proven(self) -> bool:
+    def _is_proven(self, within_h: int) -> bool:
         """Lately, and with the PIN and the SIM of today."""
         since_ns = max(
-            self._now_ns - self._thresholds.challenge_spares_h * HOUR_NS + NS,
+            self._now_ns - within_h * HOUR_NS + NS,
             int(self._row[Column.PIN_SET_NS]),
             (int(self._row[Column.TIER]) >> SIM_SHIFT) * NS,
         )
         return bool(self._standing == Standing.PROVEN and doubts.changed_ns(self._row) > since_ns)
 
     def _was_paid_as_much(self) -> bool:
-        """At least half: a thief must not ride on the owner's answer to a mule that got ten shillings."""
+        """At least half: a thief must not ride on the owner's answer to a mule that got ten shillings, or to cash."""
+        if self._order.terms.kind is PaymentKind.CASH_OUT:
+            return False
         relation = relations.find(self._row, self._order.payee_account)
         return bool(2 * relations.largest_minor(relation) >= self._order.amount_minor)
 

@@ -31,7 +31,11 @@ class RulesRunner:
         self._consensus, self._store, self._admission, self._known = consensus, store, admission, known
 
     async def run(self) -> None:
-        await repeat(self.look, POLL_S)
+        await repeat(self._catch_up, POLL_S)
+
+    async def _catch_up(self) -> None:
+        while await self.look():
+            pass
 
     async def look(self) -> bool:
         """True when a later version has come into force."""

@@ -3,22 +3,27 @@ that there are, and one command learns from the ledger what the next one takes i
 
 from __future__ import annotations
 
+import json
 import random
 import re
+import shutil
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import numpy as np
 import pytest
 from click.testing import Result
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
-from kibubu.review.v1 import review_pb2
 
 from cluster.calls import Caller
 from cluster.ids import new_id
 from cluster.layout import Layout
-from cluster.operations import labels, review
+from cluster.operations import fraud_mode, labels
 from cluster.operations.fraud_history import ClusterLog
 from cluster.setup import demo
+from fraud.config import load_config
+from fraud.ledger.learning import FRAUDS_MIN
 from fraud.ledger.replay import PAID, Replay
 from fraud.model import SHIPPED, load_model
 from node.ledger import features as f
@@ -26,7 +31,7 @@ from tests.cluster.command import result_of
 from tests.cluster.phone import Customer
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(600)]
-ROUNDS, PEOPLE, VICTIMS = 36, 24, 3
+ROUNDS, PEOPLE, VICTIMS = 36, 24, 8
 HELD = "held_for_review"
 
 
@@ -79,15 +84,30 @@ def live(operator: Caller, customer: Customer) -> tuple[list[str], set[bytes], s
     return people, stolen, held
 
 
+def as_if_own(folder: Path) -> Path:
+    """The shipped model, to be compared on labels of any age."""
+    card = json.loads((shutil.copytree(SHIPPED, folder) / "card.json").read_text())
+    card["data"]["label_maturity_days"] = 0
+    (folder / "card.json").write_text(json.dumps(card))
+    return folder
+
+
+@pytest.fixture
+def _watching(cluster: Layout, operator: Caller) -> Iterator[None]:
+    assert "the model watches" in fraud(cluster, "mode", "watch").output
+    yield
+    fraud_mode.change(operator, fraud_mode.DECIDE, "test")
+
+
+@pytest.mark.usefixtures("_watching")
 def test_an_operators_own_history_becomes_a_model_in_use(
-    cluster: Layout, operator: Caller, customer: Customer, tmp_path: Path
+    cluster: Layout, operator: Caller, customer: Customer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    for part in ("training", "calibration"):  # payments of other tests fill the earlier time
+        monkeypatch.setitem(FRAUDS_MIN, part, 1)
     of_others = ClusterLog(operator, cluster.api_addresses).labels()  # the cluster is shared with other tests
     people, stolen, held = live(operator, customer)
-    assert len(stolen) > ROUNDS
-    for one in held:
-        verdict = review_pb2.VERDICT_REFUSE if one in stolen else review_pb2.VERDICT_RELEASE
-        review.decide(operator, one, verdict, "", "")
+    assert (len(stolen), held) == (ROUNDS * VICTIMS, set())
     for number, one in enumerate(sorted(stolen - held)):
         source = ("customer_report", "confirmed", "reversal")[number % 3]
         labels.label(operator, one, "fraud", source, "", "desk")
@@ -108,32 +128,41 @@ def test_an_operators_own_history_becomes_a_model_in_use(
     assert trained.output.splitlines()[-1].startswith("AUPRC ")
     assert {"model.cbm", "card.json", "metrics.json", "CARD.md"} == {file.name for file in model.iterdir()}
 
-    used = fraud(cluster, "model", "--use", str(model))
+    assert "seldom payers" in fraud(cluster, "impact", "--history", str(folder)).output
+    used = fraud(cluster, "model", "--use", str(model), "--history", str(folder))
     assert used.exit_code == 0, used.output
     sha = load_model(model).sha256
     assert f"champion {sha[:8]}" in used.output
     try:
+        assert re.search(r"in use +0\.\d+.*\nnew +[01]\.\d+", used.output)
+        assert "the model decides" in fraud(cluster, "mode").output
+        assert load_model(load_config(cluster.config_file("fraud")).model_dir).sha256 == sha
+        worse = fraud(cluster, "model", "--use", str(as_if_own(tmp_path / "worse")), "--history", str(folder))
+        assert (worse.exit_code, "is not better" in worse.output) == (1, True), worse.output
         told = pay_all(operator, among_friends(people, random.Random(5)))
         moved = sum(status in ("ok", HELD) for status in told.values())  # the rest was asked a question
         assert moved > PEOPLE / 2
         again = fraud(cluster, *options, "--label-maturity-days", "0")
         assert again.exit_code == 0, again.output
-        assert f" {moved} new payments" in again.output
+        assert f" {PEOPLE} new payments" in again.output
     finally:
         assert fraud(cluster, "model", "--roll-back").exit_code == 0
+    assert load_config(cluster.config_file("fraud")).model_dir == cluster.fraud_model_dir
 
 
 def test_features_of_the_log_give_the_scores_that_the_nodes_gave(
     cluster: Layout, operator: Caller, customer: Customer
 ) -> None:
-    people = [customer(opening_minor=9_000_000) for _ in range(4)]
+    people = [customer(opening_minor=9_000_000) for _ in range(12)]
     draw = random.Random(8)
     paid_here: set[int] = set()
-    for _ in range(60):
-        payer, payee = draw.sample(people, 2)
-        told = pay_all(operator, [(payer, payee, draw.choice([10_000, 55_500, 300_000]))])
-        paid_here |= {int.from_bytes(one, "big") for one, status in told.items() if status in ("ok", HELD)}
-    assert len(paid_here) > 40
+
+    def paid_together(wanted: list[tuple[str, str, int]]) -> None:
+        paid_here.update(int.from_bytes(one, "big") for one in pay_all(operator, wanted))
+
+    calls = [[(*draw.sample(people, 2), draw.randint(100, 3_000) * 100) for _ in range(3)] for _ in range(40)]
+    with ThreadPoolExecutor(6) as threads:
+        list(threads.map(paid_together, calls))
     log = ClusterLog(operator, cluster.api_addresses)
     replay, paid, rows = Replay(log.accounts), [np.zeros(0, PAID)], [np.zeros((0, f.FEATURE_COUNT), np.float32)]
     for page in log.pages(1):
@@ -147,6 +176,6 @@ def test_features_of_the_log_give_the_scores_that_the_nodes_gave(
     records, features = records[mine], np.concatenate(rows)[mine]
     scored = records["model"] == int(shipped.sha256[:8], 16)
     assert scored.sum() >= 5  # a sidecar that was too late on a busy machine has scored fewer, not otherwise
-    records, again = records[scored], shipped.score(features[scored]).probabilities * 1e6
-    # The leader read its clock a moment before it wrote the time into the entry: a border may lie between the two.
-    assert np.mean(np.abs(again - records["score_ppm"]) <= 1 + 0.001 * again) > 0.9
+    assert not records["differs"].any()
+    again = shipped.score(features[scored]).probabilities.astype(np.float64)
+    assert np.array_equal(np.rint(again * 1e6), records["score_ppm"][scored])

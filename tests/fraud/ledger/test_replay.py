@@ -13,7 +13,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from fraud.ledger import store as files
-from fraud.ledger.replay import ROWS_MIN, SCORED_AS, AccountFacts, LogEntry, Replay
+from fraud.ledger.replay import CODES, ROWS_MIN, SCORED_AS, AccountFacts, LogEntry, Replay
 from fraud.ledger.store import HistoryFolder
 from fraud.paysim.errors import DataError
 from node.ledger import features as f
@@ -35,6 +35,8 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OneNode]:
     async def live(folder: Path) -> OneNode:
         life = Life(folder)
         for number in range(1, 201):
+            if number == 80:
+                life.node.put_rules()
             payer, payee = draw.sample(PEOPLE, 2)
             kind, whom, who = draw.choice(
                 [
@@ -75,6 +77,7 @@ def facts_of(node: OneNode, asked: list[int] | None = None):
 
 def test_what_is_scored_and_as_what_is_what_the_nodes_say() -> None:
     assert {kind: terms.scored_as for kind, terms in KINDS.items() if terms.scored_as} == SCORED_AS
+    assert all(CODES.get(kind, 2) == KINDS[kind].code for kind in SCORED_AS)
 
 
 def test_the_columns_are_the_nodes_own(node: OneNode) -> None:

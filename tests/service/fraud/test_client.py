@@ -40,7 +40,7 @@ class Sidecar(fraud_pb2_grpc.FraudServiceServicer):
     def __init__(self) -> None:
         self.answer: Answer = good
         self.pause_s = 0.0
-        self.calls = 0
+        self.calls = self.schema = 0
         self.answers_each = 1
         self.first_calls: asyncio.Queue[None] = asyncio.Queue()
 
@@ -55,7 +55,7 @@ class Sidecar(fraud_pb2_grpc.FraudServiceServicer):
 
     async def GetModel(self, request: fraud_pb2.GetModelRequest, context: Any) -> fraud_pb2.GetModelResponse:  # noqa: N802
         self.first_calls.put_nowait(None)
-        return fraud_pb2.GetModelResponse()
+        return fraud_pb2.GetModelResponse(feature_schema=self.schema)
 
 
 @pytest.fixture(scope="module")
@@ -94,6 +94,15 @@ async def test_scores_come_back_row_by_row(client: FraudClient, sidecar: Sidecar
     assert scores.probabilities.tolist() == [0.25, 0.25]
     assert scores.decisions.tolist() == [FraudDecision.ALLOW, FraudDecision.ALLOW]
     assert (scores.reasons.shape, scores.model_version) == ((2, 3), 7)
+
+
+async def test_a_sidecar_of_the_first_release_gets_the_features_it_knows(client: FraudClient, sidecar: Sidecar) -> None:
+    requests: list[fraud_pb2.ScoreRequest] = []
+    sidecar.schema = features.schema_of(features.FIRST_FEATURE_COUNT)
+    sidecar.answer = lambda request: requests.append(request) or good(request)
+    await client._ask_whether_it_is_there(client._connection)
+    assert await client.score(ROWS) is not None
+    assert [(one.feature_schema, len(one.features)) for one in requests] == [(sidecar.schema, 2 * 44 * 4)]
 
 
 async def test_it_connects_before_the_first_payment_and_again_after_a_restart(

@@ -14,6 +14,7 @@ def test_a_document_changes_what_it_names() -> None:
     assert read == Thresholds(4, Costs(alert_from=0.2), 100)
     assert (read.analysts_needed(100), read.analysts_needed(101)) == (1, 2)
     assert thresholds_from(read.to_toml().encode(), 4) == read
+    assert thresholds_from(b"challenge_spares_h = 72").challenge_spares_h == 72
     assert thresholds_from(b"") == Thresholds()
 
 
@@ -22,6 +23,9 @@ def test_a_document_changes_what_it_names() -> None:
     [
         (b"\xff", "body: must be TOML"),
         (b"loss_share", "body: must be TOML"),
+        (b"challenge_spares_h = 73", "challenge_spares_h: must be a whole number from 0 to 72"),
+        (b"fraud_share = 0.6", "fraud_share: must be at most 0.5"),
+        (b'pin_cool_down = "refuse"', "pin_cool_down: must be ask or hold"),
         (b"nonsense = 1", "nonsense: unknown"),
         (b"loss_share = 1.5", "loss_share: must be at most 1"),
         (b"wrong_hold_minor = -1", "wrong_hold_minor: must be a number from 0"),

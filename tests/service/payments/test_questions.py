@@ -224,19 +224,13 @@ async def test_yes_is_a_customers_report(node: OneNode, people: dict[str, int], 
     assert b'label = "fraud"' in label.body
 
 
-async def test_digits_of_a_number_paid_before_are_known_to_the_owner_alone(
-    node: OneNode, people: dict[str, int], leader: Asking
-) -> None:
+async def test_who_was_paid_lately_is_no_secret(node: OneNode, people: dict[str, int], leader: Asking) -> None:
     leader.sidecar.reasons = [DRAINED, KIND, 0]
     first = await leader.pay(1)
-    assert first.question == payments_pb2.QUESTION_RECEIVER_DIGITS  # nobody was paid before
+    assert first.question == payments_pb2.QUESTION_RECEIVER_DIGITS
     await leader.answer(1, "002")
     node.account("msisdn", "254712000077", name="Another")
-    asked = await leader.pay(2, payee="254712000077")
-    assert asked.question == payments_pb2.QUESTION_RECENT_DIGITS
-    assert (await leader.answer(2, "077", payee="254712000077")).status_name == "held_for_review"
-    await leader.pay(3, payee="254712000077")
-    assert (await leader.answer(3, "002", payee="254712000077")).status_name == "ok"
+    assert (await leader.pay(2, payee="254712000077")).question == payments_pb2.QUESTION_RECEIVER_DIGITS
 
 
 async def test_an_analyst_finds_it_under_the_payments_id_and_decides(
@@ -394,7 +388,7 @@ async def test_what_happened_meanwhile_counts(node: OneNode, people: dict[str, i
     await leader.pay(2)
     leader.sidecar.decision, leader.sidecar.asks = FraudDecision.HOLD, 0
     assert (await leader.answer(2, "2")).status_name == "held_for_review"
-    leader.sidecar.asks = 1
+    leader.sidecar.decision, leader.sidecar.asks = FraudDecision.ALLOW, 1
     await leader.pay(3)
     leader.rules = FraudRules(lists=(Listed("254712000002", Rule.REFUSE_LIST, 1 << 62),))
     assert (await leader.answer(3, "2")).status_name == "refused_by_fraud_check"
@@ -426,10 +420,10 @@ async def test_a_wrong_pin_is_asked_nothing(node: OneNode, people: dict[str, int
 def test_every_question_can_be_answered_rightly(
     reasons: list[int], receiver: str, recent: list[str], typed: int
 ) -> None:
-    question = question_for(reasons, receiver=receiver, recent=recent)
-    digits = {Question.RECEIVER_DIGITS: receiver[-3:], Question.RECENT_DIGITS: (recent or [""])[-1][-3:]}
-    right = digits.get(question, "2")
-    assert worth(question, right, receiver=receiver, recent=recent) is Answer.RIGHT
+    question = question_for(reasons, receiver=receiver)
+    right = receiver[-3:] if question is Question.RECEIVER_DIGITS else "2"
+    assert worth(question, right, numbers=[receiver]) is Answer.RIGHT
+    assert all(worth(Question.RECENT_DIGITS, one[-3:], numbers=recent) is Answer.RIGHT for one in recent)
     if question is Question.RECEIVER_DIGITS:
         other = f"{typed:03d}"
-        assert (worth(question, other, receiver=receiver, recent=recent) is Answer.RIGHT) == receiver.endswith(other)
+        assert (worth(question, other, numbers=[receiver]) is Answer.RIGHT) == receiver.endswith(other)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.ledger import ruleset
+from node.service.fraud.thresholds import thresholds_in_force
 from node.service.runners.rules import RulesRunner
 from tests.service.leader import Leader
 from tests.service.one_node import OneNode
@@ -24,5 +25,14 @@ async def test_each_version_comes_once(node: OneNode) -> None:
     node.is_leader = True
     assert await first.look()
     assert node.store.rules == ruleset.RETURNS_AND_NUMBERS
+    assert await second.look()
     assert [await first.look(), await second.look()] == [False, False]
-    assert len(node.store.document_versions(ruleset.KIND, ruleset.KEY)) == 1
+    assert len(node.store.document_versions(ruleset.KIND, ruleset.KEY)) == 2
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+async def test_a_new_ledger_begins_by_watching_and_an_upgraded_one_goes_on(node: OneNode, is_new: bool) -> None:
+    if not is_new:
+        node.people()
+    await RulesRunner(node, node.store, Leader(node).admission, lambda: ruleset.NEWEST).look()
+    assert thresholds_in_force(node.store)().is_watching == is_new

@@ -1,0 +1,87 @@
+"""`kibubu fraud model`, `mode` and `impact`: from a model that watches to one of the operator's own that decides."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+from rich.console import Console
+from rich.table import Table
+
+from cluster.commands.person import AS, AUTHOR, caller_as
+from cluster.layout import existing_layout
+from cluster.setup.config_files import OPERATOR
+
+_FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
+_HISTORY = click.option(
+    "--history", type=click.Path(path_type=Path), default=Path("fraud-history"), show_default=True,
+    help="The folder of what was read of the ledger, as for `train`.",
+)  # fmt: skip
+
+
+@click.command("model")
+@click.option("--use", type=_FOLDER, help="Take this folder's model, if it is better on the newest labelled payments.")
+@click.option("--force", is_flag=True, help="With --use: without that comparison.")
+@click.option("--challenge", type=_FOLDER, help="Into the shadow.")
+@click.option("--roll-back", is_flag=True, help="Back to the model that was in use before.")
+@_HISTORY
+def change_model(*, use: Path | None, force: bool, challenge: Path | None, roll_back: bool, history: Path) -> None:
+    """Which models the running sidecar has; take another into use, at once and after its checks."""
+    from cluster.operations import models
+
+    if (use is not None) + (challenge is not None) + roll_back > 1:
+        raise click.UsageError("one of --use, --challenge and --roll-back")
+    if force and use is None:
+        raise click.UsageError("--force goes with --use")
+    with caller_as(OPERATOR) as caller:
+        layout, folder = existing_layout(), use or challenge
+        if use is not None and not force:
+            from cluster.operations.promotion import use_if_better
+
+            use_if_better(caller, layout, use, history, click.echo)
+        elif folder is not None:
+            models.load(caller, layout.fraud_address, folder, as_challenger=use is None)
+        if roll_back:
+            models.roll_back(caller, layout.fraud_address)
+        if use is not None or roll_back:
+            models.start_with_champion(caller, layout)
+        click.echo(models.describe(caller, layout.fraud_address))
+
+
+@click.command("mode")
+@click.argument("mode", type=click.Choice(["watch", "decide"]), required=False)
+@AUTHOR
+@AS
+def change_mode(*, mode: str | None, author: str, person: str) -> None:
+    """Whether the model only watches, as in a new cluster, or decides; without a word, which it does."""
+    from cluster.operations import fraud_mode
+
+    with caller_as(person) as caller:
+        if mode is None:
+            click.echo(fraud_mode.MEANINGS[fraud_mode.read(caller)])
+        else:
+            click.echo(fraud_mode.change(caller, mode, author or person))
+
+
+@click.command("impact")
+@click.option("--days", type=click.IntRange(1, 3_650), default=30, show_default=True, help="The ledger's last.")
+@click.option("--size", type=click.IntRange(0, 10_000), default=20, show_default=True, help="Payments to list.")
+@_HISTORY
+def show_impact(*, days: int, size: int, history: Path) -> None:
+    """Honest customers whom the check met or would have met, by group, and the newest such payments."""
+    from cluster.operations.fraud_history import ClusterLog
+    from fraud.commands import read_ledger
+    from fraud.ledger.impact import impact_of
+
+    with caller_as(OPERATOR) as caller:
+        log = ClusterLog(caller, existing_layout().api_addresses)
+        try:
+            impact = impact_of(read_ledger(log, history, click.echo), log.labels(), days, size)
+        except (ValueError, OSError) as error:
+            raise click.ClickException(str(error)) from error
+    for header, *rows in (impact.groups, impact.newest):
+        table = Table(*header)
+        for row in rows:
+            table.add_row(*row)
+        Console(width=140).print(table)
+    click.echo(impact.summary)

@@ -1,0 +1,38 @@
+"""Whether the fraud model decides or only watches: a document of the ledger."""
+
+from __future__ import annotations
+
+import secrets
+import tomllib
+
+from kibubu.config.v1 import config_pb2, config_pb2_grpc
+
+from cluster.calls import Caller, CallError
+from cluster.operations import proposals
+from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
+
+KIND, KEY = "fraud_mode", "all"
+WATCH, DECIDE = "watch", "decide"
+MEANINGS = {
+    WATCH: "the model watches, and only rules stop payments: `kibubu fraud impact` shows what it would stop",
+    DECIDE: "the model decides: it asks, holds and refuses",
+}
+
+
+def read(caller: Caller) -> str:
+    request = config_pb2.GetDocumentRequest(kind=KIND, key=KEY)
+    answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, request)
+    return str(tomllib.loads(answer.document.body.decode())["mode"]) if answer.found else DECIDE
+
+
+def change(caller: Caller, mode: str, author: str) -> str:
+    """One line that says what is in force now. Raises CallError."""
+    request = config_pb2.PutDocumentRequest(
+        request_id=secrets.token_bytes(16), kind=KIND, key=KEY, body=f'mode = "{mode}"\n'.encode(), author=author
+    )
+    answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
+    if answer.status == COMMAND_WAITS:
+        return proposals.waits(f"the change to {mode}", answer.proposal_id)
+    if answer.status not in COMMAND_DONE:
+        raise CallError(f"mode: {answer.status_name}")
+    return MEANINGS[mode]

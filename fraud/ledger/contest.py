@@ -1,0 +1,50 @@
+"""A new model against the one in use, on the newest payments whose outcome is known and that it has not learned."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from fraud.evaluate import average_precision
+from fraud.ledger.learning import FRAUDS_MIN
+from fraud.paysim.errors import DataError
+from fraud.simulate import History
+from fraud.train import CALIBRATED
+
+ALERT_RATE = 0.005
+Scorer = Callable[[npt.NDArray[np.float32]], npt.NDArray[Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class Contest:
+    lines: list[str]
+    is_better: bool
+
+
+def contest(history: History, unseen_from_ns: int, in_use: Scorer, new: Scorer) -> Contest:
+    """`unseen_from_ns`: 0 = the new model has seen none of them. Raises DataError."""
+    newest_ns = unseen_from_ns or int(history.times_ns[int(len(history.times_ns) * CALIBRATED)])
+    newest = history.only(history.times_ns >= newest_ns)
+    frauds, least = int(newest.fraud.sum()), FRAUDS_MIN["comparison"]
+    if frauds < least:
+        raise DataError(f"too few labelled frauds among the newest payments to compare: {frauds}; {least} are needed")
+    lines = [
+        f"on the newest {newest.row_weights.sum():,.0f} payments, with {frauds:,} frauds:",
+        f"{'':8}{'AUPRC':>8}   stolen money in the riskiest {ALERT_RATE:.1%} of payments",
+    ]
+    precisions = []
+    for name, scorer in (("in use", in_use), ("new", new)):
+        scores = scorer(newest.features).astype(np.float32)
+        precisions.append(average_precision(newest.fraud, scores, newest.row_weights))
+        lines.append(f"{name:8}{precisions[-1]:8.4f}   {_money_found(newest, scores):.1%}")
+    return Contest(lines, precisions[1] > precisions[0])
+
+
+def _money_found(history: History, scores: npt.NDArray[Any]) -> float:
+    order, stolen = np.argsort(-scores, kind="stable"), history.amounts_minor * history.fraud
+    passed = np.cumsum(history.row_weights[order])
+    return float(stolen[order[passed <= ALERT_RATE * passed[-1]]].sum() / stolen.sum())

@@ -1,0 +1,70 @@
+"""Whom the fraud check met, or would have met had it not only watched: honest customers by group, and the payments."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import numpy as np
+
+from fraud.ledger.learning import ids_of
+from fraud.ledger.store import DAY_NS, HistoryFolder
+from node.ledger.columns import AccountKind
+from node.ledger.currencies import BY_NUMBER
+from node.ledger.records import Records
+from node.ledger.sight import Watched
+from node.ledger.statuses import FraudDecision
+
+NEW_ACCOUNT_H, NEW_PIN_H, SELDOM_IN_7D = 30 * 24, 24, 3
+_READ = ("payer_kind", "payer_age_h", "pin_reset_age_h", "out_count_7d")
+_GROUPS = ("all", "accounts under 30 days", "seldom payers", "within a day of a new PIN")
+_MEETINGS = ("asked", "held or refused", "either", "would be asked", "would be held or refused")
+
+
+@dataclass(frozen=True, slots=True)
+class Impact:
+    """The tables have their header first."""
+
+    groups: list[list[str]]
+    newest: list[list[str]]
+    summary: str
+
+
+def impact_of(folder: HistoryFolder, labels: Mapping[bytes, bool], days: float, newest_max: int) -> Impact:
+    """Of the ledger's last days. Honest is what nobody has found to be fraud."""
+    met = np.zeros((len(_GROUPS), 1 + len(_MEETINGS), len(folder.replay.columns)), np.bool_)
+    newest: deque[list[str]] = deque(maxlen=newest_max)
+    totals = np.zeros(4, np.int64)
+    for paid, rows in folder.read(_READ, from_ns=folder.replay.timestamp_ns - int(days * DAY_NS)):
+        kind, age_h, pin_h, weekly = rows.T
+        is_fraud = np.array([labels.get(one, False) for one in ids_of(paid)], np.bool_)
+        is_honest, is_new = ~is_fraud & (kind == AccountKind.CUSTOMER), age_h < NEW_ACCOUNT_H
+        is_question, is_stop, watched = paid["decision"] == FraudDecision.CHALLENGE, paid["held"] != 0, paid["watched"]
+        meetings = (is_question, is_stop & ~is_question, is_stop, watched == Watched.ASK, watched > Watched.ASK)
+        for group, belongs in enumerate((is_honest, is_new, ~is_new & (weekly < SELDOM_IN_7D), pin_h < NEW_PIN_H)):
+            for column, happened in enumerate((is_honest, *meetings)):
+                met[group, column, paid["payer"][is_honest & belongs & happened]] = True
+        is_first, is_alert = paid["answer"] == 0, is_stop | (watched != 0)
+        totals += [(is_first & one).sum() for one in (is_first, is_alert, is_fraud, is_fraud & is_alert)]
+        newest.extend(_lines(paid[is_first & is_alert], labels))
+    groups = [
+        [name, f"{payers:,}", *(f"{count:,} ({count / max(payers, 1):.2%})" for count in counts)]
+        for name, (payers, *counts) in zip(_GROUPS, met.sum(axis=2).tolist(), strict=True)
+    ]
+    return Impact(
+        [["honest customers", "who paid", *_MEETINGS], *groups],
+        [["payment", "amount", "score", "decision", "label"], *reversed(newest)],
+        "{:,} payments, of which {:,} were or would have been stopped; of {:,} known frauds, {:,}".format(*totals),
+    )
+
+
+def _lines(paid: Records, labels: Mapping[bytes, bool]) -> list[list[str]]:
+    lines = []
+    for payment_id, one in zip(ids_of(paid), paid, strict=True):
+        currency = BY_NUMBER[int(one["ledger"])]
+        decision = FraudDecision(one["decision"]).name if one["held"] else f"would {Watched(one['watched']).name}"
+        amount = f"{currency.letters} {currency.text(int(one['amount_minor']))}"
+        label = {True: "fraud", False: "honest", None: ""}[labels.get(payment_id)]
+        lines.append([payment_id.hex(), amount, f"{one['score_ppm'] / 1e6:.3f}", decision.lower(), label])
+    return lines
