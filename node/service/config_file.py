@@ -51,7 +51,7 @@ class Peer(Table, frozen=True):
 
 
 class Rules(Table, frozen=True, forbid_unknown_fields=True):
-    pin_cool_down_h: Annotated[_Count, "how long after a PIN was reset payments are held"] = NO_LISTS.pin_cool_down_h
+    pin_cool_down_h: Annotated[_Count, "how long a new PIN's payments are asked or held"] = NO_LISTS.pin_cool_down_h
     pin_cool_down_from_minor: Annotated[_Count, "smaller amounts pass meanwhile"] = NO_LISTS.pin_cool_down_from_minor
     sim_cool_down_h: Annotated[_Count, "how long after a SIM swap payments are refused"] = NO_LISTS.sim_cool_down_h
     sim_cool_down_from_minor: Annotated[_Count, "smaller amounts pass meanwhile"] = NO_LISTS.sim_cool_down_from_minor

@@ -9,11 +9,12 @@ import numpy as np
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
+from node.ledger import ruleset
 from node.ledger.columns import CHANGED, COLUMN_COUNT, AccountFlag, RowMark
 from node.ledger.entry import encode_entry
 from node.ledger.history import BrokenHistoryError
 from node.ledger.records import PAYMENT, TransferFlag
-from node.ledger.statuses import PinVerdict, TransferCode
+from node.ledger.statuses import Answer, FraudDecision, PinVerdict, Question, TransferCode
 from node.storage.books import ledger_db, row_chunks
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.row_chunks import CHUNK_ROWS, RowSweep
@@ -49,6 +50,8 @@ def entry(chance: np.random.Generator, n: int) -> bytes:
     payments = np.zeros(2, dtype=PAYMENT)
     payments["payer_account"], payments["payee_account"] = account(), account()
     payments["pin_verdict"], payments["signer"] = chance.choice(list(PinVerdict), 2), chance.integers(0, 3, 2)
+    for name, values in (("decision", FraudDecision), ("question", Question), ("answer", Answer)):
+        payments[name] = chance.choice(list(values), 2)
     request, locked = int(chance.integers(1, 60)), AccountFlag.PIN_LOCKED if chance.random() < 0.3 else AccountFlag(0)
     changes = (
         command(request, set_flags=raft_pb2.SetFlags(account_number=account(), flags=int(locked))),
@@ -59,6 +62,9 @@ def entry(chance: np.random.Generator, n: int) -> bytes:
         create(),
     )  # fmt: skip
     chosen = [changes[at] for at in chance.integers(0, len(changes) - (chance.random() < 0.9), 3)]
+    if n == 20:  # the rules change while rows of before are still stored
+        rules = raft_pb2.PutDocument(kind=ruleset.KIND, key=ruleset.KEY, body=b"%d" % ruleset.NEWEST, author="kibubu")
+        chosen.append(command(99, put_document=rules))
     return encode_entry(
         START_NS + n * HOUR_NS,
         commands=raft_pb2.Commands(commands=[*chosen, chosen[0]]).SerializeToString(),
@@ -104,6 +110,7 @@ def test_rows_of_every_age_become_the_same(tmp_path: Path, monkeypatch: pytest.M
         assert np.array_equal(store.columns[:rows], plain.state.columns[:rows])
         assert store.state_hash() == plain.state.state_hash()
     assert lagging
+    assert store.rules == ruleset.NEWEST
     store.checkpoint(wait=True)
     report = store.verify()
     assert report.ok, report.problems
