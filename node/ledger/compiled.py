@@ -29,3 +29,6 @@ allocating = cache.njit(nogil=True, error_model="numpy")
 
 inlined = cache.njit(error_model="numpy", _nrt=False, inline="always")
 """As njit, but compiled into each caller: a call that passes ten arrays costs more than a transfer's arithmetic."""
+
+merged = cache.njit(error_model="numpy", _nrt=False, forceinline=True)
+"""As inlined, but by LLVM: much quicker to compile where such functions call each other."""

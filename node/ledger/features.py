@@ -16,7 +16,7 @@ import numpy as np
 
 from node.ledger import doubts, relations
 from node.ledger.columns import AccountFlag, Column
-from node.ledger.compiled import inlined, njit
+from node.ledger.compiled import inlined, merged, njit
 from node.ledger.currencies import BY_NUMBER, clock_of_ledger
 from node.ledger.statuses import PaymentKind, TransferCode
 
@@ -141,10 +141,11 @@ def faded(value: int, quarters: int) -> int:
 
 @njit
 def _quarters(last_ns: int, now_ns: int, quarter_ns: int) -> int:
-    return now_ns // quarter_ns - last_ns // quarter_ns
+    """No time is negative, and a division without a sign takes half as long."""
+    return np.int64(np.uint64(now_ns) // np.uint64(quarter_ns) - np.uint64(last_ns) // np.uint64(quarter_ns))
 
 
-@njit
+@merged
 def _add(row: Any, at: int, amount: int, now_ns: int) -> None:
     last = row[at + T]
     hours, days, weeks = (
@@ -179,7 +180,7 @@ def _is_in_ring(row: Any, ring: int, account: int) -> bool:
     return False
 
 
-@njit
+@merged
 def _meet(row: Any, ring: int, account: int) -> bool:
     """Note a counterparty; True = it was none of the last four different ones."""
     if _is_in_ring(row, ring, account):
@@ -252,7 +253,7 @@ def _from_new(row: Any, now_ns: int) -> int:
     return faded(relations.sum_minor(row, relations.FROM_NEW), _quarters(row[IN + T], now_ns, QUARTER_1D))
 
 
-@njit
+@merged
 def relate_payer(payer: Any, credit_row: int, amount_minor: int, code: int, now_ns: int, may_expire: bool) -> None:
     """Before `note_payer`. Money that is reserved with a time limit, as held money is, makes nobody an acquaintance;
     nor does a voucher, for one account stands for all who get one."""
@@ -267,7 +268,7 @@ def relate_payer(payer: Any, credit_row: int, amount_minor: int, code: int, now_
         relations.note_usual(payer, relations.OUT_WORD, amount)
 
 
-@njit
+@merged
 def relate_payee(payee: Any, debit_row: int, amount_minor: int, code: int, now_ns: int, may_expire: bool) -> None:
     """Before `note_payee`."""
     relations.pack(payee)
@@ -278,7 +279,7 @@ def relate_payee(payee: Any, debit_row: int, amount_minor: int, code: int, now_n
         relations.note_usual(payee, relations.IN_WORD, amount)
 
 
-@njit
+@merged
 def note_payer(payer: Any, credit_row: int, amount_minor: int, code: int, timestamp_ns: int) -> None:
     """One half of `note`; each changes its own row, and looks at no other."""
     if code == ISSUE:
@@ -300,7 +301,7 @@ def note_payer(payer: Any, credit_row: int, amount_minor: int, code: int, timest
         payer[HOURS] += 1 << shift
 
 
-@njit
+@merged
 def note_payee(payee: Any, debit_row: int, amount_minor: int, timestamp_ns: int) -> None:
     amount = min(amount_minor, AMOUNT_MAX)
     payee[NEW_PAYERS] = faded(payee[NEW_PAYERS], _quarters(payee[IN + T], timestamp_ns, QUARTER_1D))
@@ -310,7 +311,7 @@ def note_payee(payee: Any, debit_row: int, amount_minor: int, timestamp_ns: int)
         payee[NEW_PAYERS] = _sum(payee[NEW_PAYERS], ONE)
 
 
-@njit
+@merged
 def _now(row: Any, block: int, which: int, now_ns: int, quarter_ns: int) -> float:
     return float(faded(row[block + which], _quarters(row[block + T], now_ns, quarter_ns)))
 

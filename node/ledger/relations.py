@@ -16,7 +16,7 @@ import numpy as np
 from numba.cpython.unsafe.numbers import leading_zeros
 
 from node.ledger.columns import Column
-from node.ledger.compiled import inlined, njit
+from node.ledger.compiled import inlined, merged, njit
 
 SLOTS = 8
 TICK_H = 6  # the unit of a relation's age, which begins anew after 22 years
@@ -107,23 +107,39 @@ def _usual(row: Any, word: int) -> int:
     return min(row[word], USUAL_COUNT_MAX) | _log(row[_MEAN if word == OUT_WORD else _LAST_IN_AMOUNT]) << 6
 
 
-@njit
+@merged
 def pack(row: Any) -> None:
     """Before anything else here changes the row."""
-    if is_packed(row):
-        return
+    if not is_packed(row):
+        _inherit(row)
+
+
+@njit
+def _inherit(row: Any) -> None:
     for slot in range(SLOTS):
         _put(row, slot, _inherited(row, slot))
     for word in (OUT_WORD, IN_WORD):
         row[word] = _PACKED | _usual(row, word) << _USUAL | row[word] & 3
 
 
-@njit
+@merged
+def _slot_of(row: Any, mark: int) -> int:
+    """In a packed row, -1 = none. It does not leave the loop early, so that it is compiled without branches."""
+    found = -1
+    for slot in range(SLOTS - 1, -1, -1):
+        found = slot if row[_column(slot)] & _MARK_MASK << ACCOUNT_BITS == mark << ACCOUNT_BITS else found
+    return found
+
+
+@merged
 def find(row: Any, account: int) -> int:
     """The relation to an account that this one has paid, 0 = none."""
     mark = _mark(row, account)
+    if is_packed(row):
+        slot = _slot_of(row, mark)
+        return row[_column(slot)] >> ACCOUNT_BITS if slot >= 0 else 0
     for slot in range(SLOTS):
-        relation = _at(row, slot)
+        relation = _inherited(row, slot)
         if relation & _MARK_MASK == mark:
             return relation
     return 0
@@ -161,7 +177,7 @@ def is_new(relation: int, amount: int, now_ns: int) -> bool:
     return age_h(relation, now_ns) < YOUNG_H or _is_outgrown(relation, amount)
 
 
-@njit
+@merged
 def old_count(row: Any, now_ns: int) -> int:
     count = 0
     for slot in range(SLOTS):
@@ -169,20 +185,20 @@ def old_count(row: Any, now_ns: int) -> int:
     return count
 
 
-@njit
+@merged
 def note_paid(row: Any, account: int, amount: int, now_ns: int) -> None:
     mark = _mark(row, account)
     begun = _relation(mark, now_ns // _TICK_NS, _size(amount), 1)
-    for slot in range(SLOTS):
-        old = row[_column(slot)] >> ACCOUNT_BITS
-        if old & _MARK_MASK == mark:
-            size, count = max(_size_of(old), _size(amount)), min(count_of(old) + 1, COUNT_MAX)
-            _put(row, slot, begun if _is_outgrown(old, amount) else _relation(mark, old >> 12, size, count))
-            return
-    _put(row, _weakest(row, now_ns // _TICK_NS), begun)
+    slot = _slot_of(row, mark)
+    if slot < 0:
+        _put(row, _weakest(row, now_ns // _TICK_NS), begun)
+        return
+    old = row[_column(slot)] >> ACCOUNT_BITS
+    size, count = max(_size_of(old), _size(amount)), min(count_of(old) + 1, COUNT_MAX)
+    _put(row, slot, begun if _is_outgrown(old, amount) else _relation(mark, old >> 12, size, count))
 
 
-@njit
+@merged
 def _weakest(row: Any, tick: int) -> int:
     """A free slot, or that of the relation with the fewest payments, and of those the oldest. The two youngest stay,
     for they have had no time to grow."""
