@@ -60,7 +60,7 @@ def _stamp(rows: Any, accounts: Any, position: int, common: int, sights: Any) ->
     for i in range(len(accounts)):  # another thread may have applied more meanwhile
         position = max(position, accounts[i, _LAST] >> OFFSET_BITS)
     for i in range(len(rows)):
-        total = 0
+        total = np.int64(0)
         for k in range(rows.shape[1]):
             total += np.int64(rows[i, k]) * (k + 1)
         sights[i] = common | (position % POSITIONS) << 12 | (total % 127 + 1) << 23 | (0 if i else BEGINS_ROUND)

@@ -19,7 +19,7 @@ from cluster.setup.certificates import ensure_certificates, tls_paths
 from fraud.config import FraudConfig
 from fraud.fitting import QUICK
 from fraud.model import SHIPPED, Model, load_model
-from fraud.serve import ROWS_MAX, build_server
+from fraud.serve import MESSAGE_BYTES_MAX, ROWS_MAX, build_server
 from fraud.simulate import simulate
 from fraud.train import train
 from node.ledger import features
@@ -110,7 +110,7 @@ async def test_a_bad_request_names_its_field(stub: Stub, bad: fraud_pb2.ScoreReq
 
 async def test_an_oversized_message_is_refused(stub: Stub) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as caught:
-        await stub("node").Score(fraud_pb2.ScoreRequest(features=bytes(2_000_000)), timeout=10)
+        await stub("node").Score(fraud_pb2.ScoreRequest(features=bytes(MESSAGE_BYTES_MAX + 1)), timeout=10)
     assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
 
 

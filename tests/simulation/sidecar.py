@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 from kibubu.fraud.v1 import fraud_pb2
 
+from node.ledger.features import FEATURE_SCHEMA
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.client import REASONS_PER_ROW, Breaker, FraudClient, Scores
 from node.service.fraud.thresholds import thresholds_in_force
@@ -87,6 +88,7 @@ class SimFraudClient(FraudClient):
         self._process = process
         self._thresholds = thresholds_in_force(process.store)
         self._connection: Any = SimpleNamespace(stream=process.world.sidecar)
+        self._schema = FEATURE_SCHEMA
         self._unanswered = 0
         self._deadline_s = DEADLINE_S
         self._metrics = metrics

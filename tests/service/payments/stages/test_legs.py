@@ -16,7 +16,7 @@ PAYMENT_ID = (7 << 100) | (1 << 70) | 3
 def test_the_record_says_what_was_decided() -> None:
     order = Order(PAYMENT_ID, KINDS[PaymentKind.SEND_MONEY], 404, (1 << 64) - 1, 11, 11, 12, "", 50_000, b"ACC 9")
     clearance = Clearance(order, Price(Fee(700, 91), 20230729), OK, PinVerdict.RIGHT)
-    risk = Risk(FraudDecision.ALLOW, 1_000_000, 0xDEADBEEF, 3, (1, 2))
+    risk = Risk(FraudDecision.ALLOW, 1_000_000, 0xDEADBEEF, 3, 0xFEDCBA98, (1, 2))
     record = np.frombuffer(record_of(clearance, risk, Chain(OK, stop_s=15), slice(5, 8)), PAYMENT)[0]
     expected = {
         "id_hi": PAYMENT_ID >> 64, "payer_account": 11, "payee_account": 12, "amount_minor": 50_000, "fee_minor": 700,
@@ -27,4 +27,4 @@ def test_the_record_says_what_was_decided() -> None:
     }  # fmt: skip
     assert {name: int(record[name]) for name in expected} == expected
     assert bytes(record["reference"]).rstrip(b"\0") == b"ACC 9"
-    assert bytes(record["reserved"]) == bytes(4)
+    assert record["sight"] == 0xFEDCBA98
