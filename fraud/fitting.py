@@ -38,6 +38,9 @@ class Budget:
     )
     search_s: float = 0.0  # after it no further setting is tried; 0 = all are
     threads: int = THREADS
+    leaf_steps: int | None = None  # of Newton's method in each tree; None = as CatBoost chooses
+    is_monotone: bool = True  # steadies a model of few frauds, at twice the time
+    is_settled: bool = False  # the first setting with all of the trees is known to be right: nothing is tried
 
     def searching(self, trials: int, minutes: float, seed: int) -> Budget:
         """With so many drawn settings behind its first one; minutes 0 = without a limit of time."""
@@ -45,7 +48,7 @@ class Budget:
         if not wanted:
             return self
         settings = (self.settings[0], *drawn(wanted, seed))
-        return replace(self, settings=settings, search_s=minutes * 60.0)
+        return replace(self, settings=settings, search_s=minutes * 60.0, is_settled=False)
 
     def for_rows(self, rows: int) -> Budget:
         """Much data is learned with the first setting and fewer seeds: it needs less care and takes longer."""
@@ -87,7 +90,7 @@ def fit(
     early, late = moments < border, moments >= border
     choices: list[_Choice] = []
     best = _Choice(budget.settings[0], trees=min(300, budget.trees_max), auprc=-1.0)
-    if labels[late].sum() >= FRAUDS_TO_STOP_MIN and labels[early].sum() >= FRAUDS_TO_STOP_MIN:
+    if not budget.is_settled and min(labels[late].sum(), labels[early].sum()) >= FRAUDS_TO_STOP_MIN:
         learn = Pool(rows[early], labels[early], weight=weights[early], feature_names=list(names))
         watch = Pool(rows[late], labels[late], weight=weights[late], feature_names=list(names))
         began_s = monotonic()
@@ -98,10 +101,10 @@ def fit(
             echo(f"{_named(setting)}: {choices[-1].trees} trees, AUPRC {choices[-1].auprc:.4f} on the later slice")
         best = max(choices, key=lambda choice: choice.auprc)
     everything = Pool(rows, labels, weight=weights, feature_names=list(names))
-    trees = max(20, int(best.trees * (1.0 + SLICE / 2)))
+    trees = budget.trees_max if budget.is_settled else max(20, int(best.trees * (1.0 + SLICE / 2)))
     members = []
     for number in range(budget.seeds):
-        member = _classifier(best.setting, trees, seed + number, monotone, budget.threads)
+        member = _classifier(best.setting, trees, seed + number, monotone, budget)
         members.append(member.fit(everything))
         echo(f"trained on all of the training time with seed {seed + number}")
     merged = members[0] if len(members) == 1 else sum_models(members, weights=[1.0 / len(members)] * len(members))
@@ -121,14 +124,15 @@ class _Choice:
 
 
 def _classifier(
-    setting: Setting, trees: int, seed: int, monotone: Sequence[int] | None, threads: int
+    setting: Setting, trees: int, seed: int, monotone: Sequence[int] | None, budget: Budget
 ) -> CatBoostClassifier:
     depth, rate, l2, share = setting
     return CatBoostClassifier(
         iterations=trees, depth=depth, learning_rate=rate, l2_leaf_reg=l2, rsm=share, random_seed=seed,
-        thread_count=threads, loss_function="Logloss", bootstrap_type="Bernoulli", subsample=0.8, border_count=128,
+        thread_count=budget.threads, leaf_estimation_iterations=budget.leaf_steps,
+        loss_function="Logloss", bootstrap_type="Bernoulli", subsample=0.8, border_count=128,
         allow_writing_files=False, verbose=False,
-        monotone_constraints=list(monotone) if monotone is not None else None,
+        monotone_constraints=list(monotone) if monotone is not None and budget.is_monotone else None,
     )  # fmt: skip
 
 
@@ -137,7 +141,7 @@ def _try(
     budget: Budget, monotone: Sequence[int] | None,
 ) -> _Choice:  # fmt: skip
     """The number of trees is where AUPRC on the slice is best, not log-loss: rare frauds barely move the latter."""
-    classifier = _classifier(setting, budget.trees_max, seed, monotone, budget.threads)
+    classifier = _classifier(setting, budget.trees_max, seed, monotone, budget)
     classifier.fit(learn, eval_set=watch, early_stopping_rounds=PATIENCE, use_best_model=False)
     step = max(10, classifier.tree_count_ // 30)
     counts = [*range(step, classifier.tree_count_, step), classifier.tree_count_]

@@ -61,7 +61,9 @@ def report(later: History, log_odds: Floats, own_share: float, fraud_share: floa
         "value_met_by_typology": {name: _share(met, rows, money) for name, rows in kinds.items()},
         "days": days,
         # A sample of payments cannot say how many customers were met.
-        "honest_by_group": burden.by_group(later, honest, held, challenged, days) if (weights == 1).all() else {},
+        "honest_by_group": burden.by_group(later, honest, held, challenged, days)
+        if (weights[honest] == 1).all()
+        else {},
         "at_fraud_shares": [_at_share(later, log_odds, own_share, share, costs) for share in PREVALENCES],
     }
 

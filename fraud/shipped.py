@@ -10,14 +10,24 @@ import numpy as np
 from fraud.card import Card, write_card
 from fraud.fitting import Budget
 from fraud.model import load_model
-from fraud.simulate import DAY_NS, History, simulate
+from fraud.simulate import DAY_NS, History, Typology, simulate
 from fraud.simulate.replay import joined
 from fraud.simulate.town import CUSTOMERS_MIN, DAYS_MIN
 from fraud.train import WARM_UP, Echo, train
 from fraud.trial import Trial
 
-BUDGET = Budget(trees_max=600, seeds=1, settings=((6, 0.11, 6.0, 0.7),), threads=1)
-FRAUD_SHARE = 0.001
+BUDGET = Budget(
+    trees_max=680, seeds=1, settings=((6, 0.12, 10.0, 0.4),), threads=1, leaf_steps=2, is_monotone=False,
+    is_settled=True,
+)  # fmt: skip
+FRAUD_SHARE = 0.0004
+# A history in which nothing is stopped has too many of the payments that follow a theft's first ones. And thieves
+# who are stopped turn to what is quick or hard to see. So rows of fraud are weighted; a trial's incidents are not.
+LATE_FROM_SHARE, LATE_WEIGHT = 0.3, 0.5  # once that share of an incident's money has gone
+WEIGHTS = {
+    Typology.MULE: 0.3, Typology.TAKE_OVER: 2.5, Typology.USUAL_AGENT: 4.0, Typology.PRIMED: 0.4,
+    Typology.AFTER_RESET: 0.3, Typology.DAY_BY_DAY: 0.7,
+}  # fmt: skip
 TRIAL_CUSTOMERS_MAX = 40_000
 TRIAL_SEED_STEP = 1_000
 
@@ -35,11 +45,23 @@ def two_towns(customers: int, days: int, seed: int) -> History:
     return both.only(np.argsort(both.times_ns, kind="stable"))
 
 
+def weighted(history: History) -> History:
+    weights = np.array([WEIGHTS.get(kind, 1.0) for kind in Typology])[history.typology]
+    thefts = np.flatnonzero((history.typology > 0) & (history.typology != Typology.MULE))
+    cases, amounts_minor = history.cases[thefts], history.amounts_minor[thefts]
+    until_late_minor = LATE_FROM_SHARE * np.bincount(cases, amounts_minor)
+    for row, case, amount_minor in zip(thefts, cases, amounts_minor, strict=True):
+        if until_late_minor[case] <= 0:
+            weights[row] *= LATE_WEIGHT
+        until_late_minor[case] -= amount_minor
+    return replace(history, weights=weights)
+
+
 def make(customers: int, days: int, seed: int, output: Path, budget: Budget, echo: Echo, *, allow_leaky: bool) -> Card:
     """Raises DataError (a ValueError)."""
     source = {"source": "fraud/simulate", "customers": customers, "days": days, "seed": seed}
     card = train(
-        two_towns(customers, days, seed),
+        weighted(two_towns(customers, days, seed)),
         source,
         seed,
         output,

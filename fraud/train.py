@@ -111,7 +111,7 @@ def train(
             "l2": fitted.l2,
             "features_a_tree": fitted.share,
             "settings_tried": fitted.tried,
-            "monotone": list(NEVER_FALLS),
+            "monotone": list(NEVER_FALLS) if budget.is_monotone else [],
         },
         "report": later,
         "golden": _golden(history, raw),

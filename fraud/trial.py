@@ -27,12 +27,10 @@ from node.ledger.fraud_costs import Costs
 
 INCIDENTS_PER_CUSTOMER = 0.1  # so many, since a few rich victims make most of the money
 FIRST_DAYS, HALF_MONTH_DAYS = 3, 15
-FRAUD_SHARES = (1e-2, 3e-3, 1e-3, 3e-4, 1e-4, 1e-5)
+FRAUD_SHARES = (1e-3, 2e-4, 1e-4, 1e-5)
 OTHER_ANSWERS = {
-    "no thief knows the answer": replace(ASSUMED, thief_knows_share=0.0),
-    "3 in 10 thieves know it": replace(ASSUMED, thief_knows_share=0.3),
-    "every thief knows it": replace(ASSUMED, thief_knows_share=1.0),
-    "1 in 4 owners fails": replace(ASSUMED, owner_fails_share=0.25),
+    "3 in 10 thieves pass, 1 in 4 owners fails": replace(ASSUMED, thief_knows_share=0.3, owner_fails_share=0.25),
+    "every thief passes": replace(ASSUMED, thief_knows_share=1.0),
 }
 ALL = "all"
 _SPARE_DAYS = 5  # at the end, in which no incident begins

@@ -76,9 +76,10 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
 @click.option("--curve", is_flag=True, help="Also at other shares of fraud, and if people answered otherwise.")
 def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool) -> None:
     """What thieves who know the rules get away with, and whom the check meets among honest people, in one town."""
-    from fraud.commands import SHIPPED_MODEL, try_models
+    from fraud.commands import try_models
+    from fraud.model import FIRST, SHIPPED
 
-    folders = [model or SHIPPED_MODEL, beside or SHIPPED_MODEL / "first"]
+    folders = [model or SHIPPED, beside or FIRST]
     try:
         tables = try_models(folders, customers, seed, with_curve=curve)
     except (ValueError, OSError) as error:

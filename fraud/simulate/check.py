@@ -11,7 +11,7 @@ import numpy.typing as npt
 from fraud.model import Model
 from fraud.simulate.books import Sieve
 from fraud.simulate.incident import Hand, Result
-from fraud.simulate.proofs import Proofs
+from fraud.simulate.proofs import Proof, Proofs
 from fraud.simulate.replay import History
 from fraud.simulate.town import (
     AIRTIME,
@@ -27,7 +27,7 @@ from fraud.simulate.town import (
     TIME,
     Ints,
 )
-from node.ledger import doubts
+from node.ledger import doubts, relations
 from node.ledger import features as f
 from node.ledger.columns import AccountKind
 from node.ledger.doubts import Standing
@@ -35,7 +35,7 @@ from node.ledger.fraud_costs import Costs
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
 
-SPARED_NS = HOUR_NS
+SPARES_H, SPARES_ANYBODY_H = 24, 1
 _ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
 _ROUNDING = 0.99  # the sieve picks a little more than it must, since it adds in another order
 
@@ -81,22 +81,22 @@ class FraudCheck:
         payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
         if payer[f.KIND] == AccountKind.AGENT:
             return Result.PAID
-        can_prove = self._proofs.exist(payer, payment)
-        decision = self.decide(payer, payment, row, can_prove=can_prove)
+        proof = self._proofs.of(payer, payment)
+        decision = self._decide(columns, payment, row, proof)
         if decision is _ALLOW:
             return Result.PAID
         key = now_ns + int(payment[PAYER])
         owner_luck, analyst_luck = np.random.default_rng(key).random(2)
-        doubts.note_stop(payer, can_prove and decision is _CHALLENGE, now_ns)
+        doubts.note_stop(payer, decision is _CHALLENGE, now_ns)
         self.sieve.doubted_until_ns[payment[PAYER]] = now_ns + (doubts.REMEMBERED_S + 1) * SECOND_NS
         if decision is _CHALLENGE:
             self._challenged.append(key)
             if hand is Hand.DECEIVED and luck >= self._answers.deceived_goes_on_share:
                 return Result.EXPOSED
-            if hand is Hand.THIEF and can_prove and luck >= self._answers.thief_knows_share:
+            if hand is Hand.THIEF and proof is Proof.SECRET and luck >= self._answers.thief_knows_share:
                 return Result.STOPPED
-            is_wrong = bool(hand is Hand.OWNER and can_prove and owner_luck < self._answers.owner_fails_share)
-            doubts.note_answer(payer, can_prove, not is_wrong, now_ns)
+            is_wrong = bool(hand is Hand.OWNER and owner_luck < self._answers.owner_fails_share)
+            doubts.note_answer(payer, True, not is_wrong, now_ns)
             if not is_wrong:
                 return Result.PAID
         self._held.append(key)
@@ -108,23 +108,35 @@ class FraudCheck:
         doubts.note_end(payer, int(TransferCode.VERDICT), int(TransferFlag.POST))
         return Result.PAID
 
-    def decide(self, payer: Ints, payment: Ints, row: Row, *, can_prove: bool) -> FraudDecision:
+    def _decide(self, columns: Ints, payment: Ints, row: Row, proof: Proof) -> FraudDecision:
         scored = self._model.score(row[None, :], self._costs)
-        decision, now_ns = FraudDecision(scored.decisions[0]), int(payment[TIME])
-        if payer[f.KIND] != AccountKind.CUSTOMER:
+        decision = FraudDecision(scored.decisions[0])
+        if columns[payment[PAYER], f.KIND] != AccountKind.CUSTOMER:
             return decision
-        standing = doubts.standing(payer, now_ns)
-        if scored.challenges[0] and (can_prove or decision is _ALLOW):
-            decision = _CHALLENGE
-        if decision not in (_ALLOW, _CHALLENGE):
-            return decision
-        if standing == Standing.FAILED:
-            return _HOLD
-        if standing == Standing.PROVEN and now_ns < doubts.changed_ns(payer) + SPARED_NS:
-            return _ALLOW
-        if standing == Standing.OPEN or _cools_down(payer, payment):
-            return _CHALLENGE if can_prove else _HOLD
+        return as_a_node(columns, payment, decision, proof, would_ask=bool(scored.challenges[0]))
+
+
+def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proof, *, would_ask: bool) -> FraudDecision:
+    """What a node with default settings makes of the model's word on a customer's payment. A test compares the two."""
+    payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
+    if would_ask and (decision is _ALLOW or proof is Proof.SECRET):
+        largest_minor = relations.largest_minor(relations.find(payer, payment[PAYEE]))
+        is_familiar = 2 * largest_minor >= payment[AMOUNT] and columns[payment[PAYEE], f.KIND] != AccountKind.AGENT
+        spares_h = SPARES_H if is_familiar else SPARES_ANYBODY_H if decision is _ALLOW else 0
+        decision = _ALLOW if _is_proven(payer, now_ns, spares_h) else _CHALLENGE
+    if decision not in (_ALLOW, _CHALLENGE):
         return decision
+    standing, cools_down = doubts.standing(payer, now_ns), _cools_down(payer, payment)
+    if standing == Standing.FAILED or (cools_down and proof is not Proof.SECRET):
+        return _HOLD
+    if standing == Standing.OPEN or (cools_down and not _is_proven(payer, now_ns, SPARES_H)):
+        return _CHALLENGE
+    return decision
+
+
+def _is_proven(payer: Ints, now_ns: int, within_h: int) -> bool:
+    since_ns = max(now_ns - within_h * HOUR_NS + SECOND_NS, payer[f.PIN_SET])
+    return bool(doubts.standing(payer, now_ns) == Standing.PROVEN and doubts.changed_ns(payer) > since_ns)
 
 
 def _cools_down(payer: Ints, payment: Ints) -> bool:

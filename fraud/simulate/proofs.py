@@ -3,31 +3,38 @@ PIN that the ID may have reset is fresh, of an old acquaintance whom no screen s
 
 from __future__ import annotations
 
-from functools import cache
+from enum import Enum, auto
 
-from fraud.simulate.town import DAY_NS, PAYEE, PAYER, TIME, Ints, Town
+from fraud.simulate.town import AMOUNT, DAY_NS, KIND, PAYEE, PAYER, SEND, TIME, Ints, Town
 from node.ledger import features as f
+from node.ledger import relations
 
 FRESH_NS = 7 * DAY_NS  # of a PIN, and of an acquaintance
-SHOWN_PAYMENTS, SHOWN_PAYEES = 10, 3
+SHOWN_PAYEES = 3
+
+
+class Proof(Enum):
+    SECRET = auto()
+    SPENT_ID = auto()  # every thief is taken to know the ID once it got a new PIN; it replaces no hold
 
 
 class Proofs:
     def __init__(self, town: Town, events: Ints) -> None:
-        self.accounts, self._customers = len(town.joined_ns), town.customers
-        payers, payees = events[:, PAYER].astype("i4"), events[:, PAYEE].astype("i4")
-        self._events_of = cache(lambda who: events[((payers == who) | (payees == who)).nonzero()])
+        """From what people meant to pay, of which a few payments fail for want of money."""
+        self.accounts = len(town.joined_ns)
+        self._to_people = events[(events[:, KIND] == SEND) & (events[:, [PAYER, PAYEE]] <= town.customers).all(axis=1)]
+        self._payers = self._to_people[:, PAYER].copy()
 
-    def exist(self, payer: Ints, payment: Ints) -> bool:
-        who, now_ns = int(payment[PAYER]), payment[TIME]
-        if who > self._customers:
-            return False
+    def of(self, payer: Ints, payment: Ints) -> Proof:
+        now_ns = payment[TIME]
         if payer[f.PIN_SET] <= max(payer[f.CREATED] + f.FIRST_PIN_NS, now_ns - FRESH_NS):
-            return True
-        past = self._events_of(who)
-        past = past[(past[:, TIME] < now_ns) & (past[:, PAYEE] > 0)]
-        others = past[:, PAYER] + past[:, PAYEE] - who
-        is_person = others <= self._customers
-        last_payees = list(dict.fromkeys(others[is_person & (past[:, PAYER] == who)][::-1]))[:SHOWN_PAYEES]
-        shown = {payment[PAYEE], *others[-SHOWN_PAYMENTS:], *last_payees}
-        return not shown.issuperset(others[is_person & (past[:, TIME] <= now_ns - FRESH_NS)])
+            return Proof.SECRET
+        paid = self._to_people[self._payers == payment[PAYER]]
+        old, until_now = paid[paid[:, TIME] <= now_ns - FRESH_NS], paid[paid[:, TIME] < now_ns]
+        shown = {payment[PAYEE], *until_now[len(old) :, PAYEE], *_last_payees(old), *_last_payees(until_now)}
+        least_minor = relations.usual_minor(payer, relations.OUT_WORD) // 2
+        return Proof.SPENT_ID if shown.issuperset(old[old[:, AMOUNT] >= least_minor, PAYEE]) else Proof.SECRET
+
+
+def _last_payees(payments: Ints) -> list[int]:
+    return list(dict.fromkeys(payments[::-1, PAYEE].tolist()))[:SHOWN_PAYEES]
