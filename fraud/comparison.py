@@ -13,13 +13,15 @@ from typing import Any
 
 import numpy as np
 import numpy.typing as npt
+from scipy.special import logit
 
 from fraud.evaluate import at_alert_rate, average_precision, calibration_error, fit_platt, platt, victims_saved
 from fraud.fitting import Budget, probabilities
-from fraud.later_days import ALERT_RATES, PREVALENCES
+from fraud.later_days import ALERT_RATES, PREVALENCES, report
 from fraud.rivals import RIVALS
 from fraud.simulate import History, Typology
 from fraud.train import HONEST_ROWS_MAX, Split, learn
+from node.ledger.fraud_costs import Costs
 
 ALERTS_FOR_TYPOLOGIES = 0.005
 Floats = npt.NDArray[np.float64]
@@ -32,6 +34,7 @@ class Compared:
     scores: dict[str, Floats]  # by model, of the later days; calibrated
     measures: dict[str, dict[str, Any]]  # by model
     typologies: dict[str, dict[str, float]]  # by kind of fraud: rows, recall, recall when it was never learned
+    decided: dict[str, Any]  # what CatBoost would have stopped at the default costs (fraud/later_days.py)
 
 
 def compare(history: History, seed: int, budget: Budget, echo: Echo, *, leave_one_out: bool = True) -> Compared:
@@ -46,12 +49,15 @@ def compare(history: History, seed: int, budget: Budget, echo: Echo, *, leave_on
     fitted = learn(history, split.earlier, seed, budget, echo)
     scores["CatBoost"] = _calibrated(probabilities(fitted.classifier, history.features), history, split)
     later = split.later
-    measures = {name: _measures(history, values, later) for name, values in scores.items()}
+    once = later & (history.typology != Typology.MULE)  # a hop moves money that was counted when it left the victim
+    measures = {name: _measures(history, values, once) for name, values in scores.items()}
     typologies = _typologies(history, scores["CatBoost"], later)
     if leave_one_out:
         _leave_one_out(history, split, seed, budget, typologies, echo)
-    on_later_days = {name: values[later] for name, values in scores.items()}
-    return Compared(history.fraud[later], on_later_days, measures, typologies)
+    on_later_days = {name: values[once] for name, values in scores.items()}
+    log_odds, share = logit(scores["CatBoost"][later]), float(history.fraud[split.middle].mean())
+    decided = report(history.only(later), log_odds, share, share, Costs())
+    return Compared(history.fraud[once], on_later_days, measures, typologies, decided)
 
 
 def _sample(history: History, where: npt.NDArray[np.bool_], seed: int) -> npt.NDArray[np.int64]:

@@ -13,6 +13,7 @@ import matplotlib.figure
 import numpy as np
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
+from fraud.card import later_tables
 from fraud.comparison import ALERTS_FOR_TYPOLOGIES, Compared
 
 mpl.use("agg")
@@ -24,7 +25,12 @@ def write(compared: Compared, source: str, folder: Path) -> tuple[Path, Path]:
     folder.mkdir(parents=True, exist_ok=True)
     page, data = folder / "report.html", folder / "report.json"
     page.write_text(_page(compared, source), encoding="utf-8")
-    figures = {"source": source, "models": compared.measures, "typologies": compared.typologies}
+    figures = {
+        "source": source,
+        "models": compared.measures,
+        "typologies": compared.typologies,
+        "decided": compared.decided,
+    }
     data.write_text(json.dumps(figures, indent=2) + "\n", encoding="utf-8")
     return page, data
 
@@ -68,6 +74,7 @@ def _page(compared: Compared, source: str) -> str:
         models=rows_of(compared),
         prevalences=prevalences,
         typologies=typologies,
+        decided=later_tables(compared.decided),
         alerts_share=ALERTS_FOR_TYPOLOGIES,
         precision_recall=_png_base64(_precision_recall(compared)),
         reliability=_png_base64(_reliability(compared)),

@@ -77,7 +77,12 @@ def train(
     """Writes model.cbm, card.json, metrics.json and CARD.md into `output`, returns the card. Raises DataError and
     LeakError; then nothing was written. `fraud_share`: what probabilities are made for; 0 = the history's own."""
     split = Split(history, by_payments=by_payments)
-    leaks = leaky_features(history.features[split.earlier], history.fraud[split.earlier], features.FEATURE_NAMES)
+    leaks = leaky_features(
+        history.features[split.earlier],
+        history.fraud[split.earlier],
+        features.FEATURE_NAMES,
+        history.row_weights[split.earlier],
+    )
     if leaks and not allow_leaky:
         named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
         raise LeakError(f"one feature alone passes AUPRC {AUPRC_MAX}: {named}; --allow-leaky trains anyway")

@@ -28,6 +28,7 @@ def test_the_command_compares_and_draws(tmp_path: Path, monkeypatch: pytest.Monk
     page = (tmp_path / "report.html").read_text(encoding="utf-8")
     assert page.count("data:image/png;base64,") == 2
     assert "<td>take over</td>" in page
+    assert "<td>who pay twice a week or less</td>" in page
     models = json.loads((tmp_path / "report.json").read_text(encoding="utf-8"))["models"]
     assert models["CatBoost"]["auprc"] > models["rules alone"]["auprc"]
     assert [cell["prevalence"] for cell in models["CatBoost"]["at_prevalence"]] == [1e-3, 1e-4, 1e-5]

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import numpy as np
 import pytest
 
+from fraud.burden import feature
 from fraud.evaluate import (
     average_precision,
 )
 from fraud.leaks import leaky_features
 from fraud.simulate import History, Typology, simulate
+from fraud.simulate.town import AIRTIME
 from node.ledger import features
 
 
@@ -37,3 +41,26 @@ def test_a_history_holds_every_kind_of_fraud_and_no_single_tell(history: History
 def test_a_town_can_be_too_small(customers: int, days: int) -> None:
     with pytest.raises(ValueError, match="at least 200 customers and 10 days"):
         simulate(customers, days, 1)
+
+
+def give_aways(history: History) -> set[tuple[float, ...]]:
+    """What crimes do five times or more and honest people never: by kind, with an amount, a size, or the parties."""
+    kinds = history.kinds.tolist()
+    parties = feature(history, "payer_kind") * 100 + feature(history, "payee_kind")
+    alone = set()
+    for values in (history.amounts_minor, np.log2(history.amounts_minor).round(), parties):
+        counts = Counter(zip(history.fraud.tolist(), kinds, values.tolist(), strict=True))
+        alone |= {key[1:] for key, count in counts.items() if key[0] and count >= 5 and (0, *key[1:]) not in counts}
+    return alone
+
+
+def test_whatever_criminals_do_honest_people_do_too(history: History) -> None:
+    assert give_aways(history) == set()
+    is_dear_airtime = (history.kinds == AIRTIME) & (history.amounts_minor > 25_000)
+    assert give_aways(history.only(~is_dear_airtime | (history.fraud == 1)))
+
+
+def test_in_a_new_town_nobody_has_a_past() -> None:
+    new = simulate(300, 14, 1, is_new=True)
+    for age in ("payer_age_h", "payee_age_h"):
+        assert feature(new, age).max() <= 14 * 24

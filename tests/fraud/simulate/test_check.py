@@ -1,0 +1,129 @@
+"""The town's fraud check decides as a node does, and criminals act on what it decides."""
+
+from __future__ import annotations
+
+import itertools
+from dataclasses import dataclass, replace
+from types import SimpleNamespace
+from typing import Any
+
+import numpy as np
+import pytest
+
+from fraud.model import SHIPPED, load_model
+from fraud.simulate import DAY_NS, START_NS, History, Typology, crimes, honest
+from fraud.simulate.books import Sieve
+from fraud.simulate.check import ASSUMED, FraudCheck, as_a_node
+from fraud.simulate.incident import RETRIES_MAX, Hand, Result
+from fraud.simulate.proofs import Proof, Proofs
+from fraud.simulate.replay import Replay, joined
+from fraud.simulate.town import HOUR_NS, SEND, Town, found
+from node.ledger import doubts
+from node.ledger import features as f
+from node.ledger.columns import COLUMN_COUNT, AccountKind
+from node.ledger.statuses import FraudDecision, PaymentKind, Question, TransferCode
+from node.payments.kinds import KINDS
+from node.service.fraud.rules import FraudRules
+from node.service.fraud.thresholds import Thresholds
+from node.service.payments import proofs
+from node.service.payments.order import Signing
+from node.service.payments.stages.risk import Risk, RiskCheck
+
+PAYER, FRIEND, STRANGER, AGENT = range(1, 5)
+NOW_NS = START_NS + 30 * DAY_NS
+
+
+def accounts(pin_age_h: int, answer: str, answer_age_h: int) -> np.ndarray:
+    columns = np.zeros((5, COLUMN_COUNT), np.int64)
+    columns[:, f.CREATED], columns[:, f.KIND], columns[AGENT, f.KIND] = (
+        START_NS,
+        AccountKind.CUSTOMER,
+        AccountKind.AGENT,
+    )
+    columns[PAYER, f.PIN_SET] = NOW_NS - pin_age_h * HOUR_NS
+    for payee in (FRIEND, AGENT):
+        f.update(columns, PAYER, payee, 900_000, int(TransferCode.PRINCIPAL), START_NS)
+    then_ns = NOW_NS - answer_age_h * HOUR_NS
+    doubts.note_stop(columns[PAYER], True, then_ns)
+    if answer != "none":
+        doubts.note_answer(columns[PAYER], True, answer == "right", then_ns)
+    return columns
+
+
+def of_a_node(columns: np.ndarray, payee: int, amount_minor: int, decision: FraudDecision, asks: bool) -> FraudDecision:
+    parties = SimpleNamespace(listed=lambda _: {}, handle_of=lambda *_: "254712000001")
+    view: Any = SimpleNamespace(store=SimpleNamespace(columns=columns), parties=parties)
+    order: Any = SimpleNamespace(
+        payer_account=PAYER, payee_account=payee, amount_minor=amount_minor, signing=Signing(), reference=b"",
+        terms=KINDS[PaymentKind.CASH_OUT if payee == AGENT else PaymentKind.SEND_MONEY],
+    )  # fmt: skip
+    check = RiskCheck(view, None, None, 0, FraudRules, Thresholds)
+    return check._adjusted([order], np.array([[PAYER]]), [Risk(decision)], bytes([asks]), NOW_NS)[0].decision
+
+
+@pytest.mark.parametrize("proof", Proof)
+def test_it_decides_as_a_node(proof: Proof, monkeypatch: pytest.MonkeyPatch) -> None:
+    same = proofs.Proof(Question.ID_DIGITS, lifts_hold=proof is Proof.SECRET)
+    monkeypatch.setattr("node.service.payments.asking.proof_for", lambda *_: same)
+    decisions = (FraudDecision.ALLOW, FraudDecision.HOLD, FraudDecision.REFUSE)
+    for past in itertools.product((1, 23, 25), ("none", "right", "wrong"), (0, 2, 23, 25, 73)):
+        columns = accounts(*past)
+        for case in itertools.product((FRIEND, STRANGER, AGENT), (999_900, 1_000_000), decisions, (False, True)):
+            payee, amount_minor, decision, asks = case
+            payment = np.array([NOW_NS, PAYER, payee, SEND, 0, amount_minor, 0, 0])
+            assert as_a_node(columns, payment, decision, proof, would_ask=asks) is of_a_node(columns, *case), (
+                past,
+                case,
+            )
+
+
+@pytest.fixture(scope="module")
+def town() -> Town:
+    town = found(300, 12, 5)
+    honest.live(town)
+    return town
+
+
+def test_the_sieve_keeps_no_payment_from_its_decision(town: Town) -> None:
+    model, events = load_model(SHIPPED), town.events()
+    stops = []
+    for changes in ({}, {"odds_min": 0.0, "stake_min_minor": 0.0}):
+        check = FraudCheck(Proofs(town, events), model, replace(model.costs, fraud_share=0.05), ASSUMED, START_NS)
+        check.sieve = check.sieve._replace(**changes)
+        stops.append(np.array(check.stops(joined(list(Replay(town, events, [], check).parts())))))
+    assert stops[0].sum() > 10
+    assert np.array_equal(*stops)
+
+
+@dataclass
+class Stopping:
+    hand: Hand
+    result: Result
+    sieve = Sieve()
+
+    def meet(self, _columns: Any, _payment: Any, _row: Any, hand: Hand, _luck: float) -> Result:
+        return self.result if hand is self.hand else Result.PAID
+
+
+def theft(town: Town, check: Stopping | None) -> tuple[History, int, int]:
+    """Its payments, what left the victim, and what stuck with mules."""
+    victim, mule = np.flatnonzero(town.joined_ns < START_NS)[1:3].tolist()
+    plot = crimes.Plot(START_NS + DAY_NS, Typology.TAKE_OVER, victim, mule, seed=1)
+    replay = Replay(town, town.events()[:0], [plot], check)
+    replay.fund(victim, 5_000_000)
+    return joined(list(replay.parts())), replay.incidents[0].taken_minor, replay.incidents[0].stuck_minor
+
+
+def test_a_stopped_thief_tries_smaller_amounts_and_no_mule_moves(town: Town) -> None:
+    tries, taken_minor, _ = theft(town, Stopping(Hand.THIEF, Result.STOPPED))
+    assert (tries.typology.tolist(), taken_minor) == ([Typology.TAKE_OVER] * (1 + RETRIES_MAX), 0)
+    assert (np.diff(tries.amounts_minor) < 0).all()
+    assert len(theft(town, Stopping(Hand.THIEF, Result.EXPOSED))[0].typology) == 1
+
+
+def test_money_counts_once_however_often_it_hops(town: Town) -> None:
+    payments, taken_minor, stuck_minor = theft(town, None)
+    assert 4_000_000 < taken_minor <= 5_000_000 < payments.amounts_minor.sum()
+    assert stuck_minor == 0
+    _, taken_minor, stuck_minor = theft(town, Stopping(Hand.MULE, Result.EXPOSED))
+    assert stuck_minor == taken_minor > 0
