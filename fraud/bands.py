@@ -2,8 +2,7 @@
 
 What a question stops cannot be learned from data in which nobody was asked. It is an assumption, stated in the costs
 (`challenge_leaks_share`): that share of the frauds goes on after the answer. Everything else is counted. The shipped
-model decides here as a node would, row by row; simulated data holds more fraud than life, which makes holds and
-questions likelier for everybody, so the honest shares are not too low.
+model decides here as a node would, row by row.
 """
 
 from __future__ import annotations
@@ -19,8 +18,8 @@ from fraud.evaluate import victims_saved
 from node.ledger.fraud_costs import Costs, challenges, decisions
 from node.ledger.statuses import FraudDecision
 
-FRICTIONS_MINOR = (300.0, 1_000.0, 3_000.0, 10_000.0)
-FROM = (0.005, 0.01, 0.02, 0.05)
+FRICTIONS_MINOR = (1_000.0, 3_000.0, 10_000.0, 20_000.0)
+FROM = (0.001, 0.005, 0.02, 0.05)
 NOBODY = 1.0
 HEADER = (
     "friction", "asked from", "honest asked", "honest held", "honest refused", "victims met", "victims asked",

@@ -20,7 +20,7 @@ from fraud.drift import RANGES
 from fraud.evaluate import platt, prior_shift
 from fraud.trees import Trees, TreesError, trees_of
 from node.ledger import features
-from node.ledger.fraud_costs import STOP_LOG_ODDS, Costs, CostsError, challenges, costs_from, decisions
+from node.ledger.fraud_costs import STOP_LOG_ODDS, Costs, CostsError, challenges, costs_from, decisions, second_chances
 from node.ledger.statuses import FraudDecision
 
 MODEL_FILE, CARD_FILE, CARD_TEXT, METRICS_FILE = "model.cbm", "card.json", "CARD.md", "metrics.json"
@@ -30,7 +30,10 @@ REASONS = 3
 OWN_ROWS_MAX = 256  # up to here the compiled trees are quicker than CatBoost; `calibrate` measures it anew
 CALIBRATION_ROWS = (8, 32, 64, 128, 256, 512, 1_024, 2_048)
 AMOUNT = features.FEATURE_NAMES.index("amount_minor")
-_STOPS = features.FEATURE_NAMES.index("payer_stops")
+PASSED_ON_SHARE = 0.5  # of the amount
+_STOPS, _FROM_NEW, _SHARE = map(
+    features.FEATURE_NAMES.index, ("payer_stops", "from_new_share_1d", "share_of_available")
+)
 _ALLOW = int(FraudDecision.ALLOW)
 _NEEDED = ("model_sha256", "feature_schema", "platt", "costs", "golden", "drift", "report")
 
@@ -84,7 +87,7 @@ class Model:
         """Calibrated, (n,)."""
         raw = self.raw(rows)
         if self.feature_count > _STOPS:
-            raw += rows[:, _STOPS] * (STOP_LOG_ODDS / self._slope)
+            raw += (rows[:, _STOPS] > 0) * (STOP_LOG_ODDS / self._slope)
         return platt(raw, self._slope, self.shift(costs or self.costs))
 
     def score(self, rows: Floats, costs: Costs | None = None) -> Scored:
@@ -98,10 +101,20 @@ class Model:
             return Scored(probabilities, reasons, np.full(len(rows), _ALLOW, np.uint8), np.zeros(len(rows), np.bool_))
         decided = decisions(probabilities, rows[:, AMOUNT], costs)
         challenged = challenges(probabilities, rows[:, AMOUNT], costs)
+        if self.feature_count > _STOPS and rows[:, _STOPS].any():
+            again = self._asked_again(rows, decided, costs)
+            challenged[again], decided[again] = True, FraudDecision.HOLD  # who cannot be asked gets an analyst
         alerted = np.flatnonzero((decided != FraudDecision.ALLOW) | challenged)
         if len(alerted):
             reasons[alerted] = strongest(self.trees.contributions(self.own_columns(rows[alerted])))
         return Scored(probabilities, reasons, decided, challenged)
+
+    def _asked_again(self, rows: Floats, decided: npt.NDArray[np.uint8], costs: Costs) -> npt.NDArray[np.intp]:
+        """Not who passes on what strangers have just sent: a mule owns the account, and can answer anything."""
+        is_own_money = rows[:, _FROM_NEW] < PASSED_ON_SHARE * rows[:, _SHARE]
+        again = np.flatnonzero((rows[:, _STOPS] > 0) & (decided != _ALLOW) & is_own_money)
+        plain = platt(self.raw(rows[again]), self._slope, self.shift(costs))
+        return again[second_chances(plain, rows[again, AMOUNT], costs)]
 
     def shift(self, costs: Costs) -> float:
         """Of the log-odds: the calibration's, and what the share of fraud in `costs` adds."""

@@ -27,7 +27,7 @@ from node.ledger.fraud_costs import Costs
 
 INCIDENTS_PER_CUSTOMER = 0.1  # so many, since a few rich victims make most of the money
 FIRST_DAYS, HALF_MONTH_DAYS = 3, 15
-FRAUD_SHARES = (1e-3, 2e-4, 1e-4, 1e-5)
+FRAUD_SHARES = (1e-3, 5e-4, 1e-4, 1e-5)
 OTHER_ANSWERS = {
     "3 in 10 thieves pass, 1 in 4 owners fails": replace(ASSUMED, thief_knows_share=0.3, owner_fails_share=0.25),
     "every thief passes": replace(ASSUMED, thief_knows_share=1.0),
@@ -44,8 +44,12 @@ class _Stage:
     def __init__(self, town: Town, checked_from_day: int, days: int) -> None:
         honest.live(town)
         events = town.events()
-        self.town, self.events = town, events[events[:, TIME] < START_NS + (checked_from_day + days) * DAY_NS]
-        self._from_ns, self._proofs = START_NS + checked_from_day * DAY_NS, Proofs(town, self.events)
+        self.town, self._from_ns, self._proofs = town, START_NS + checked_from_day * DAY_NS, Proofs(town, events)
+        begin, end = events[:, TIME].searchsorted([self._from_ns, self._from_ns + days * DAY_NS])
+        self._events, self._columns = events[begin:end], Replay(town, events[:begin], []).finished().columns
+
+    def replay(self, plots: Sequence[crimes.Plot], check: FraudCheck | None = None) -> Replay:
+        return Replay(self.town, self._events, plots, check, self._columns)
 
     def play(
         self, plots: Sequence[crimes.Plot], model: Model, costs: Costs, answers: Answers
@@ -53,8 +57,8 @@ class _Stage:
         """The incidents, and the burden of so many last days. Victims and mules are left out of that: a question to
         them is no false alarm."""
         check = FraudCheck(self._proofs, model, costs, answers, self._from_ns)
-        replay = Replay(self.town, self.events, plots, check)
-        history = joined([part.only(part.times_ns >= self._from_ns) for part in replay.parts()])
+        replay = self.replay(plots, check)
+        history = joined(list(replay.parts()))
         is_honest = ~np.isin(history.payers, history.payers[history.typology > 0])
         return replay.incidents, partial(burden.by_group, history, is_honest, *check.stops(history))
 
@@ -71,10 +75,7 @@ class Trial:
 
     @cached_property
     def _at_stake_minor(self) -> list[int]:
-        replay = Replay(self._grown.town, self._grown.events, self._plots)
-        for _ in replay.parts():
-            pass
-        return [incident.taken_minor for incident in replay.incidents]
+        return [incident.taken_minor for incident in self._grown.replay(self._plots).finished().incidents]
 
     def run(self, model: Model, costs: Costs | None = None, answers: Answers = ASSUMED) -> Figures:
         """`costs`: instead of the card's."""

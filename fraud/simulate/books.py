@@ -51,10 +51,10 @@ class Sieve(NamedTuple):
     odds_min: float = 0.0
     stake_min_minor: float = 0.0  # odds times amount
     bias: float = 0.0
-    depths: Ints = np.zeros(0, np.int64)
-    split_features: Ints = np.zeros((0, 0), np.int64)
+    depths: npt.NDArray[np.uint64] = np.zeros(0, np.uint64)
+    split_features: npt.NDArray[np.uint8] = np.zeros((0, 0), np.uint8)
     borders: npt.NDArray[np.float32] = np.zeros((0, 0), np.float32)
-    leaf_offsets: Ints = np.zeros(0, np.int64)
+    leaf_offsets: npt.NDArray[np.uint64] = np.zeros(0, np.uint64)
     leaves: npt.NDArray[np.float64] = np.zeros(0)
 
 
@@ -140,6 +140,18 @@ def post(columns: Any, bands: Any, payment: Any) -> None:
 
 
 @njit
+def _sum_of_leaves(depths: Any, features: Any, borders: Any, leaf_offsets: Any, leaves: Any, row: Any) -> float:
+    """Of one row, where fraud/trees.py would score eight. Unsigned indexes need no check for counting from the end."""
+    total = 0.0
+    for tree in range(np.uint64(len(depths))):
+        leaf = leaf_offsets[tree]
+        for level in range(depths[tree]):
+            leaf += np.uint64(row[features[tree, level]] > borders[tree, level]) << level
+        total += leaves[leaf]
+    return total
+
+
+@njit
 def _needs_a_decision(sieve: Any, columns: Any, payment: Any, row: Any) -> bool:
     payer, now_ns = payment[PAYER], payment[TIME]
     if now_ns < sieve.from_ns:
@@ -148,13 +160,10 @@ def _needs_a_decision(sieve: Any, columns: Any, payment: Any, row: Any) -> bool:
         return True
     if now_ns < columns[payer, PIN_SET] + COOL_DOWN_NS and payment[AMOUNT] >= COOL_DOWN_FROM_MINOR:
         return True
-    log_odds = sieve.bias
-    for tree in range(len(sieve.depths)):
-        leaf = sieve.leaf_offsets[tree]
-        for level in range(sieve.depths[tree]):
-            leaf += np.int64(row[sieve.split_features[tree, level]] > sieve.borders[tree, level]) << level
-        log_odds += sieve.leaves[leaf]
-    odds = np.exp(log_odds)
+    odds = np.exp(
+        sieve.bias
+        + _sum_of_leaves(sieve.depths, sieve.split_features, sieve.borders, sieve.leaf_offsets, sieve.leaves, row)
+    )
     return bool(odds >= sieve.odds_min and odds * payment[AMOUNT] >= sieve.stake_min_minor)
 
 

@@ -60,8 +60,9 @@ def sieve_of(model: Model, costs: Costs, accounts: int, from_ns: int) -> Sieve:
     cheapest_minor = min(costs.challenge_friction_minor, costs.wrong_hold_minor, costs.wrong_refusal_minor)
     return Sieve(
         from_ns, np.zeros(accounts, np.int64), _ROUNDING * min(costs.alert_from, costs.challenge_from),
-        _ROUNDING * cheapest_minor, slope * trees.bias + model.shift(costs), trees.depths, trees.split_features,
-        trees.borders, trees.leaf_offsets, slope * trees.scale * trees.leaves,
+        _ROUNDING * cheapest_minor, slope * trees.bias + model.shift(costs), trees.depths.astype(np.uint64),
+        trees.split_features.astype(np.uint8), trees.borders, trees.leaf_offsets.astype(np.uint64),
+        slope * trees.scale * trees.leaves,
     )  # fmt: skip
 
 
@@ -127,7 +128,7 @@ def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proo
     if decision not in (_ALLOW, _CHALLENGE):
         return decision
     standing, cools_down = doubts.standing(payer, now_ns), _cools_down(payer, payment)
-    if standing == Standing.FAILED or (cools_down and proof is not Proof.SECRET):
+    if standing == Standing.FAILED:
         return _HOLD
     if standing == Standing.OPEN or (cools_down and not _is_proven(payer, now_ns, SPARES_H)):
         return _CHALLENGE

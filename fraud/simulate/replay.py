@@ -98,12 +98,21 @@ def simulate_in_parts(
 class Replay:
     """One run through a town's days; the `Scene` of its incidents."""
 
-    def __init__(self, town: Town, events: Ints, plots: Sequence[crimes.Plot], check: Check | None = None) -> None:
+    def __init__(
+        self,
+        town: Town,
+        events: Ints,
+        plots: Sequence[crimes.Plot],
+        check: Check | None = None,
+        columns: Ints | None = None,
+    ) -> None:
+        """`columns`: the accounts as an earlier run left them."""
         self.town, self.now_ns, self.events_done = town, 0, 0
         self.burnt_mules: set[int] = set()
         self._events, self._times_ns = events, events[:, TIME].copy()
         self._check, self._sieve = check, check.sieve if check else books.Sieve()
-        self._columns, self._bands = books.accounts_of(town), books.tariff_bands()
+        self.columns = books.accounts_of(town) if columns is None else columns.copy()
+        self._bands = books.tariff_bands()
         self._payments = np.empty((PART_PAYMENTS + _STEP_PAYMENTS_MAX, FIELDS), np.int64)
         self._rows = np.empty((len(self._payments), f.FEATURE_COUNT), np.float32)
         self._made = 0
@@ -124,10 +133,15 @@ class Replay:
                 yield self._part()
         yield self._part()
 
+    def finished(self) -> Replay:
+        for _ in self.parts():
+            pass
+        return self
+
     def _live(self, count: int) -> None:
         events = self._events[self.events_done : self.events_done + count]
         done, made, is_open = books.advance(
-            self._columns, self._bands, events, self._sieve, self._payments[self._made :], self._rows[self._made :]
+            self.columns, self._bands, events, self._sieve, self._payments[self._made :], self._rows[self._made :]
         )
         self.events_done += done
         self._made += made
@@ -142,9 +156,9 @@ class Replay:
 
     def _settle(self, hand: Hand, luck: float) -> Result:
         payment, row = self._payments[self._made - 1], self._rows[self._made - 1]
-        result = self._check.meet(self._columns, payment, row, hand, luck) if self._check else Result.PAID
+        result = self._check.meet(self.columns, payment, row, hand, luck) if self._check else Result.PAID
         if result is Result.PAID:
-            books.post(self._columns, self._bands, payment)
+            books.post(self.columns, self._bands, payment)
         return result
 
     def _part(self) -> History:
@@ -165,19 +179,19 @@ class Replay:
         heapq.heappush(self._waiting, (at_ns, next(self._turns), script))
 
     def balance_minor(self, account: int) -> int:
-        return int(self._columns[account, f.C_POSTED] - self._columns[account, f.D_POSTED])
+        return int(self.columns[account, f.C_POSTED] - self.columns[account, f.D_POSTED])
 
     def pay(self, incident: Incident, hand: Hand, payer: int, payee: int, kind: int, amount_minor: int) -> Result:
         label = Typology.MULE if hand is Hand.MULE else incident.strategy
         event = np.array([self.now_ns, payer, payee, kind, EXACT, amount_minor, label, incident.case], np.int64)
-        if not books.prepare(self._columns, self._bands, event, self._payments[self._made], self._rows[self._made]):
+        if not books.prepare(self.columns, self._bands, event, self._payments[self._made], self._rows[self._made]):
             return Result.IMPOSSIBLE
         self._made += 1
         return self._settle(hand, incident.luck)
 
     def fund(self, account: int, amount_minor: int) -> None:
         event = np.array([self.now_ns, self.town.issuer, account, FUNDING, EXACT, amount_minor, 0, 0], np.int64)
-        books.post(self._columns, self._bands, event)
+        books.post(self.columns, self._bands, event)
 
     def reset_pin(self, account: int) -> None:
-        self._columns[account, f.PIN_SET] = self.now_ns
+        self.columns[account, f.PIN_SET] = self.now_ns

@@ -23,15 +23,15 @@ class Costs:
     wrong_hold_minor: float = 20_000.0
     wrong_refusal_minor: float = 80_000.0
     hold_leaks_share: float = 0.05  # of the frauds that an analyst lets go
-    alert_from: float = 0.05  # below this probability nothing is held, however large
-    challenge_friction_minor: float = 500.0  # what asking an honest payer costs, those included who then give up
-    challenge_leaks_share: float = 0.5  # of the frauds in which the payer answers so that it goes on
-    challenge_from: float = 0.03  # below this probability nobody is asked; 1 = nobody at all
+    alert_from: float = 0.0125  # below this probability nothing is held, however large
+    challenge_friction_minor: float = 15_000.0  # of suspecting an honest payer, who may also fail or give up
+    challenge_leaks_share: float = 0.15  # of the frauds in which the payer answers so that it goes on
+    challenge_from: float = 0.002  # below this probability nobody is asked; 1 = nobody at all
     fraud_share: float = 0.0  # of all payments, which probabilities are shifted to; 0 = as in the model's training
 
 
-STOP_LOG_ODDS = 4.0
-"""Added for each of the payer's recent stops that no right answer has cleared. A stopped thief tries a smaller amount,
+STOP_LOG_ODDS = 5.0
+"""Added while the payer has a recent stop that no right answer has cleared. A stopped thief tries a smaller amount,
 which a history where nothing was stopped cannot teach."""
 FRAUD_SHARE_MAX = 0.5
 COST_MAX = 10**15  # also refuses infinity, of which no average can be taken
@@ -85,6 +85,15 @@ def challenges(
     refused = (1.0 - p) * costs.wrong_refusal_minor
     others = np.where(p >= costs.alert_from, np.minimum(np.minimum(held, refused), lost), lost)
     return np.asarray((p >= costs.challenge_from) & (costs.challenge_from < 1) & (challenge_cost < others))
+
+
+def second_chances(
+    probabilities: npt.NDArray[np.floating[Any]], amounts_minor: npt.NDArray[Any], costs: Costs
+) -> npt.NDArray[np.bool_]:
+    """Of payments that are stopped, by their probabilities without the payer's earlier stops: whether to ask instead.
+    An owner whose session broke off at a question must not be locked out by trying again."""
+    is_mild = decisions(probabilities, amounts_minor, costs) == FraudDecision.ALLOW
+    return np.asarray((is_mild & (costs.challenge_from < 1)) | challenges(probabilities, amounts_minor, costs))
 
 
 def hold_probability(amount_minor: float, costs: Costs) -> float:

@@ -19,7 +19,7 @@ from tests.cluster.test_sms import texts_to
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 ASKS_ALL = ("challenge_from=0", "challenge_friction_minor=0")
-AS_SHIPPED = ("challenge_from=0.03", "challenge_friction_minor=500")
+AS_SHIPPED = ("challenge_from=0.002", "challenge_friction_minor=15000")
 
 
 @pytest.fixture

@@ -16,10 +16,10 @@ P = np.array([0.001, 0.04, 0.2, 0.04, 0.9])
 AMOUNTS = np.array([50_000, 500_000, 2_000_000, 500_000, 900_000])
 FRAUD = np.array([0, 0, 0, 1, 1], dtype=np.int8)
 CASES = np.array([0, 0, 0, 1, 2])
-COSTS = Costs()
+COSTS = Costs(alert_from=0.05, challenge_friction_minor=500.0, challenge_leaks_share=0.5, challenge_from=0.03)
 
 
-def test_the_shipped_band_asks_between_allow_and_hold() -> None:
+def test_the_band_asks_between_allow_and_hold() -> None:
     found = band(P, AMOUNTS, FRAUD, CASES, COSTS)
     assert (found.honest_challenged, found.honest_held, found.honest_refused) == (1 / 3, 1 / 3, 0.0)
     assert (found.victims_met, found.victims_challenged) == (1.0, 0.5)

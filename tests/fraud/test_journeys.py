@@ -34,7 +34,7 @@ JOURNEYS: dict[str, Journey] = {
     "the same friend again and again": [(FRIEND, 150)] * 30,
 }
 HELD_SHARE_MAX = 0.01  # of payments
-INTERRUPTED_SHARE_MAX = 0.08  # of journeys, by a hold or a question: what the shipped model reaches
+INTERRUPTED_SHARE_MAX = 0.01  # of journeys, by a hold or a question
 
 
 def town(born_ns: int, opening_minor: int) -> np.ndarray:
@@ -113,3 +113,12 @@ def test_a_drain_after_a_new_pin_is_stopped(model: Model) -> None:
         move(columns, PAYER, STRANGER, amount, TransferCode.PRINCIPAL, now_ns)
         now_ns += 240 * SECOND_NS
     assert any(stopped[:2])
+
+
+def test_after_a_stop_an_owner_is_asked_and_a_mule_is_not(model: Model) -> None:
+    rows = rows_of([(STRANGER, 9_000)], age_s=30 * 86_400, pace_s=1, hour=12, opening_kes=30_000).repeat(3, axis=0)
+    rows[1:, f.FEATURE_NAMES.index("payer_stops")] = 3
+    rows[2, f.FEATURE_NAMES.index("from_new_share_1d")] = 1
+    scored = model.score(rows)
+    assert (scored.decisions == FraudDecision.ALLOW).tolist() == [True, False, False]
+    assert scored.challenges.tolist() == [False, True, False]

@@ -8,7 +8,7 @@ from node.ledger import doubts, relations
 from node.ledger.columns import Column
 from node.ledger.doubts import Standing
 from node.ledger.features import HOUR_NS
-from node.ledger.statuses import Answer, FraudDecision, PaymentKind
+from node.ledger.statuses import Answer, FraudDecision, PaymentKind, Question
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
 from node.service.fraud.thresholds import ASK, Thresholds
@@ -54,9 +54,11 @@ class Asking:
             return decision
         return _CHALLENGE if self._standing == Standing.OPEN and self.proof.question else _HOLD
 
-    def in_cool_down(self, decision: FraudDecision) -> FraudDecision:
-        """After a new PIN, of a payment that would not be held otherwise."""
-        if self._thresholds.pin_cool_down != ASK or not self.proof.lifts_hold:
+    def in_cool_down(self, decision: FraudDecision, *, is_scored: bool) -> FraudDecision:
+        """After a new PIN, of a payment that would not be held otherwise. The ID is enough only where a model that
+        decides has let it pass: many owners have no other proof."""
+        is_vouched = is_scored and not self._thresholds.is_watching and self.proof.question is Question.ID_DIGITS
+        if self._thresholds.pin_cool_down != ASK or not (self.proof.lifts_hold or is_vouched):
             return _HOLD
         is_right = self._order.signing.answer is Answer.RIGHT
         return decision if is_right or self._is_proven(self._thresholds.challenge_spares_h) else _CHALLENGE

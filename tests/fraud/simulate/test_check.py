@@ -58,7 +58,9 @@ def of_a_node(columns: np.ndarray, payee: int, amount_minor: int, decision: Frau
         terms=KINDS[PaymentKind.CASH_OUT if payee == AGENT else PaymentKind.SEND_MONEY],
     )  # fmt: skip
     check = RiskCheck(view, None, None, 0, FraudRules, Thresholds)
-    return check._adjusted([order], np.array([[PAYER]]), [Risk(decision)], bytes([asks]), NOW_NS)[0].decision
+    return check._adjusted([order], np.array([[PAYER]]), [Risk(decision, model_version=1)], bytes([asks]), NOW_NS)[
+        0
+    ].decision
 
 
 @pytest.mark.parametrize("proof", Proof)

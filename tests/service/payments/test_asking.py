@@ -153,6 +153,15 @@ async def test_the_cool_down_asks_who_can_prove_it(she: Wanjiku, setting: str, c
     assert await she.tries(payee=ANOTHER) == status
 
 
+@pytest.mark.parametrize(("is_watching", "status"), [(False, OK), (True, HELD)])
+async def test_the_id_passes_the_cool_down_only_behind_a_model(she: Wanjiku, is_watching: bool, status: str) -> None:
+    she.now_ns += 60 * 24 * HOUR_NS
+    she.gets_a_new_pin()
+    she.alarm(False)
+    she.rules, she.thresholds = FraudRules(pin_cool_down_from_minor=1), Thresholds(is_watching=is_watching)
+    assert (await she.tries(ID_ENDING), bool(she.question)) == (status, status == OK)
+
+
 async def test_while_the_model_watches_only_rules_stop(she: Wanjiku) -> None:
     she.thresholds, she.rules = Thresholds(is_watching=True), FraudRules(cap_minor=60_000)
     assert await she.tries() == OK
