@@ -12,15 +12,17 @@ from typing import Protocol
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
-from fraud import bands, report, train
+from fraud import bands, report, shipped, train, trial_tables
 from fraud.comparison import compare
 from fraud.fitting import Budget
+from fraud.ledger.learning import split_with_enough_frauds
 from fraud.ledger.replay import AccountFacts, LogEntry
 from fraud.ledger.store import HistoryFolder
 from fraud.model import load_model
 from fraud.paysim import train as paysim
 from fraud.simulate import simulate
 from fraud.simulate.files import read_history, write_simulated
+from fraud.trial import Trial
 from node.ledger.fraud_costs import Costs, costs_from
 
 Echo = Callable[[str], None]
@@ -59,11 +61,12 @@ def train_kibubu(
 ) -> None:
     """From a Parquet file, or from a town that is simulated for it. Raises DataError (a ValueError)."""
     if data is None:
-        history = simulate(customers, days, seed)
-        source = {"source": "fraud/simulate", "customers": customers, "days": days, "seed": seed}
+        card = shipped.make(
+            customers, days, seed, output, search.of(shipped.BUDGET, seed), echo, allow_leaky=allow_leaky
+        )
     else:
         history, source = read_history(data), {"source": data.name}
-    card = train.train(history, source, seed, output, search.of(train.BUDGET, seed), echo, allow_leaky=allow_leaky)
+        card = train.train(history, source, seed, output, search.of(train.BUDGET, seed), echo, allow_leaky=allow_leaky)
     echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
     echo(train.last_line(card["report"]))
 
@@ -81,6 +84,17 @@ class Log(Protocol):
     def labels(self) -> dict[bytes, bool]: ...
 
 
+def read_ledger(log: Log, folder: Path, echo: Echo) -> HistoryFolder:
+    """Brings the folder up to date. Raises DataError (a ValueError)."""
+    kept = HistoryFolder(folder, log.cluster_id, log.accounts)
+    began = kept.replay.position
+    new = kept.follow(log.pages(began + 1))
+    echo(f"read the log from position {began + 1:,} to {kept.replay.position:,}: {new:,} new payments, in {folder}")
+    if kept.differing:
+        echo(f"the features of {kept.differing:,} of them differ from those that were scored")
+    return kept
+
+
 def train_ledger(
     log: Log,
     folder: Path,
@@ -93,18 +107,16 @@ def train_ledger(
     allow_leaky: bool,
 ) -> None:
     """From a running cluster's own history, kept in `folder` as far as it was read. Raises DataError (a ValueError)."""
-    kept = HistoryFolder(folder, log.cluster_id, log.accounts)
-    began = kept.replay.position
-    new = kept.follow(log.pages(began + 1))
-    echo(f"read the log from position {began + 1:,} to {kept.replay.position:,}: {new:,} new payments, in {folder}")
+    kept = read_ledger(log, folder, echo)
     labels = log.labels()
     history = kept.history(labels, maturity_days)
     echo(
         f"{len(labels):,} labels; {len(history.typology):,} payments are older than {maturity_days:g} days, of which "
         f"{int(history.fraud.sum()):,} were fraud"
     )
+    unseen_from_ns = int(history.times_ns[split_with_enough_frauds(history).later][0])
     source = {"source": f"the ledger of {log.cluster_id}", "position": kept.replay.position,
-              "label_maturity_days": maturity_days}  # fmt: skip
+              "label_maturity_days": maturity_days, "unseen_from_ns": unseen_from_ns}  # fmt: skip
     budget = search.of(train.BUDGET, seed)
     card = train.train(history, source, seed, output, budget, echo, allow_leaky=allow_leaky, by_payments=True)
     echo(f"written {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
@@ -135,6 +147,15 @@ def decide(data: Path | None, customers: int, days: int, seed: int, model_dir: P
         history.cases[later], costs,
     )  # fmt: skip
     return bands.rows_of(tried)
+
+
+def try_models(folders: list[Path], customers: int, seed: int, *, with_curve: bool) -> list[trial_tables.Table]:
+    """The targets for each model, then the details of the first. Raises ModelError (a ValueError)."""
+    first, *others = (load_model(folder) for folder in folders)
+    trial = Trial(customers, seed)
+    figures = trial.whole(first, with_curve=with_curve)
+    beside = {f"beside it, {model.sha256[:8]}": trial.run(model) for model in others}
+    return [trial_tables.targets({first.sha256[:8]: figures} | beside), *trial_tables.details(figures)]
 
 
 def simulate_to(output: Path, customers: int, days: int, seed: int, echo: Echo) -> None:

@@ -14,20 +14,26 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 from catboost import CatBoostClassifier
+from scipy.special import logit
 
 from fraud.drift import RANGES
-from fraud.evaluate import platt
+from fraud.evaluate import platt, prior_shift
 from fraud.trees import Trees, TreesError, trees_of
 from node.ledger import features
-from node.ledger.fraud_costs import Costs, CostsError, challenges, costs_from, decisions
+from node.ledger.fraud_costs import STOP_LOG_ODDS, Costs, CostsError, challenges, costs_from, decisions, second_chances
 from node.ledger.statuses import FraudDecision
 
 MODEL_FILE, CARD_FILE, CARD_TEXT, METRICS_FILE = "model.cbm", "card.json", "CARD.md", "metrics.json"
 SHIPPED = Path(__file__).parent / "model"
+FIRST = Path(__file__).parent / "first_model"  # of release 0.1.0, for its nodes, which send fewer features
 REASONS = 3
 OWN_ROWS_MAX = 256  # up to here the compiled trees are quicker than CatBoost; `calibrate` measures it anew
 CALIBRATION_ROWS = (8, 32, 64, 128, 256, 512, 1_024, 2_048)
 AMOUNT = features.FEATURE_NAMES.index("amount_minor")
+PASSED_ON_SHARE = 0.5  # of the amount
+_STOPS, _FROM_NEW, _SHARE = map(
+    features.FEATURE_NAMES.index, ("payer_stops", "from_new_share_1d", "share_of_available")
+)
 _ALLOW = int(FraudDecision.ALLOW)
 _NEEDED = ("model_sha256", "feature_schema", "platt", "costs", "golden", "drift", "report")
 
@@ -52,13 +58,21 @@ class Model:
         self.trees = trees
         self._slope, self._shift = (float(number) for number in card["platt"])
         self._own_rows_max = OWN_ROWS_MAX
+        self.feature_count = trees.features_total  # a model of an earlier release reads the first columns only
         self.card = card
+        self.fraud_share = _fraud_share(card)
         self.costs = costs
         self.sha256 = sha256
         self.version = int(sha256[:8], 16)
 
+    def own_columns(self, rows: Floats) -> Floats:
+        if rows.shape[1] < self.feature_count:
+            raise ModelError(f"the model reads {self.feature_count} features, the rows have {rows.shape[1]}")
+        return np.ascontiguousarray(rows[:, : self.feature_count])
+
     def raw(self, rows: Floats) -> npt.NDArray[np.float64]:
         """Log-odds before calibration; the same numbers whichever engine computes them."""
+        rows = self.own_columns(rows)
         if len(rows) <= self._own_rows_max:
             return self.trees.raw(rows)
         return self._raw_of_catboost(rows)
@@ -69,14 +83,17 @@ class Model:
         raw = self._classifier.predict(columns, prediction_type="RawFormulaVal", thread_count=1)
         return np.asarray(raw, np.float64)
 
-    def probabilities(self, rows: Floats) -> npt.NDArray[np.float64]:
+    def probabilities(self, rows: Floats, costs: Costs | None = None) -> npt.NDArray[np.float64]:
         """Calibrated, (n,)."""
-        return self._calibrated(self.raw(rows))
+        raw = self.raw(rows)
+        if self.feature_count > _STOPS:
+            raw += (rows[:, _STOPS] > 0) * (STOP_LOG_ODDS / self._slope)
+        return platt(raw, self._slope, self.shift(costs or self.costs))
 
     def score(self, rows: Floats, costs: Costs | None = None) -> Scored:
         """rows: float32 (n, FEATURE_COUNT); costs: instead of the card's. Reasons are given for what is not allowed."""
         costs = costs or self.costs
-        probabilities = self._calibrated(self.raw(rows)).astype(np.float32)
+        probabilities = self.probabilities(rows, costs).astype(np.float32)
         reasons = np.zeros((len(rows), REASONS), dtype=np.uint8)
         if probabilities.max(initial=0) < min(
             costs.alert_from, costs.challenge_from
@@ -84,19 +101,37 @@ class Model:
             return Scored(probabilities, reasons, np.full(len(rows), _ALLOW, np.uint8), np.zeros(len(rows), np.bool_))
         decided = decisions(probabilities, rows[:, AMOUNT], costs)
         challenged = challenges(probabilities, rows[:, AMOUNT], costs)
+        if self.feature_count > _STOPS and rows[:, _STOPS].any():
+            again = self._asked_again(rows, decided, costs)
+            challenged[again], decided[again] = True, FraudDecision.HOLD  # who cannot be asked gets an analyst
         alerted = np.flatnonzero((decided != FraudDecision.ALLOW) | challenged)
         if len(alerted):
-            reasons[alerted] = strongest(self.trees.contributions(rows[alerted]))
+            reasons[alerted] = strongest(self.trees.contributions(self.own_columns(rows[alerted])))
         return Scored(probabilities, reasons, decided, challenged)
 
-    def _calibrated(self, raw: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
-        return platt(raw, self._slope, self._shift)
+    def _asked_again(self, rows: Floats, decided: npt.NDArray[np.uint8], costs: Costs) -> npt.NDArray[np.intp]:
+        """Not who passes on what strangers have just sent: a mule owns the account, and can answer anything."""
+        is_own_money = rows[:, _FROM_NEW] < PASSED_ON_SHARE * rows[:, _SHARE]
+        again = np.flatnonzero((rows[:, _STOPS] > 0) & (decided != _ALLOW) & is_own_money)
+        plain = platt(self.raw(rows[again]), self._slope, self.shift(costs))
+        return again[second_chances(plain, rows[again, AMOUNT], costs)]
+
+    def shift(self, costs: Costs) -> float:
+        """Of the log-odds: the calibration's, and what the share of fraud in `costs` adds."""
+        if not costs.fraud_share or not self.fraud_share:
+            return self._shift
+        return self._shift + prior_shift(self.fraud_share, costs.fraud_share)
+
+    def as_trained(self, probabilities: Floats, costs: Costs | None) -> Floats:
+        """Without the shift to another share of fraud, which is no drift."""
+        back = self._shift - self.shift(costs or self.costs)
+        return platt(logit(probabilities), 1.0, back).astype(np.float32) if back else probabilities
 
     def calibrate(self, perf_counter: Callable[[], float] = time.perf_counter) -> int:
         """Measure from how many rows on CatBoost is the quicker engine here; also warms both."""
         self._own_rows_max = 0
         for count in CALIBRATION_ROWS:
-            rows = np.resize(np.array(self.card["golden"]["rows"], dtype=np.float32), (count, features.FEATURE_COUNT))
+            rows = np.resize(np.array(self.card["golden"]["rows"], dtype=np.float32), (count, self.feature_count))
             own, its = (_best_s(engine, rows, perf_counter) for engine in (self.trees.raw, self._raw_of_catboost))
             if own > its:
                 break
@@ -110,6 +145,14 @@ class Model:
         for name, raw in (("own trees", self.trees.raw(rows)), ("CatBoost", self._raw_of_catboost(rows))):
             if not np.allclose(raw, expected, rtol=0, atol=1e-9):
                 raise ModelError(f"{CARD_FILE}: golden: {name} says otherwise than when the model was trained")
+
+
+def _fraud_share(card: dict[str, Any]) -> float:
+    """That its probabilities are right for, 0 = the card does not say. Raises ModelError."""
+    share = card.get("fraud_share", card["report"].get("fraud_share", 0.0))
+    if not _are_numbers([share], 1) or not 0 <= share < 1:
+        raise ModelError(f"{CARD_FILE}: fraud_share: must be a number from 0 to below 1")
+    return float(share)
 
 
 def _best_s(engine: Callable[[Floats], Any], rows: Floats, perf_counter: Callable[[], float]) -> float:
@@ -155,8 +198,8 @@ def load_model(folder: Path, trees: Trees | None = None) -> Model:
         raise ModelError(f"{MODEL_FILE}: {error}") from error
     except Exception as error:  # catboost raises its own C++ exceptions
         raise ModelError(f"{MODEL_FILE}: {error}") from error
-    if trees.features_total != features.FEATURE_COUNT:
-        raise ModelError(f"{MODEL_FILE}: has {trees.features_total} features, must have {features.FEATURE_COUNT}")
+    if trees.features_total != (count := features.COUNTS_BY_SCHEMA[card["feature_schema"]]):
+        raise ModelError(f"{MODEL_FILE}: has {trees.features_total} features, must have {count}")
     model = Model(classifier, trees, card, costs, card["model_sha256"])
     model.check_golden()
     return model
@@ -178,17 +221,18 @@ def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
             raise ModelError(f"{CARD_FILE}: {key}: missing")
     if card["model_sha256"] != hashlib.sha256(content).hexdigest():
         raise ModelError(f"{CARD_FILE}: model_sha256: the card is of another model than {MODEL_FILE}")
-    if card["feature_schema"] != features.FEATURE_SCHEMA:
+    count = features.COUNTS_BY_SCHEMA.get(card["feature_schema"]) if isinstance(card["feature_schema"], int) else None
+    if count is None:
         raise ModelError(f"{CARD_FILE}: feature_schema: trained on other features; train again")
     if not _are_numbers(card["platt"], 2) or card["platt"][0] <= 0:
         raise ModelError(f"{CARD_FILE}: platt: must be two numbers, a slope above 0 and a shift")
     rows, raw = (card["golden"].get(key) for key in ("rows", "raw")) if isinstance(card["golden"], dict) else (0, 0)
-    if not isinstance(rows, list) or not rows or not all(_are_numbers(row, features.FEATURE_COUNT) for row in rows):
-        raise ModelError(f"{CARD_FILE}: golden.rows: must be rows of {features.FEATURE_COUNT} numbers")
+    if not isinstance(rows, list) or not rows or not all(_are_numbers(row, count) for row in rows):
+        raise ModelError(f"{CARD_FILE}: golden.rows: must be rows of {count} numbers")
     if not _are_numbers(raw, len(rows)):
         raise ModelError(f"{CARD_FILE}: golden.raw: must be one number a row")
     drift, report = card["drift"], card["report"]
-    if not isinstance(drift, dict) or list(drift) != [*features.FEATURE_NAMES, "score"]:
+    if not isinstance(drift, dict) or list(drift) != [*features.FEATURE_NAMES[:count], "score"]:
         raise ModelError(f"{CARD_FILE}: drift: must have every feature and the score")
     for name, of_one in drift.items():
         if not _are_ranges(of_one):

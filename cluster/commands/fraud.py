@@ -10,6 +10,7 @@ import click
 from rich.console import Console
 from rich.table import Table
 
+from cluster.commands.fraud_models import change_mode, change_model, show_impact
 from cluster.commands.person import AS, AUTHOR, ID, caller_as
 from cluster.layout import LayoutError, existing_layout, layout_from_environment
 from cluster.setup.certificates import CertificateError
@@ -67,13 +68,36 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
     Console(width=140).print(table)
 
 
+@fraud.command("trial")
+@click.option("--customers", type=click.IntRange(200, 200_000), default=40_000, show_default=True, help="Simulated.")
+@click.option("--seed", type=click.IntRange(0), default=1_007, show_default=True)
+@click.option("--model", type=click.Path(path_type=Path), help="A folder; without it the shipped model.")
+@click.option("--beside", type=click.Path(path_type=Path), help="Another one; without it that of release 0.1.0.")
+@click.option("--curve", is_flag=True, help="Also at other shares of fraud, and if people answered otherwise.")
+def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool) -> None:
+    """What thieves who know the rules get away with, and whom the check meets among honest people, in one town."""
+    from fraud.commands import try_models
+    from fraud.model import FIRST, SHIPPED
+
+    folders = [model or SHIPPED, beside or FIRST]
+    try:
+        tables = try_models(folders, customers, seed, with_curve=curve)
+    except (ValueError, OSError) as error:
+        raise click.ClickException(str(error)) from error
+    for header, *rows in tables:
+        table = Table(*header)
+        for row in rows:
+            table.add_row(*row)
+        Console(width=160).print(table)
+
+
 @fraud.command("simulate")
 @click.option("--customers", type=click.IntRange(200, 5_000_000), default=20_000, show_default=True)
 @click.option("--days", type=click.IntRange(10, 3_650), default=60, show_default=True)
 @click.option("--seed", type=int, default=7, show_default=True)
 @click.option("--output", type=click.Path(path_type=Path), default=Path("history.parquet"), show_default=True)
 def simulate_town(*, customers: int, days: int, seed: int, output: Path) -> None:
-    """A town of mobile-money users with ten kinds of fraud in it, as Parquet for `train` and `evaluate`."""
+    """A town of mobile-money users with thieves and swindlers in it, as Parquet for `train` and `evaluate`."""
     from fraud.commands import simulate_to
 
     try:
@@ -284,20 +308,6 @@ def set_thresholds(*, changes: tuple[str, ...], author: str, person: str) -> Non
         click.echo(settings.change(caller, changes, author or person))
 
 
-@fraud.command("model")
-@click.option("--use", type=click.Path(path_type=Path, exists=True, file_okay=False), help="Take this folder's model.")
-@click.option("--challenge", type=click.Path(path_type=Path, exists=True, file_okay=False), help="Into the shadow.")
-@click.option("--roll-back", is_flag=True, help="Back to the model that was in use before.")
-def change_model(*, use: Path | None, challenge: Path | None, roll_back: bool) -> None:
-    """Which models the running sidecar has; take another into use, at once and after its checks."""
-    from cluster.operations import models
-
-    if (use is not None) + (challenge is not None) + roll_back > 1:
-        raise click.UsageError("one of --use, --challenge and --roll-back")
-    with caller_as(OPERATOR) as caller:
-        sidecar, folder = existing_layout().fraud_address, use or challenge
-        if folder is not None:
-            models.load(caller, sidecar, folder, as_challenger=use is None)
-        if roll_back:
-            models.roll_back(caller, sidecar)
-        click.echo(models.describe(caller, sidecar))
+fraud.add_command(change_model)
+fraud.add_command(change_mode)
+fraud.add_command(show_impact)

@@ -40,7 +40,8 @@ QUESTIONS = {
     _P.QUESTION_STRANGER: 'did a stranger, or "customer care", tell you to pay this? 1 yes, 2 no, 9 check it',
     _P.QUESTION_MONEY_BACK: "did somebody say that money came by mistake, and ask for it? 1 yes, 2 no, 9 check it",
     _P.QUESTION_RECEIVER_DIGITS: "the last three digits of the number that is paid, or 9 to have it checked",
-    _P.QUESTION_RECENT_DIGITS: "the last three digits of a number that was paid before, or 9 to have it checked",
+    _P.QUESTION_RECENT_DIGITS: "the last three digits of a number paid long ago; 1 a stranger told me to, 9 check it",
+    _P.QUESTION_ID_DIGITS: "the last three digits of the payer's ID; 1 a stranger told me to pay, 9 check it",
 }
 
 
@@ -109,6 +110,7 @@ def pay(
     """What became of it, in a line; `ask` puts the fraud check's question to the payer. Raises CallError where it was
     refused."""
     request = _P.MakePaymentRequest(payment=payment, pin=pin, secret=secret, answer=answer)
+    request.payment.question_max = _P.QUESTION_ID_DIGITS
     outcome = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).MakePayment, request).outcome
     if outcome.question:
         request.answer = ask(QUESTIONS.get(outcome.question, "9 = have it checked"))

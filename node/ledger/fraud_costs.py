@@ -23,12 +23,17 @@ class Costs:
     wrong_hold_minor: float = 20_000.0
     wrong_refusal_minor: float = 80_000.0
     hold_leaks_share: float = 0.05  # of the frauds that an analyst lets go
-    alert_from: float = 0.05  # below this probability nothing is held, however large
-    challenge_friction_minor: float = 500.0  # what asking an honest payer costs, those included who then give up
-    challenge_leaks_share: float = 0.5  # of the frauds in which the payer answers so that it goes on
-    challenge_from: float = 0.03  # below this probability nobody is asked; 1 = nobody at all
+    alert_from: float = 0.0125  # below this probability nothing is held, however large
+    challenge_friction_minor: float = 15_000.0  # of suspecting an honest payer, who may also fail or give up
+    challenge_leaks_share: float = 0.15  # of the frauds in which the payer answers so that it goes on
+    challenge_from: float = 0.002  # below this probability nobody is asked; 1 = nobody at all
+    fraud_share: float = 0.0  # of all payments, which probabilities are shifted to; 0 = as in the model's training
 
 
+STOP_LOG_ODDS = 5.0
+"""Added while the payer has a recent stop that no right answer has cleared. A stopped thief tries a smaller amount,
+which a history where nothing was stopped cannot teach."""
+FRAUD_SHARE_MAX = 0.5
 COST_MAX = 10**15  # also refuses infinity, of which no average can be taken
 _SHARES = ("loss_share", "hold_leaks_share", "alert_from", "challenge_leaks_share", "challenge_from")
 
@@ -50,6 +55,8 @@ def costs_from(table: Any) -> Costs:
             raise CostsError(f"costs.{name}: must be a number from 0 to {COST_MAX:,}, is {str(value)[:40]!r}")
         if name in _SHARES and value > 1:
             raise CostsError(f"costs.{name}: must be at most 1, is {value!r}")
+        if name == "fraud_share" and value > FRAUD_SHARE_MAX:
+            raise CostsError(f"costs.{name}: must be at most {FRAUD_SHARE_MAX}, is {value!r}")
     return Costs(**(defaults | table))
 
 
@@ -80,7 +87,22 @@ def challenges(
     return np.asarray((p >= costs.challenge_from) & (costs.challenge_from < 1) & (challenge_cost < others))
 
 
+def second_chances(
+    probabilities: npt.NDArray[np.floating[Any]], amounts_minor: npt.NDArray[Any], costs: Costs
+) -> npt.NDArray[np.bool_]:
+    """Of payments that are stopped, by their probabilities without the payer's earlier stops: whether to ask instead.
+    An owner whose session broke off at a question must not be locked out by trying again."""
+    is_mild = decisions(probabilities, amounts_minor, costs) == FraudDecision.ALLOW
+    return np.asarray((is_mild & (costs.challenge_from < 1)) | challenges(probabilities, amounts_minor, costs))
+
+
 def hold_probability(amount_minor: float, costs: Costs) -> float:
     """The probability from which a payment of this amount is held: for people who read cards and settings."""
     saved = costs.loss_share * (1.0 - costs.hold_leaks_share) * amount_minor
     return max(costs.alert_from, costs.wrong_hold_minor / (costs.wrong_hold_minor + saved))
+
+
+def challenge_probability(amount_minor: float, costs: Costs) -> float:
+    """The probability from which a question about this amount costs less than letting it go."""
+    saved = costs.loss_share * (1.0 - costs.challenge_leaks_share) * amount_minor
+    return max(costs.challenge_from, costs.challenge_friction_minor / (costs.challenge_friction_minor + saved))

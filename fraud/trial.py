@@ -1,0 +1,148 @@
+"""`kibubu fraud trial`: a model decides in a town that it has never seen, and the town reacts. One run says both what
+thieves get away with and whom the check meets among honest people.
+
+A month passes unchecked, so that people have histories; the second is measured. Money is counted once an incident,
+against what the same incidents take where nothing is checked.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import cached_property, partial
+from typing import Any
+
+import numpy as np
+
+from fraud import burden
+from fraud.burden import MONTH_DAYS
+from fraud.model import Model
+from fraud.simulate import DAY_NS, START_NS, Typology, crimes, honest
+from fraud.simulate.check import ASSUMED, Answers, FraudCheck
+from fraud.simulate.incident import Incident
+from fraud.simulate.proofs import Proofs
+from fraud.simulate.replay import Replay, joined
+from fraud.simulate.town import LAUNCH_DAYS, TIME, Town, found
+from node.ledger.fraud_costs import Costs
+
+INCIDENTS_PER_CUSTOMER = 0.1  # so many, since a few rich victims make most of the money
+FIRST_DAYS, HALF_MONTH_DAYS = 3, 15
+FRAUD_SHARES = (1e-3, 5e-4, 1e-4, 1e-5)
+OTHER_ANSWERS = {
+    "3 in 10 thieves pass, 1 in 4 owners fails": replace(ASSUMED, thief_knows_share=0.3, owner_fails_share=0.25),
+    "every thief passes": replace(ASSUMED, thief_knows_share=1.0),
+}
+ALL = "all"
+_SPARE_DAYS = 5  # at the end, in which no incident begins
+
+Figures = dict[str, Any]
+
+
+class _Stage:
+    """A town whose honest intentions are drawn, to be played under one fraud check after another."""
+
+    def __init__(self, town: Town, checked_from_day: int, days: int) -> None:
+        honest.live(town)
+        events = town.events()
+        self.town, self._from_ns, self._proofs = town, START_NS + checked_from_day * DAY_NS, Proofs(town, events)
+        begin, end = events[:, TIME].searchsorted([self._from_ns, self._from_ns + days * DAY_NS])
+        self._events, self._columns = events[begin:end], Replay(town, events[:begin], []).finished().columns
+
+    def replay(self, plots: Sequence[crimes.Plot], check: FraudCheck | None = None) -> Replay:
+        return Replay(self.town, self._events, plots, check, self._columns)
+
+    def play(
+        self, plots: Sequence[crimes.Plot], model: Model, costs: Costs, answers: Answers
+    ) -> tuple[list[Incident], Callable[[int], burden.Burden]]:
+        """The incidents, and the burden of so many last days. Victims and mules are left out of that: a question to
+        them is no false alarm."""
+        check = FraudCheck(self._proofs, model, costs, answers, self._from_ns)
+        replay = self.replay(plots, check)
+        history = joined(list(replay.parts()))
+        is_honest = ~np.isin(history.payers, history.payers[history.typology > 0])
+        return replay.incidents, partial(burden.by_group, history, is_honest, *check.stops(history))
+
+
+class Trial:
+    """A grown town with its crimes, and a new operator's town without any. Raises ValueError if they are too small."""
+
+    def __init__(self, customers: int, seed: int) -> None:
+        self._customers, self._seed = customers, seed
+        self._grown = _Stage(found(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
+        self._new = _Stage(found(customers, LAUNCH_DAYS, seed, is_new=True), 0, FIRST_DAYS)
+        incidents = int(customers * INCIDENTS_PER_CUSTOMER)
+        self._plots = crimes.plots(self._grown.town, incidents, MONTH_DAYS + 1, _SPARE_DAYS)
+
+    @cached_property
+    def _at_stake_minor(self) -> list[int]:
+        return [incident.taken_minor for incident in self._grown.replay(self._plots).finished().incidents]
+
+    def run(self, model: Model, costs: Costs | None = None, answers: Answers = ASSUMED) -> Figures:
+        """`costs`: instead of the card's."""
+        incidents, grown = self._grown.play(self._plots, model, costs or model.costs, answers)
+        _, new = self._new.play([], model, costs or model.costs, answers)
+        return {
+            "losses": self._losses(incidents),
+            "month": grown(MONTH_DAYS),
+            "half_month": grown(HALF_MONTH_DAYS),
+            "first_days": new(FIRST_DAYS),
+        }
+
+    def whole(self, model: Model, *, with_curve: bool) -> Figures:
+        """The run with the card's thresholds; with the curve, also runs at other fraud shares and assumptions."""
+        figures = {"customers": self._customers, "seed": self._seed, **self.run(model)}
+        if with_curve:
+            figures["by_fraud_share"] = {
+                f"1 in {1 / share:,.0f}": headline(self.run(model, replace(model.costs, fraud_share=share)))
+                for share in FRAUD_SHARES
+            }
+            figures["by_answers"] = {
+                name: headline(self.run(model, answers=one)) for name, one in OTHER_ANSWERS.items()
+            }
+        return figures
+
+    def _losses(self, incidents: Sequence[Incident]) -> Figures:
+        """Deposits are never stopped, so crimes with an agent's float are no part of the sum."""
+        strategies = np.array([one.strategy for one in incidents])
+        at_stake = np.array(self._at_stake_minor)
+        taken, passed, stuck = np.array([(one.taken_minor, one.passed_minor, one.stuck_minor) for one in incidents]).T
+        kinds = {kind.name.lower(): strategies == kind for kind in crimes.CRIMES}
+        kinds[ALL] = strategies != Typology.FLOAT_DRAIN
+        losses = {
+            name: _loss(at_stake[rows], taken[rows], stuck[rows])
+            for name, rows in kinds.items()
+            if at_stake[rows].any()
+        }
+        return losses | ({"mule": _loss(passed, passed, stuck)} if passed.any() else {})
+
+
+def _loss(at_stake_minor: Any, taken_minor: Any, stuck_minor: Any) -> dict[str, float]:
+    total_minor, gone_minor, counted = int(at_stake_minor.sum()), taken_minor - stuck_minor, at_stake_minor > 0
+    gone_share = float(gone_minor.sum() / total_minor)
+    return {
+        "incidents": int(counted.sum()),
+        "at_stake_minor": total_minor,
+        "taken_share": float(taken_minor.sum() / total_minor),
+        "gone_share": gone_share,
+        "gone_share_error": float(np.linalg.norm(gone_minor - gone_share * at_stake_minor) / total_minor),
+        "lost_half_share": float((2 * gone_minor > at_stake_minor)[counted].mean()),
+    }
+
+
+TARGETS = {
+    "take_over": 0.05, "primed": 0.25, "day_by_day": 0.30, "after_reset": 0.30, "usual_agent": 0.30,
+    "honest_met": 0.015, "first_days_held": 0.001, "after_reset_held": 0.05,
+}  # fmt: skip
+
+
+def headline(figures: Figures) -> dict[str, float]:
+    """The figures that have a target; one is missing where a town was too small to have such a case."""
+    shares = {name: loss["gone_share"] for name, loss in figures["losses"].items() if name in TARGETS}
+    for name, period, group, share in (
+        ("honest_met", "half_month", burden.EVERYBODY, "payers_met_share"),
+        ("first_days_held", "first_days", burden.EVERYBODY, "payments_held_share"),
+        ("after_reset_held", "month", burden.AFTER_RESET, "payments_held_share"),
+    ):
+        if group in figures[period]:
+            shares[name] = figures[period][group][share]
+    return shares
