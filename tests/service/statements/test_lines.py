@@ -46,6 +46,7 @@ async def test_every_kind_is_one_line_on_each_side(town: Town, row: list[str], l
     for party, other, words in ((case.payer, case.payee, row[2]), (case.payee, case.payer, row[3])):
         lines, totals = Reader(town, page_size=1).read(party, town.now_ns)
         expected = words.replace("OTHER", named(other, party.ledger)).replace("PHONE", f"0{case.phone[3:]}")
+        expected = expected.replace("PAYER", case.payer.number or case.payer.phone)
         assert "; ".join(said(line, party.ledger) for line in lines) == expected.replace("ORIGINAL", original)
         assert totals.closing_minor == town.balance(party.account)
         assert "amina" not in str(Reader(town).read(party))
