@@ -6,7 +6,7 @@ import asyncio
 import logging
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -230,21 +230,7 @@ class Node:
             self._store, admission, fraud, metrics, policy,
             in_flight=in_flight, listed=view.parties.listed, thread=thread, time_ns=time_ns,
         )  # fmt: skip
-        self._runners = [VoucherPayer(self._engine, self._store, view, pipeline, time_ns).run()]
-        self._runners.append(RulesRunner(self._engine, self._store, admission, self._engine.rules_known).run())
-        self._runners.append(StopRunner(self._engine, self._store, admission, time_ns).run())
-        self._runners.append(
-            PinKeyRunner(
-                self._engine,
-                self._store,
-                admission,
-                self._key_watch,
-                self._all_have_the_key,
-                lambda: pipeline.rounds.pin_was_right,
-            ).run()
-        )
-        if provider is not None:
-            self._runners.append(AirtimeRunner(self._engine, self._store, view, admission, provider()).run())
+        self._runners = self._leaders_work(view, pipeline, admission)
         server = grpc.aio.server(options=server_options())
         edges = EdgeWatch(config.edge_limits, metrics)
         services: Any = RoleChecks(server, RefusedCertificates(self._store), edges)  # stands for the server meanwhile
@@ -252,13 +238,7 @@ class Node:
             LedgerServicer(self._store, admission, barrier, guard, self._pin_key, transfers, time_ns, self._reports),
             services,
         )
-        payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
-            PaymentsServicer(view, pipeline, barrier, guard, admission, self._pin_key), services
-        )
-        requests = PayRequestsServicer(self._store, view, pipeline, admission, barrier, guard)
-        payments_pb2_grpc.add_PayRequestsServiceServicer_to_server(requests, services)
-        customers = CustomersServicer(view, pipeline, barrier, guard, admission)
-        customers_pb2_grpc.add_CustomersServiceServicer_to_server(customers, services)
+        self._add_payers(services, view, pipeline, admission, barrier, guard)
         held = ReviewQueue(self._store, self._tariffs, thresholds)
         review = ReviewServicer(
             held, admission, barrier, guard, view, pipeline, Verdicts(self._store, admission, thresholds),
@@ -269,11 +249,6 @@ class Node:
             self._store, admission, barrier, guard, self._tariffs, time_ns, config.fraud_rules
         )
         config_pb2_grpc.add_ConfigServiceServicer_to_server(configuration, services)
-        bulk = BulkServicer(Batches(self._store, view), view, pipeline, admission, barrier, guard, time_ns)
-        bulk_pb2_grpc.add_BulkServiceServicer_to_server(bulk, services)
-        business = Business(view, pipeline, admission, barrier, guard)
-        business.add_to(services)
-        self._runners += business.runners()
         # A view of its own, since threads read the feed.
         reader = FeedReader(self._store, LedgerView(self._store, self._tariffs, self._pin_key, time_ns))
         self._feed = FeedServicer(self._store, reader, self._applied, self._engine, guard)
@@ -283,6 +258,40 @@ class Node:
         self._add_operations(services, guard, admission, look)
         self._listen(server)
         return server, fraud
+
+    def _leaders_work(
+        self, view: LedgerView, pipeline: PaymentPipeline, admission: Admission
+    ) -> list[Coroutine[Any, Any, None]]:
+        engine, store = self._engine, self._store
+        work = [
+            VoucherPayer(engine, store, view, pipeline, engine.time_ns).run(),
+            RulesRunner(engine, store, admission, engine.rules_known).run(),
+            StopRunner(engine, store, admission, engine.time_ns).run(),
+            PinKeyRunner(
+                engine, store, admission, self._key_watch, self._all_have_the_key, lambda: pipeline.rounds.pin_was_right
+            ).run(),
+        ]
+        if (provider := PROVIDERS[self._config.airtime_provider]) is not None:
+            work.append(AirtimeRunner(engine, store, view, admission, provider()).run())
+        return work
+
+    def _add_payers(
+        self, services: Any, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier,
+        guard: Guard,
+    ) -> None:  # fmt: skip
+        """The services of customers and businesses."""
+        payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
+            PaymentsServicer(view, pipeline, barrier, guard, admission, self._pin_key), services
+        )
+        requests = PayRequestsServicer(self._store, view, pipeline, admission, barrier, guard)
+        payments_pb2_grpc.add_PayRequestsServiceServicer_to_server(requests, services)
+        customers = CustomersServicer(view, pipeline, barrier, guard, admission)
+        customers_pb2_grpc.add_CustomersServiceServicer_to_server(customers, services)
+        bulk = BulkServicer(Batches(self._store, view), view, pipeline, admission, barrier, guard, view.time_ns)
+        bulk_pb2_grpc.add_BulkServiceServicer_to_server(bulk, services)
+        business = Business(view, pipeline, admission, barrier, guard)
+        business.add_to(services)
+        self._runners += business.runners()
 
     def _all_have_the_key(self) -> bool:
         peers = [peer.node_id for peer in self._config.peers]
