@@ -32,13 +32,14 @@ class Check:
     """In the sidecar's place."""
 
     decision = FraudDecision.ALLOW
+    would_ask = False
 
     async def score(self, rows: Any, meanwhile: Callable[[], None]) -> Scores:
         meanwhile()
         n = len(rows)
         return Scores(
             np.zeros(n, np.float32), np.zeros((n, 3), np.uint8), np.full(n, self.decision, np.uint8), 7,
-            challenges=np.zeros(n, np.uint8),
+            challenges=np.full(n, self.would_ask, np.uint8),
         )  # fmt: skip
 
 

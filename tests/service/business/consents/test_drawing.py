@@ -9,6 +9,7 @@ from kibubu.business.v1 import accounts_pb2, operations_pb2
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ
 from kibubu.consents.v1 import consents_pb2 as pb
 
+from node.ledger import doubts
 from node.ledger.columns import AccountFlag
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
@@ -48,6 +49,18 @@ async def test_a_mandate_pays_within_its_amount_frequency_and_number(shop: Shop)
         await shop.later(operation, days * DAY_S)
         assert await draw(shop, mandate) == expected
     assert (shop.gained(shop.customer), await numbers(shop)) == (-2_000, [])
+
+
+@pytest.mark.parametrize("cause", ["the model", "a proof that was not given"])
+async def test_a_consent_is_no_way_round_a_question_and_a_key_is_asked_none(shop: Shop, cause: str) -> None:
+    mandate = await granted(shop)
+    if cause == "the model":
+        shop.town.check.would_ask = True
+    else:
+        for party in (shop.customer, shop.till):
+            doubts.note_stop(shop.store.columns[party.account], True, shop.leader.view.time_ns())
+    assert await draw(shop, mandate) == "refused"
+    assert ending(await shop.run(pay(shop.till, shop.paybill))) == "completed"
 
 
 async def test_it_holds_from_its_first_day_to_its_last(shop: Shop) -> None:
