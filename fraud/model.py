@@ -35,6 +35,8 @@ _STOPS, _FROM_NEW, _SHARE = map(
     features.FEATURE_NAMES.index, ("payer_stops", "from_new_share_1d", "share_of_available")
 )
 _ALLOW = int(FraudDecision.ALLOW)
+_FIRST_COSTS = {"challenge_friction_minor": 500.0, "challenge_leaks_share": 0.5, "challenge_from": 0.03}
+"""What release 0.1.0 took where a card does not say."""
 _NEEDED = ("model_sha256", "feature_schema", "platt", "costs", "golden", "drift", "report")
 
 Floats = npt.NDArray[np.float32]
@@ -188,6 +190,8 @@ def load_model(folder: Path, trees: Trees | None = None) -> Model:
     card, content = _card(folder)
     try:
         costs = costs_from(card["costs"])
+        if card["feature_schema"] != features.FEATURE_SCHEMA:
+            costs = costs_from(_FIRST_COSTS | card["costs"])
     except CostsError as error:
         raise ModelError(f"{CARD_FILE}: {error}") from error
     classifier = CatBoostClassifier()

@@ -19,6 +19,7 @@ def first() -> Model:
 
 
 def test_a_released_model_and_a_released_node_score_as_before(first: Model) -> None:
+    assert (first.costs.alert_from, first.costs.challenge_from) == (0.05, 0.03)
     old = np.array(first.card["golden"]["rows"], np.float32)
     request = fraud_pb2.ScoreRequest(feature_schema=first.card["feature_schema"], rows=len(old), features=old.tobytes())
     new = np.pad(old, ((0, 0), (0, FEATURE_COUNT - FIRST_FEATURE_COUNT)), constant_values=3)

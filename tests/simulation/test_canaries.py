@@ -26,10 +26,10 @@ from tests.simulation.run import run_plan
 # searched, and the test prints which it was.
 BY_RANDOM_SCHEDULES = {
     "acknowledge_before_sync": ("replication", 3),
-    "sync_after_send": ("replication", 13),
+    "sync_after_send": ("replication", 3),
     "commit_when_appended": ("anything", 2),
     "read_without_quorum": ("reads", 2),
-    "read_without_noop": ("reads", 140),
+    "read_without_noop": ("reads", 110),
     "compaction_beyond_durable": ("replication", 1),
     "apply_twice_after_restart": ("anything", 1),
     "truncate_always": ("replication", 4),
@@ -40,7 +40,7 @@ BY_RANDOM_SCHEDULES = {
     "journal_names_not_synced": ("replication", 1),
     "journal_notes_before_sync": ("replication", 1),
     "last_group_not_written_again": ("replication", 7),
-    "snapshot_not_synced": ("snapshots", 3),
+    "snapshot_not_synced": ("snapshots", 1),
     "journal_never_synced": ("replication", 1),
     "leader_counts_unsynced": ("replication", 1),
     "unknown_is_refused": ("anything", 320),

@@ -38,6 +38,7 @@ class Thresholds:
     pin_cool_down: str = ASK  # what the cool-down after a new PIN does where the owner can be told from a thief
     challenge_spares_h: int = SPARES_H  # so long a right proof spares further questions
     is_watching: bool = False  # from a document of its own (mode.py)
+    has_mode: bool = True  # there is such a document: not so in a cluster that an earlier release began
 
     def refuses(self, answer: Answer) -> bool:
         """Of an answer that is not right."""
@@ -73,13 +74,13 @@ def thresholds_from(body: bytes, version: int = 0) -> Thresholds:
 
 def thresholds_in_force(store: LedgerStore) -> Callable[[], Thresholds]:
     thresholds = InForce(store, KIND, KEY, lambda one: thresholds_from(one.body, one.version), Thresholds())
-    is_watching = InForce(store, mode.KIND, mode.KEY, lambda one: mode.is_watching(one.body), False)
-    return lambda: _watching(thresholds()) if is_watching() else thresholds()
+    is_watching = InForce[bool | None](store, mode.KIND, mode.KEY, lambda one: mode.is_watching(one.body), None)
+    return lambda: _in_mode(thresholds(), is_watching())
 
 
 @lru_cache(maxsize=1)
-def _watching(thresholds: Thresholds) -> Thresholds:
-    return replace(thresholds, is_watching=True)
+def _in_mode(thresholds: Thresholds, is_watching: bool | None) -> Thresholds:
+    return replace(thresholds, is_watching=bool(is_watching), has_mode=is_watching is not None)
 
 
 def check_document(key: str, body: bytes) -> str:

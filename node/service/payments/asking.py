@@ -56,8 +56,9 @@ class Asking:
 
     def in_cool_down(self, decision: FraudDecision, *, is_scored: bool) -> FraudDecision:
         """After a new PIN, of a payment that would not be held otherwise. The ID is enough only where a model that
-        decides has let it pass: many owners have no other proof."""
-        is_vouched = is_scored and not self._thresholds.is_watching and self.proof.question is Question.ID_DIGITS
+        was set to decide has let it pass: many owners have no other proof."""
+        is_trusted = self._thresholds.has_mode and not self._thresholds.is_watching
+        is_vouched = is_scored and is_trusted and self.proof.question is Question.ID_DIGITS
         if self._thresholds.pin_cool_down != ASK or not (self.proof.lifts_hold or is_vouched):
             return _HOLD
         is_right = self._order.signing.answer is Answer.RIGHT

@@ -52,10 +52,13 @@ def pay_all(operator: Caller, wanted: list[tuple[str, str, int]]) -> dict[bytes,
         )
         for one, (payer, payee, amount) in zip(ids, wanted, strict=True)
     ]  # fmt: skip
-    answer = operator.leader(
-        lambda channel: payments_pb2_grpc.PaymentsServiceStub(channel).MakePayments,
-        payments_pb2.MakePaymentsRequest(payments=requests),
-    )
+    while True:  # after a change of leader, the same ids are asked for again
+        answer = operator.leader(
+            lambda channel: payments_pb2_grpc.PaymentsServiceStub(channel).MakePayments,
+            payments_pb2.MakePaymentsRequest(payments=requests),
+        )
+        if not any(item.error_code for item in answer.items):
+            break
     return {one: item.outcome.status_name for one, item in zip(ids, answer.items, strict=True)}
 
 

@@ -11,6 +11,7 @@ from kibubu.config.v1 import config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
+from cluster.operations import fraud_mode
 from cluster.operations.accounts import find_account
 from cluster.operations.lifecycle import begin_ledger
 from cluster.setup import demo, system_accounts
@@ -68,6 +69,7 @@ async def test_a_ledger_that_began_empty_stays_so(caller: Caller) -> None:
         create_accounts(caller, [FirstAccount("Zawadi", "msisdn", demo.CUSTOMERS[0].value, AccountKind.CUSTOMER)])
         begin_ledger(caller, empty=False)  # the demo's numbers may be real people's
         assert everybody(caller) == [*own, ("Zawadi", 0)]
+        assert fraud_mode.read(caller) == fraud_mode.WATCH
 
     await asyncio.to_thread(check)
 
@@ -77,6 +79,7 @@ async def test_a_demo_stays_one(caller: Caller) -> None:
         for empty in (False, False, True):
             begin_ledger(caller, empty=empty)
             assert demo.is_there(caller)
+            assert fraud_mode.read(caller) == fraud_mode.DECIDE
             wanjiku = find_account(caller, demo.CUSTOMERS[0].value)
             assert (wanjiku.balance_minor, wanjiku.pin_is_set) == (demo.OPENING_MINOR, True)
 

@@ -162,6 +162,14 @@ async def test_the_id_passes_the_cool_down_only_behind_a_model(she: Wanjiku, is_
     assert (await she.tries(ID_ENDING), bool(she.question)) == (status, status == OK)
 
 
+async def test_an_upgrade_does_not_open_the_cool_down_to_who_knows_the_id(she: Wanjiku) -> None:
+    she.now_ns += 2 * HOUR_NS
+    she.gets_a_new_pin()
+    she.alarm(False)
+    she.rules, she.thresholds = FraudRules(pin_cool_down_from_minor=1), Thresholds(has_mode=False)
+    assert await she.tries(ID_ENDING) == HELD
+
+
 async def test_while_the_model_watches_only_rules_stop(she: Wanjiku) -> None:
     she.thresholds, she.rules = Thresholds(is_watching=True), FraudRules(cap_minor=60_000)
     assert await she.tries() == OK

@@ -35,4 +35,5 @@ async def test_a_new_ledger_begins_by_watching_and_an_upgraded_one_goes_on(node:
     if not is_new:
         node.people()
     await RulesRunner(node, node.store, Leader(node).admission, lambda: ruleset.NEWEST).look()
-    assert thresholds_in_force(node.store)().is_watching == is_new
+    thresholds = thresholds_in_force(node.store)()
+    assert thresholds.is_watching == thresholds.has_mode == is_new
