@@ -141,13 +141,14 @@ def test_a_wrong_environment_is_one_line(tmp_path: Path) -> None:
 
 def test_without_prometheus_no_query_is_offered(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     layout = Layout(home=tmp_path, port_base=23_000)
-    _print_addresses(layout, has_demo=True)
+    _print_addresses(layout, "decide", has_demo=True)
     shown = capsys.readouterr().out
     assert "Prometheus  left out" in shown
     assert "api/v1/query" not in shown
+    assert "a real cluster begins by watching" in shown
     assert "text=1*0712000002*500*2468" in shown
     assert "kibubu transfer 254712000001 254712000002 500" in shown
-    _print_addresses(layout, has_demo=False)
+    _print_addresses(layout, "watch", has_demo=False)
     shown = capsys.readouterr().out
     assert "kibubu account register" in shown
     assert "2547" not in shown
