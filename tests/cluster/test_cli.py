@@ -40,6 +40,7 @@ def test_every_command_is_there_and_explains_itself(tmp_path: Path) -> None:
 # They make a cluster, a town or a model of their own, or read nothing of one.
 WITHOUT_CLUSTER = {
     ("up",), ("down",), ("bench",), ("chaos",), ("simulate",), ("fraud", "evaluate"), ("fraud", "bands"),
+    ("fraud", "trial"),
     ("fraud", "simulate"), ("fraud", "train"), ("fraud", "analyst"), ("kill",), ("pause",), ("resume",),
 }  # fmt: skip
 
