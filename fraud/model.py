@@ -103,20 +103,25 @@ class Model:
             return Scored(probabilities, reasons, np.full(len(rows), _ALLOW, np.uint8), np.zeros(len(rows), np.bool_))
         decided = decisions(probabilities, rows[:, AMOUNT], costs)
         challenged = challenges(probabilities, rows[:, AMOUNT], costs)
-        if self.feature_count > _STOPS and rows[:, _STOPS].any():
-            again = self._asked_again(rows, decided, costs)
-            challenged[again], decided[again] = True, FraudDecision.HOLD  # who cannot be asked gets an analyst
+        if self.feature_count > _STOPS and decided.max(initial=_ALLOW) != _ALLOW:
+            self._ask_owners_only(rows, costs, decided, challenged)
         alerted = np.flatnonzero((decided != FraudDecision.ALLOW) | challenged)
         if len(alerted):
             reasons[alerted] = strongest(self.trees.contributions(self.own_columns(rows[alerted])))
         return Scored(probabilities, reasons, decided, challenged)
 
-    def _asked_again(self, rows: Floats, decided: npt.NDArray[np.uint8], costs: Costs) -> npt.NDArray[np.intp]:
-        """Not who passes on what strangers have just sent: a mule owns the account, and can answer anything."""
-        is_own_money = rows[:, _FROM_NEW] < PASSED_ON_SHARE * rows[:, _SHARE]
-        again = np.flatnonzero((rows[:, _STOPS] > 0) & (decided != _ALLOW) & is_own_money)
-        plain = platt(self.raw(rows[again]), self._slope, self.shift(costs))
-        return again[second_chances(plain, rows[again, AMOUNT], costs)]
+    def _ask_owners_only(
+        self, rows: Floats, costs: Costs, decided: npt.NDArray[np.uint8], challenged: npt.NDArray[np.bool_]
+    ) -> None:
+        """No question replaces the hold of money that strangers have just sent: a mule can answer anything. Other
+        payers who are stopped only for an earlier stop are asked, or get an analyst where they cannot be."""
+        is_stopped, is_passed_on = decided != _ALLOW, rows[:, _FROM_NEW] > PASSED_ON_SHARE * rows[:, _SHARE]
+        challenged[is_stopped & is_passed_on] = False
+        again = np.flatnonzero(is_stopped & ~is_passed_on & (rows[:, _STOPS] > 0))
+        if len(again):
+            plain = platt(self.raw(rows[again]), self._slope, self.shift(costs))
+            again = again[second_chances(plain, rows[again, AMOUNT], costs)]
+            challenged[again], decided[again] = True, FraudDecision.HOLD
 
     def shift(self, costs: Costs) -> float:
         """Of the log-odds: the calibration's, and what the share of fraud in `costs` adds."""

@@ -20,7 +20,7 @@ BUDGET = Budget(
     trees_max=680, seeds=1, settings=((6, 0.12, 10.0, 0.4),), threads=1, leaf_steps=2, is_monotone=False,
     is_settled=True,
 )  # fmt: skip
-FRAUD_SHARE = 0.0004
+FRAUD_SHARE = 1 / 3_000
 # A history in which nothing is stopped has too many of the payments that follow a theft's first ones. And thieves
 # who are stopped turn to what is quick or hard to see. So rows of fraud are weighted; a trial's incidents are not.
 LATE_FROM_SHARE, LATE_WEIGHT = 0.3, 0.5  # once that share of an incident's money has gone
@@ -28,7 +28,7 @@ WEIGHTS = {
     Typology.MULE: 0.3, Typology.TAKE_OVER: 2.5, Typology.USUAL_AGENT: 4.0, Typology.PRIMED: 0.4,
     Typology.AFTER_RESET: 0.3, Typology.DAY_BY_DAY: 0.7,
 }  # fmt: skip
-TRIAL_CUSTOMERS_MAX = 40_000
+TRIAL_CUSTOMERS_MAX = 30_000
 TRIAL_SEED_STEP = 1_000
 
 

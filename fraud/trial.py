@@ -27,7 +27,7 @@ from node.ledger.fraud_costs import Costs
 
 INCIDENTS_PER_CUSTOMER = 0.1  # so many, since a few rich victims make most of the money
 FIRST_DAYS, HALF_MONTH_DAYS = 3, 15
-FRAUD_SHARES = (1e-3, 5e-4, 1e-4, 1e-5)
+FRAUD_SHARES = (1e-3, 1 / 1_500, 1e-4, 1e-5)
 OTHER_ANSWERS = {
     "3 in 10 thieves pass, 1 in 4 owners fails": replace(ASSUMED, thief_knows_share=0.3, owner_fails_share=0.25),
     "every thief passes": replace(ASSUMED, thief_knows_share=1.0),

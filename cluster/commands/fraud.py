@@ -69,7 +69,7 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
 
 
 @fraud.command("trial")
-@click.option("--customers", type=click.IntRange(200, 200_000), default=40_000, show_default=True, help="Simulated.")
+@click.option("--customers", type=click.IntRange(200, 200_000), default=30_000, show_default=True, help="Simulated.")
 @click.option("--seed", type=click.IntRange(0), default=1_007, show_default=True)
 @click.option("--model", type=click.Path(path_type=Path), help="A folder; without it the shipped model.")
 @click.option("--beside", type=click.Path(path_type=Path), help="Another one; without it that of release 0.1.0.")

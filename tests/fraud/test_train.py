@@ -79,3 +79,11 @@ def test_the_commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         refused = CliRunner().invoke(main, ["fraud", *mistake])
         assert refused.exit_code == 1
         assert refused.output.startswith("Error: ")
+
+
+@pytest.mark.timeout(300)
+def test_a_simulated_model_is_tried_in_another_town(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fraud.shipped.BUDGET", replace(QUICK, trees_max=20, is_settled=True))
+    trained = CliRunner().invoke(main, ["fraud", "train", "--customers", "300", "--days", "20", "--output", tmp_path])
+    assert trained.exit_code == 0, trained.output
+    assert "kibubu fraud trial --customers 300 --seed 1007" in (tmp_path / "CARD.md").read_text(encoding="utf-8")

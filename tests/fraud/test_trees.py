@@ -70,6 +70,7 @@ def test_the_shipped_model_scores_alike_with_both_engines(model: Model) -> None:
 def test_each_payment_alone_is_decided_as_its_costs_say(model: Model) -> None:
     """Whether or not it is so unlikely a fraud that no costs are compared."""
     rows = simulate(400, 20, 8).features[:400]
+    rows[:, features.FEATURE_NAMES.index("from_new_share_1d")] = 0  # nobody may be a mule, who is not asked
     strict = replace(
         model.costs, alert_from=1e-5, challenge_from=1e-6, wrong_hold_minor=1.0, challenge_friction_minor=0.1
     )
