@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fraud.simulate.incident import Hand, Incident, Result, Script, resident
 from fraud.simulate.thieves import prime
-from fraud.simulate.town import DAY_NS, SEND, TILL, rounded
+from fraud.simulate.town import DAY_NS, SEND, START_NS, TILL, rounded
 
 BAND_FLOORS = (10_100, 50_100, 100_100, 150_100, 250_100, 350_100, 500_100)  # just above a commission's edge
 CLAIMS_MINOR = (100_000, 150_000, 200_000, 250_000, 300_000, 500_000, 863_000)
@@ -47,7 +47,8 @@ def real_reversal(swindle: Incident) -> Script:
 def fake_till(swindle: Incident) -> Script:
     """One of the youngest tills sells nothing: strangers pay it once, and the money does not stay there for long."""
     scene, town = swindle.scene, swindle.scene.town
-    tills = town.merchants[town.joined_ns[town.merchants] < scene.now_ns // DAY_NS * DAY_NS]
+    whole_days = (scene.now_ns - START_NS) // DAY_NS  # so that one caller's victims mostly meet the same till
+    tills = town.merchants[town.joined_ns[town.merchants] < START_NS + whole_days * DAY_NS]
     youngest = tills[town.joined_ns[tills].argsort(kind="stable")][-max(1, len(tills) // 8) :]
     till, amount_minor = (
         int(youngest[swindle.mule % len(youngest)]),
@@ -67,7 +68,7 @@ def split_deposits(swindle: Incident) -> Script:
     rng, agent = swindle.rng, _greedy_agent(swindle)
     floor_minor = int(rng.choice(BAND_FLOORS))
     for _ in range(int(rng.integers(2, 7))):
-        amount_minor = floor_minor + int(rng.choice([0, 900, 4_900, 9_900, rng.integers(0, 50) * 100]))
+        amount_minor = floor_minor + int(rng.choice([0, 900, 4_900, 9_900, int(rng.integers(0, 50)) * 100]))
         swindle.scene.pay(swindle, Hand.OWNER, agent, swindle.victim, SEND, amount_minor)
         yield swindle.minutes(2.5)
 

@@ -26,7 +26,7 @@ def test_the_shipped_model_is_the_cards() -> None:
 
 def test_the_shipped_model_finds_a_drain_and_lets_a_shopper_pass() -> None:
     """In a town with another seed than the one it was trained in."""
-    model, town = load_model(SHIPPED), simulate(2_500, 30, 99)
+    model, town = load_model(SHIPPED), simulate(10_000, 30, 99)
     scored = model.score(town.features)
     late = town.times_ns > np.quantile(town.times_ns, 0.3)  # the windows have filled
     held = (scored.decisions != FraudDecision.ALLOW) & late
