@@ -16,9 +16,8 @@ from typing import Any, Self, TypeVar
 
 import grpc
 
-from cluster.layout import Layout
+from cluster.layout import OPERATOR, Layout, LayoutError
 from cluster.setup.certificates import TlsPaths, tls_paths
-from cluster.setup.config_files import OPERATOR
 from kibubu_client.attempts import (
     MAYBE_HAPPENED,
     Attempts,
@@ -150,5 +149,17 @@ def _as_call_error(error: Any, address: str, request: Any) -> CallError:
     return CallError(f"{code.name.lower().replace('_', ' ')}: {details}")
 
 
+def operator_tls(layout: Layout, person: str = OPERATOR) -> TlsPaths:
+    """OPERATOR stands for the layout's own person. Raises LayoutError for somebody who is none of the staff here."""
+    name = layout.person if person == OPERATOR else person
+    paths = tls_paths(layout.certificates, OPERATOR, name)
+    if not layout.is_local and not (paths.cert.exists() and paths.key.exists()):
+        raise LayoutError(
+            f"{name} has no certificate and key in {layout.certificates}; `kibubu host make` gives them to the "
+            "plan's `staff`"
+        )
+    return paths
+
+
 def operator_caller(layout: Layout, *, deadline_s: float = DEADLINE_S) -> Caller:
-    return Caller(layout.api_addresses, tls_paths(layout.certificates, "operator", OPERATOR), deadline_s=deadline_s)
+    return Caller(layout.api_addresses, operator_tls(layout), deadline_s=deadline_s)

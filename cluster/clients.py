@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
+from cluster.calls import operator_tls
 from cluster.layout import Layout
-from cluster.setup.certificates import tls_paths
-from cluster.setup.config_files import OPERATOR
 from kibubu_client import Client, TlsFiles
 
 
 def operator_client(layout: Layout, *, deadline_s: float = 10.0, address: str = "") -> Client:
     """Needs a running event loop. `address`: of another server than the layout's nodes."""
-    paths = tls_paths(layout.certificates, "operator", OPERATOR)
+    paths = operator_tls(layout)
     return Client(
         [address] if address else layout.api_addresses, TlsFiles(paths.ca, paths.cert, paths.key), deadline_s=deadline_s
     )

@@ -18,6 +18,7 @@ from kibubu_process.settings import host_and_port
 
 PROJECT_ROOT = Path(__file__).resolve().parent.parent
 HOME_VARIABLE = "KIBUBU_HOME"
+CLUSTER_VARIABLE = "KIBUBU_CLUSTER"
 PORT_BASE_VARIABLE = "KIBUBU_PORT_BASE"
 PORT_BASE_DEFAULT = 7100
 PORTS_PER_CLUSTER = 100
@@ -30,6 +31,8 @@ REVIEW = "review"
 API = "api"
 PROMETHEUS = "prometheus"
 LOOPBACK = "127.0.0.1"
+OPERATOR = "operator"  # the role of staff, and the person who calls where none is named
+CURRENCY = "KES"
 _MODULES = {FRAUD: "fraud.serve", EDGE: "ussd_edge", SMS: "ussd_edge.sms", REVIEW: "fraud.review_page", API: "api_edge"}
 # The free port search stays below the range that the kernel gives to outgoing connections.
 _FREE_PORT_LOW, _FREE_PORT_HIGH = 12_000, 30_000
@@ -57,6 +60,14 @@ class Layout:
     hosts: Mapping[str, str] = field(default_factory=dict)  # process: its address, where it is not loopback
     launches: Mapping[str, Launch] = field(default_factory=dict)
     callback_hosts: tuple[str, ...] = (LOOPBACK,)  # whom the API edge may call; empty = any, as in a person's cluster
+    currency: str = CURRENCY
+    person: str = OPERATOR
+    certified: tuple[tuple[str, str], ...] = ()  # role and name of each certificate of a cluster on other machines
+
+    @property
+    def is_local(self) -> bool:
+        """Whether `kibubu up` starts its processes; see remote.py for the others."""
+        return True
 
     @property
     def node_ids(self) -> tuple[str, ...]:
@@ -96,7 +107,7 @@ class Layout:
 
     @property
     def api_addresses(self) -> tuple[str, ...]:
-        return tuple(self.api_address(node_id) for node_id in NODE_IDS)
+        return tuple(self.api_address(node_id) for node_id in self.node_ids)
 
     @property
     def own_fraud_model(self) -> Path:
@@ -106,6 +117,10 @@ class Layout:
     @property
     def fraud_address(self) -> str:
         return self._address(FRAUD, self.port_base + 41)
+
+    @property
+    def fraud_addresses(self) -> tuple[str, ...]:
+        return (self.fraud_address,)
 
     @property
     def edge_address(self) -> str:
@@ -187,7 +202,17 @@ class Layout:
         return [*self.launch(name).prefix, self.python, "-m", module, "--config", str(self.config_file(name))]
 
 
+def needs_local_processes() -> LayoutError:
+    return LayoutError(
+        f"this command works on the processes and folders of a local cluster, but --cluster or {CLUSTER_VARIABLE} "
+        "names one on other machines; there systemctl starts and stops (docs/hosts/install.md)"
+    )
+
+
 def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layout:
+    """Of the local cluster. Raises LayoutError where another one is named."""
+    if environment.get(CLUSTER_VARIABLE):
+        raise needs_local_processes()
     home = Path(environment.get(HOME_VARIABLE) or PROJECT_ROOT / ".kibubu").expanduser().absolute()
     raw = environment.get(PORT_BASE_VARIABLE) or str(PORT_BASE_DEFAULT)
     if not (raw.isascii() and raw.isdecimal() and 1_024 <= int(raw) <= 65_535 - PORTS_PER_CLUSTER):
@@ -196,11 +221,20 @@ def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layo
 
 
 def existing_layout() -> Layout:
-    """Of the cluster that is here. Raises LayoutError when none is."""
+    """Of the cluster that KIBUBU_CLUSTER names, else of the local one. Raises LayoutError when there is none."""
+    if file := os.environ.get(CLUSTER_VARIABLE):
+        from cluster.remote import read_cluster_file  # it builds on this module
+
+        return read_cluster_file(Path(file))
     layout = layout_from_environment()
     if not (layout.certificates / "ca.crt").exists():
         raise LayoutError(f"there is no cluster in {layout.home}; `kibubu up` makes one")
     return layout
+
+
+def home_currency() -> str:
+    """Of amounts and national phone numbers where a command is given no other. Raises LayoutError."""
+    return existing_layout().currency if os.environ.get(CLUSTER_VARIABLE) else CURRENCY
 
 
 def _is_free(port: int) -> bool:

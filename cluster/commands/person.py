@@ -10,18 +10,21 @@ from typing import Any
 
 import click
 
-from cluster.calls import Caller, CallError
+from cluster.calls import Caller, CallError, operator_tls
 from cluster.ids import id_of
-from cluster.layout import LayoutError, existing_layout
+from cluster.layout import CURRENCY, OPERATOR, LayoutError, existing_layout, home_currency
 from cluster.money import AmountError, parse_amount_minor
-from cluster.setup.certificates import CertificateError, ensure_certificates, tls_paths
-from cluster.setup.config_files import CURRENCY, OPERATOR
+from cluster.setup.certificates import CertificateError, ensure_certificates
 from node.ledger.currencies import CURRENCIES
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)
 EXPECTED = (AmountError, CallError, CertificateError, LayoutError, OSError)
 AS = click.option(
-    "--as", "person", default=OPERATOR, show_default=True, help="Whose operator certificate calls; made when missing."
+    "--as",
+    "person",
+    default=OPERATOR,
+    show_default=True,
+    help="Whose operator certificate calls; a local cluster makes it.",
 )
 AUTHOR = click.option("--author", default="", help="Older nodes write it down; newer ones the name of --as.")
 
@@ -51,9 +54,17 @@ class _Id(click.ParamType[bytes]):
             self.fail(str(error), param, ctx)
 
 
+def _home_currency() -> str:
+    try:
+        return home_currency()
+    except LayoutError as error:
+        raise click.ClickException(str(error)) from error
+
+
 AMOUNT, ID = _Amount(), _Id()
 IN_CURRENCY = click.option(
-    "--currency", type=click.Choice(list(CURRENCIES)), default=CURRENCY, show_default=True,
+    "--currency", type=click.Choice(list(CURRENCIES)), default=_home_currency,
+    show_default=f"the cluster's; {CURRENCY} in a local one",
     is_eager=True,  # an amount is read in it
 )  # fmt: skip
 
@@ -66,8 +77,9 @@ def caller_as(person: str, *more: type[Exception]) -> Iterator[Caller]:
         raise click.ClickException(f"--as: 1 to 20 small letters, digits and -, is {person!r}")
     try:
         layout = existing_layout()
-        ensure_certificates(layout.certificates, [(OPERATOR, person)])
-        with Caller(layout.api_addresses, tls_paths(layout.certificates, OPERATOR, person)) as caller:
+        if layout.is_local:
+            ensure_certificates(layout.certificates, [(OPERATOR, person)])
+        with Caller(layout.api_addresses, operator_tls(layout, person)) as caller:
             yield caller
     except expected as error:
         raise click.ClickException(str(error)) from error

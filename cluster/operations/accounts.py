@@ -9,6 +9,7 @@ from contextlib import suppress
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
+from cluster.layout import home_currency
 from node.ledger.currencies import CURRENCIES
 
 LEDGER_KES, HOME_CURRENCY = 404, "KES"
@@ -43,16 +44,17 @@ def _in_full(number: str, currency: str) -> str:
 
 
 def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
-    """Of an owner's accounts in several currencies, the first in CURRENCIES. Raises AccountNameError when there is
-    none."""
+    """Of an owner's accounts in several currencies, that in the cluster's, else the first in CURRENCIES. Raises
+    AccountNameError when there is none."""
     if name.startswith("#"):
         if not (name[1:].isascii() and name[1:].isdecimal()):
             raise AccountNameError(f"{name}: an account number is digits after the #")
         found = _looked_up(caller, ledger_pb2.LookupAccountsRequest(account_numbers=[int(name[1:])]))
     else:
-        at_home = handle_of(name)
+        currency = home_currency()
+        at_home = handle_of(name, currency)
         is_national = at_home.key == "msisdn" and at_home.value.startswith("0")  # no number at home
-        found = [] if is_national else _having(caller, dict.fromkeys(CURRENCIES, at_home))
+        found = [] if is_national else _having(caller, dict.fromkeys((currency, *CURRENCIES), at_home))
         found = found or _abroad(caller, name, at_home)
     if not found:
         raise AccountNameError(f"there is no account {name}")

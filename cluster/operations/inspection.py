@@ -13,6 +13,7 @@ from cluster.calls import Caller, CallError
 from cluster.layout import Layout
 from cluster.operations import processes
 from cluster.operations.health import node_status
+from cluster.operations.wellness import has_not_begun
 
 VERIFY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 50e-6, 500e-6  # some ten times what it takes
 CATCH_UP_S = 10.0  # a node that was just started has applied nothing yet; one that was away for long is not waited for
@@ -35,7 +36,7 @@ def status_table(layout: Layout, found: Statuses) -> Table:
         table.add_column(title, justify="left" if title in ("role", "hash", "storage") else "right")
     for node_id, status in found.items():
         if status is None:
-            runs = processes.find_process(layout.pid_file(node_id)) is not None
+            runs = not layout.is_local or processes.find_process(layout.pid_file(node_id)) is not None
             table.add_row(node_id, "does not answer" if runs else "not running", *["-"] * 8)
             continue
         table.add_row(
@@ -75,6 +76,8 @@ def _why_nobody_leads(found: Statuses, short: list[str]) -> str:
     silent = [node_id for node_id, status in found.items() if status is None]
     if len(silent) == len(found):
         return "no node answers"
+    if has_not_begun(found):
+        return "no node has a ledger"
     if 2 * len(short) > len(found):  # none of them can write down that it leads
         return f"no node leads, for the disks are nearly full ({', '.join(short)})"
     return "no node leads" + (f"; {', '.join(silent)}: no answer" if silent else "")
@@ -82,6 +85,8 @@ def _why_nobody_leads(found: Statuses, short: list[str]) -> str:
 
 def services_line(layout: Layout) -> str:
     """The processes that are no nodes."""
+    if not layout.is_local:
+        return "other services: Prometheus watches them, and `systemctl status 'kibubu-*'` shows a host's"
     others = [name for name in layout.services if name not in layout.node_ids]
     states = {name: processes.find_process(layout.pid_file(name)) is not None for name in others}
     return "   ".join(f"{name} {'runs' if runs else 'not running'}" for name, runs in states.items())

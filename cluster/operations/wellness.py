@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kibubu.admin.v1.admin_pb2 import GetStatusResponse
@@ -13,6 +14,7 @@ from cluster.operations import processes
 from cluster.operations.health import node_status
 from cluster.progress import Say
 
+_NOT_BEGUN = "no node has a vote: a new cluster begins with `kibubu host begin`, a lost one is restored from a backup"
 _POLL_S = 0.05
 _REPORT_AFTER_S, _REPORT_EVERY_S = 3.0, 10.0  # an ordinary restart takes a second or two, and is not reported
 
@@ -47,9 +49,15 @@ def ailments(layout: Layout, caller: Caller) -> list[Ailment]:
     committed when the question began."""
     committed = max((status.commit_position for status in _statuses(layout, caller).values() if status), default=0)
     found = _statuses(layout, caller)
+    if has_not_begun(found):
+        return [Ailment(_NOT_BEGUN, passes=False)]
     of_nodes = [_of_node(layout, node_id, status, committed) for node_id, status in found.items()]
     answered = [status for status in found.values() if status is not None]
     return [one for one in of_nodes if one is not None] or _between(answered)
+
+
+def has_not_begun(found: Mapping[str, GetStatusResponse | None]) -> bool:
+    return all(status is not None and not status.voter and not status.term for status in found.values())
 
 
 def _statuses(layout: Layout, caller: Caller) -> dict[str, GetStatusResponse | None]:
@@ -71,6 +79,9 @@ def _of_node(layout: Layout, node_id: str, status: GetStatusResponse | None, com
 
 
 def _of_process(layout: Layout, node_id: str) -> Ailment:
+    if not layout.is_local:
+        address = layout.api_address(node_id)
+        return Ailment(f"{node_id} does not answer at {address}: see `journalctl -u kibubu-node` on its host")
     pid_file = layout.pid_file(node_id)
     if processes.find_process(pid_file) is None:
         return Ailment(f"{node_id} does not run: `kibubu start {node_id}`", passes=False)

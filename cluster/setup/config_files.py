@@ -6,14 +6,14 @@ import json
 from pathlib import Path
 
 from cluster.layout import API, CLUSTER_ID, EDGE, FRAUD, LOOPBACK, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout
+from cluster.layout import CURRENCY as CURRENCY
+from cluster.layout import OPERATOR as OPERATOR
 from cluster.setup.certificates import ensure_certificates, ensure_session_key, tls_paths
 from cluster.setup.pin_key import bring_pin_key
 from kibubu_process.settings import host_and_port
 
-OPERATOR = "operator"
 FRAUD_DEADLINE_MS = 250  # ample: all processes of a local cluster, and what else runs there, share one machine
 UNSCORED_ALLOW_MAX_MINOR = 100_000  # KES 1,000.00
-CURRENCY = "KES"
 SERVICE_CODE = "*384*100#"
 CUSTOMER_CARE = "234"
 # No gateway of a local cluster has a secret: its edge serves its own machine, and load tests use few phones.
