@@ -10,6 +10,7 @@ from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller, CallError
+from cluster.commands.imports import import_accounts
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
 from cluster.commands.secret import HOW, SECRET
 from cluster.ids import new_id
@@ -204,3 +205,6 @@ def _send(caller: Caller, found: ledger_pb2.Account, name: str, **change: Any) -
     if result.status not in COMMAND_DONE:
         raise click.ClickException(f"refused: {result.status_name}")
     click.echo(f"{found.name or name} (#{found.account_number}) changed at position {result.position}")
+
+
+account.add_command(import_accounts)

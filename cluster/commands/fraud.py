@@ -11,6 +11,7 @@ from rich.console import Console
 from rich.table import Table
 
 from cluster.commands.fraud_models import change_mode, change_model, show_impact
+from cluster.commands.imports import import_labels
 from cluster.commands.person import AS, AUTHOR, ID, caller_as
 from cluster.layout import LayoutError, existing_layout, layout_from_environment
 from cluster.setup.certificates import CertificateError
@@ -311,3 +312,4 @@ def set_thresholds(*, changes: tuple[str, ...], author: str, person: str) -> Non
 fraud.add_command(change_model)
 fraud.add_command(change_mode)
 fraud.add_command(show_impact)
+fraud.add_command(import_labels)

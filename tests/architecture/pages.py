@@ -38,9 +38,13 @@ def _described(name: str, command: click.Command) -> Iterator[str]:
     context = click.Context(command, info_name=name)
     pieces = [piece for piece in command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
     yield from ("```", " ".join([name, *pieces]), "```", "")
-    records = (option.get_help_record(context) for option in command.params if isinstance(option, click.Option))
+    records = (option.get_help_record(context) for option in command.params if _is_own(option))
     options = [f"- `{option}` {_escaped(' '.join(says.split()))}".rstrip() for option, says in filter(None, records)]
     yield from (*options, "") if options else ()
+
+
+def _is_own(option: click.Parameter) -> bool:
+    return isinstance(option, click.Option) and option.name != "output_format"
 
 
 def _escaped(text: str) -> str:

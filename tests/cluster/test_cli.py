@@ -9,7 +9,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from cluster.cli import _print_addresses, main
+from cluster.cli import main
+from cluster.commands.local import _print_addresses
 from cluster.layout import Layout
 from cluster.setup.config_files import prepare
 

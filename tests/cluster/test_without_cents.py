@@ -19,6 +19,7 @@ from cluster import cli
 from cluster.commands import account as cli_account
 from cluster.commands import books as cli_books
 from cluster.commands import bulk as cli_bulk
+from cluster.commands import local
 from cluster.commands import pay as cli_pay
 from cluster.operations import payments, review
 from tests.cluster.scripted import ScriptedCaller
@@ -33,10 +34,10 @@ ID = "01" * 16
 
 def said(monkeypatch: pytest.MonkeyPatch, caller: ScriptedCaller, *arguments: object) -> str:
     """What `kibubu` prints when this cluster answers."""
-    monkeypatch.setattr(cli, "_caller", lambda layout: caller)
+    monkeypatch.setattr(local, "_caller", lambda layout: caller)
     monkeypatch.setattr(cli_books, "existing_layout", lambda: None)
     monkeypatch.setattr(cli_books, "operator_caller", lambda layout: caller)
-    for module in (cli, cli_account, cli_bulk, cli_pay):
+    for module in (local, cli_account, cli_bulk, cli_pay):
         monkeypatch.setattr(module, "caller_as", lambda person, *errors: contextlib.nullcontext(caller))
     result = CliRunner().invoke(cli.main, [str(argument) for argument in arguments])
     assert result.exit_code == 0, result.output

@@ -1,0 +1,127 @@
+"""The root of the commands. It imports one when it is named, and gives each the common options, a progress bar and
+the same ending."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import importlib
+import itertools
+import os
+import sys
+from collections import UserDict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, NoReturn
+
+import click
+
+from cluster import errors, output, progress
+
+HELP_OPTIONS = ["-h", "--help"]
+_VARIABLES = {"home": "KIBUBU_HOME", "cluster": "KIBUBU_CLUSTER"}
+_FORMAT = "output_format"
+
+
+class _LazyCommands(UserDict[str, Any]):
+    def __getitem__(self, name: str) -> Any:
+        if isinstance(place := self.data[name], str):
+            module, _, function = place.partition(":")
+            self.data[name] = getattr(importlib.import_module(f"cluster.commands.{module}"), function)
+            _equip(self.data[name])
+        return self.data[name]
+
+
+class Root(click.Group):
+    def __init__(self, *arguments: Any, places: Mapping[str, str], **settings: Any) -> None:
+        """`places` says where each command is, as module:function under cluster.commands."""
+        super().__init__(*arguments, **settings)
+        self.commands = _LazyCommands(places)
+        self.params += _common_options(self)
+
+    def main(self, args: Sequence[str] | None = None, *more: Any, **settings: Any) -> NoReturn:  # type: ignore[override]
+        words = list(sys.argv[1:] if args is None else args)
+        settings |= {"standalone_mode": False, "obj": words}
+        with _variables_restored(), output.of_one_command():
+            try:
+                sys.exit(super().main(words, *more, **settings) or 0)
+            except (click.ClickException, click.Abort) as error:
+                if isinstance(error, click.UsageError) and _names_json(words):
+                    output.use_json()  # the parser may have stopped before it came to the option
+                sys.exit(int(errors.report(error)))
+            except Exception as error:
+                if output.is_json():
+                    errors.report(error)
+                raise
+
+
+def _names_json(words: Sequence[str]) -> bool:
+    return not {"--output=json", "-ojson", "--outputjson"}.isdisjoint(
+        [*words, *map("".join, itertools.pairwise(words))]
+    )
+
+
+def _equip(command: click.Command) -> None:
+    if any(param.name == _FORMAT for param in command.params):
+        return
+    command.params += _common_options(command)
+    if isinstance(command, click.Group):
+        for inner in command.commands.values():
+            _equip(inner)
+    elif command.callback is not None:
+        command.callback = _with_bar(command.callback)
+
+
+def _with_bar(callback: Callable[..., None]) -> Callable[..., None]:
+    @functools.wraps(callback)
+    def run(**parameters: Any) -> None:
+        from cluster.progress_line import drawn
+
+        with drawn(), progress.bar(click.get_current_context().command_path):
+            callback(**parameters)
+
+    return run
+
+
+def _common_options(command: click.Command) -> list[click.Option]:
+    """A command's own option of the same name keeps its meaning."""
+    taken = {name for param in command.params for name in param.opts}
+    option = functools.partial(click.Option, expose_value=False, is_eager=True)
+    place = functools.partial(option, callback=_set_place, hidden=not isinstance(command, Root))
+    options = [
+        place(["--home"], type=click.Path(file_okay=False), help="The local cluster's folder; or KIBUBU_HOME."),
+        place(["--cluster"], type=click.Path(dir_okay=False), help="The file of any cluster; or KIBUBU_CLUSTER."),
+        option(
+            [name for name in ("-o", "--output", _FORMAT) if name not in taken],
+            type=click.Choice(["text", "json"]), callback=_set_format, help="For people (the default) or programs.",
+        ),
+    ]  # fmt: skip
+    return [one for one in options if taken.isdisjoint(one.opts)]
+
+
+def _set_format(ctx: click.Context, _param: click.Parameter, value: str | None) -> None:
+    if value == "json" and not ctx.resilient_parsing and set(HELP_OPTIONS).isdisjoint(ctx.obj or ()):
+        output.use_json()
+
+
+def _set_place(ctx: click.Context, param: click.Parameter, value: str | None) -> None:
+    if value is None or ctx.resilient_parsing:
+        return
+    if not value:  # a script's variable was not set, and the default cluster is not the one it means
+        raise click.BadParameter("must not be empty")
+    if ctx.meta.setdefault("kibubu.place", param.name) != param.name:
+        raise click.UsageError("--home or --cluster, not both")
+    os.environ.pop(_VARIABLES["cluster"], None)  # what is typed comes before what is inherited
+    os.environ[_VARIABLES[str(param.name)]] = value
+
+
+@contextlib.contextmanager
+def _variables_restored() -> Iterator[None]:
+    before = {name: os.environ.get(name) for name in _VARIABLES.values()}
+    try:
+        yield
+    finally:
+        for name, value in before.items():
+            if value is None:
+                os.environ.pop(name, None)
+            else:
+                os.environ[name] = value

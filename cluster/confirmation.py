@@ -1,0 +1,33 @@
+"""A dangerous command says what it will do, and asks."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from cluster import progress
+from cluster.errors import CommandError, ExitCode
+
+YES = click.option("--yes", is_flag=True, help="Do not ask.")
+
+
+def somebody_is_there() -> bool:
+    return sys.stdin is not None and sys.stdin.isatty()
+
+
+def confirm(plan: str, *, yes: bool, scripts_go_on: bool = False) -> None:
+    """`plan` is whole sentences with names and amounts. `scripts_go_on` is for commands that once did not ask."""
+    if yes or (scripts_go_on and not somebody_is_there()):
+        return
+    if not somebody_is_there():
+        raise CommandError(f"{plan}\nNothing was done: there is no terminal to ask at, so say --yes.", ExitCode.USAGE)
+    with progress.paused():
+        click.echo(plan, err=True)
+        click.confirm("Go on?", abort=True, err=True)
+
+
+def ask_to(action: str) -> None:
+    """After a command has shown its own preview. The answer may come from a pipe."""
+    with progress.paused():
+        click.confirm(action, abort=True)

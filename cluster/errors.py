@@ -1,0 +1,92 @@
+"""How a command ends when it fails. docs/scripting.md explains the exit codes."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Iterator
+from enum import IntEnum
+from typing import Any
+
+import click
+
+from cluster import output
+
+
+class ExitCode(IntEnum):
+    REFUSED = 1
+    USAGE = 2
+    NOT_DONE = 3
+    OUTCOME_UNKNOWN = 4
+    INTERRUPTED = 130
+
+
+class CommandError(click.ClickException):
+    """Without a code, that of its cause applies. In JSON mode the fields stand beside the message."""
+
+    def __init__(self, message: str, code: ExitCode | None = None, **fields: Any) -> None:
+        super().__init__(message)
+        self.code, self.fields = code, fields
+
+
+def refused(status: str) -> CommandError:
+    return CommandError(f"refused: {status}", status=status)
+
+
+@contextlib.contextmanager
+def expected(*kinds: type[Exception]) -> Iterator[None]:
+    """An error of these kinds is one line, not a traceback."""
+    try:
+        yield
+    except kinds as error:
+        raise CommandError(str(error)) from error
+
+
+@contextlib.contextmanager
+def repeatable_with(request_id: str) -> Iterator[None]:
+    """Around the call that moves money: however it breaks off, the caller learns the id to ask again with."""
+    from cluster.calls import CallError
+
+    advice = f"\n  to ask again: the same command with --id {request_id}"
+    try:
+        yield
+    except CallError as error:
+        raise CommandError(f"{error}{advice}", id=request_id) from error
+    except KeyboardInterrupt as error:
+        raise CommandError(f"interrupted{advice}", ExitCode.OUTCOME_UNKNOWN, id=request_id) from error
+
+
+def report(error: BaseException) -> ExitCode:
+    causes = list(_causes(error))
+    code = next(filter(None, map(_code_of, causes)), ExitCode.REFUSED)
+    message = error.format_message() if isinstance(error, click.ClickException) else str(error) or "Aborted!"
+    if output.is_json():
+        fields = {name: value for one in reversed(causes) for name, value in getattr(one, "fields", {}).items()}
+        output.result(error={"kind": code, "exit_code": int(code), "message": message, **fields})
+    elif isinstance(error, click.ClickException):
+        error.show()
+    else:
+        click.echo(message, err=True)
+    return code
+
+
+def _causes(error: BaseException | None) -> Iterator[BaseException]:
+    while error is not None:
+        yield error
+        error = error.__cause__
+
+
+def _code_of(error: BaseException) -> ExitCode | None:
+    if isinstance(error, CommandError):
+        return error.code
+    if isinstance(error, click.UsageError):
+        return ExitCode.USAGE
+    if isinstance(error, KeyboardInterrupt):
+        return ExitCode.INTERRUPTED
+    # A module that was never imported has raised nothing, and these two would bring gRPC with them.
+    for module in filter(None, map(sys.modules.get, ("cluster.calls", "kibubu_client.errors"))):
+        if isinstance(error, module.UnknownOutcomeError):
+            return ExitCode.OUTCOME_UNKNOWN
+        if isinstance(error, module.NotAppliedError):
+            return ExitCode.NOT_DONE
+    return None

@@ -1,0 +1,80 @@
+"""The values of `--output json`: ids in hexadecimal, times in ISO 8601 and UTC, enums by name, integers as numbers."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import math
+import re
+from collections.abc import Iterable, Mapping
+from datetime import UTC, date, datetime, timedelta
+from enum import Enum
+from typing import Any
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_TIME_ENDINGS = ("time_ns", "timestamp_ns")
+
+
+def json_line(fields: Mapping[str, Any]) -> str:
+    return json.dumps(_plain(fields))
+
+
+def iso_time(time_ns: int) -> str | None:
+    """The ledger writes 0 for never."""
+    return f"{_EPOCH + timedelta(microseconds=time_ns // 1_000):%Y-%m-%dT%H:%M:%S.%fZ}" if time_ns else None
+
+
+def fields_of(message: Any, *left_out: str) -> dict[str, Any]:
+    """Of a protobuf message, with the fields that are zero. A status is its name."""
+    fields = {one.name: _field(message, one) for one in message.DESCRIPTOR.fields if one.name not in left_out}
+    if "status_name" in fields:
+        fields["status"] = fields.pop("status_name")
+    return fields
+
+
+def _field(message: Any, field: Any) -> Any:
+    if field.has_presence and not message.HasField(field.name):
+        return None
+    value = getattr(message, field.name)
+    if field.enum_type is None:
+        return value
+    return (
+        [enum_name(field.enum_type, one) for one in value] if field.is_repeated else enum_name(field.enum_type, value)
+    )
+
+
+def enum_name(enum: Any, number: int) -> str:
+    """PAYMENT_KIND_SEND_MONEY is send_money. A value that only a newer node knows keeps its number."""
+    value = enum.values_by_number.get(number)
+    prefix = re.sub(r"(?<!^)(?=[A-Z])", "_", enum.name).upper()
+    return str(value.name.removeprefix(f"{prefix}_").lower() if value else number)
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, Enum):
+        return value.name.lower()
+    if value is None or isinstance(value, str | int):
+        return value
+    if isinstance(value, float):
+        return value if math.isfinite(value) else None
+    if isinstance(value, bytes):
+        return value.hex()
+    if isinstance(value, date):
+        return value.isoformat()
+    if isinstance(value, Mapping):
+        return dict(_item(str(name), one) for name, one in value.items())
+    if hasattr(value, "DESCRIPTOR"):
+        return _plain(fields_of(value))
+    if dataclasses.is_dataclass(value):
+        return _plain({one.name: getattr(value, one.name) for one in dataclasses.fields(value)})
+    if hasattr(value, "_asdict"):
+        return _plain(value._asdict())
+    if hasattr(value, "tolist"):
+        return _plain(value.tolist())
+    return [_plain(one) for one in value] if isinstance(value, Iterable) else str(value)
+
+
+def _item(name: str, value: Any) -> tuple[str, Any]:
+    if name.endswith(_TIME_ENDINGS):
+        return name.removesuffix("_ns").removesuffix("stamp"), iso_time(int(value or 0))
+    return name, _plain(value)

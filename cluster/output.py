@@ -1,0 +1,89 @@
+"""What a command prints: text for people or, with `--output json`, one document for programs.
+
+A command gives both to `result`. In JSON mode whatever else it prints, as with `click.echo`, goes to standard error.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, TextIO
+
+import click
+
+if TYPE_CHECKING:
+    from rich.console import Console, RenderableType
+
+PIPE_WIDTH = 120  # a pipe has no width of its own
+
+
+class _Document:
+    def __init__(self, file: TextIO) -> None:
+        self.file = file
+        self.fields: dict[str, Any] = {}
+        self.is_stream = False
+
+    def write(self, fields: Mapping[str, Any]) -> None:
+        from cluster.json_fields import json_line
+
+        click.echo(json_line(fields), self.file)
+
+
+_document: _Document | None = None
+
+
+def is_json() -> bool:
+    return _document is not None
+
+
+def use_json() -> None:
+    """From now until the end of `of_one_command`."""
+    global _document
+    if _document is None:
+        _document, sys.stdout = _Document(sys.stdout), sys.stderr
+
+
+@contextlib.contextmanager
+def of_one_command() -> Iterator[None]:
+    global _document
+    try:
+        yield
+    finally:
+        document, _document = _document, None
+        if document is not None:
+            sys.stdout = document.file
+            if document.fields or not document.is_stream:
+                with contextlib.suppress(BrokenPipeError):
+                    document.write(document.fields)
+
+
+def result(text: RenderableType | None = None, /, **fields: Any) -> None:
+    """Prints the text or table; in JSON mode adds the fields to the document, which is printed after an error too."""
+    if _document is not None:
+        _document.fields |= fields
+    elif isinstance(text, str):
+        click.echo(text)
+    elif text is not None:
+        console().print(text)
+
+
+def begin_stream() -> None:
+    """The command prints a line for each `event`, and nothing if there is none."""
+    if _document is not None:
+        _document.is_stream = True
+
+
+def event(text: str | None = None, /, **fields: Any) -> None:
+    begin_stream()
+    if _document is not None:
+        _document.write(fields)
+    elif text is not None:
+        click.echo(text)
+
+
+def console(width: int | None = None, *, pipe_width: int | None = PIPE_WIDTH) -> Console:
+    """For tables. It prints nothing in JSON mode."""
+    from rich.console import Console
+
+    return Console(width=width or (None if sys.stdout.isatty() else pipe_width), quiet=is_json())
