@@ -1,10 +1,12 @@
 # Kibubu's few commands. `make up` and `make test` set up all they need; the second time is quick.
-# Python 3.11, the system's first: distributions build it with profile-guided optimisation, pyenv by default does not.
-PYTHON ?= $(shell for p in /usr/bin/python3.11 python3.11 python3; do \
-	"$$p" -c 'import ensurepip, sys; sys.exit(sys.version_info[:2] != (3, 11))' 2>/dev/null && { echo "$$p"; break; }; done)
+# The system's Python first: distributions build it with profile-guided optimisation, pyenv by default does not.
+PYTHON ?= $(shell for p in /usr/bin/python3 /usr/bin/python3.11 python3 python3.14 python3.13 python3.12 python3.11; do \
+	"$$p" -c 'import ensurepip, sys; sys.exit(not (3, 11) <= sys.version_info < (3, 15))' 2>/dev/null && { echo "$$p"; break; }; done)
 VENV := .venv
 PY := $(VENV)/bin/python
 KIBUBU := $(VENV)/bin/kibubu
+PIP := $(PY) -m pip install --quiet --disable-pip-version-check --no-deps
+UV := $(PY) packaging/uv_as_pip.py
 STAMP := $(VENV)/.kibubu-setup
 BENCH ?= --quick
 CHAOS ?= --kills 5 --seconds 30
@@ -13,18 +15,22 @@ PYTEST ?=
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup up down test test-long check bench chaos proto lock packages kernels clean
+.PHONY: help setup up down test test-long check bench chaos proto lock wheels packages kernels clean
 
 help:  ## show the commands
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
 
 setup: $(STAMP)  ## the virtual environment with every dependency, pinned and hashed
 
+# uv is several times as fast as pip. Where it fails, as with a login that only pip knows, pip does the work.
 $(STAMP): requirements.lock pyproject.toml
-	@test -n "$(PYTHON)" || { echo "Kibubu needs Python 3.11 with venv; name it: make PYTHON=/path/to/python3.11"; exit 1; }
+	@test -n "$(PYTHON)" || { echo "Kibubu needs Python 3.11 to 3.14 with venv; name it: make PYTHON=/path/to/python3"; exit 1; }
 	test -x $(PY) || $(PYTHON) -m venv $(VENV)
-	$(PY) -m pip install --quiet --disable-pip-version-check --no-deps --no-compile --use-pep517 --require-hashes -r requirements.lock
-	$(PY) -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation -e .
+	sed -n '/^uv==/,/[^\\]$$/p' requirements.lock > $(VENV)/uv.txt
+	$(PIP) --require-hashes -r $(VENV)/uv.txt
+	$(UV) pip install --quiet --python $(PY) --no-deps --require-hashes -r requirements.lock \
+		|| $(PIP) --no-compile --use-pep517 --require-hashes -r requirements.lock
+	$(PIP) --no-build-isolation -e .
 	@touch $@
 
 up: setup  ## start three nodes, the fraud sidecar, the edges and Prometheus; print what to try
@@ -72,9 +78,13 @@ proto: setup  ## regenerate the stubs under proto/gen
 	rm -rf proto/gen/kibubu
 	PATH="$(VENV)/bin:$$PATH" $(PY) -m grpc_tools.protoc -I proto --python_out=proto/gen --grpc_python_out=proto/gen --mypy_out=proto/gen --mypy_grpc_out=proto/gen $(PROTOS)
 
-lock:  ## write requirements.lock anew (needs uv)
-	uv pip compile --generate-hashes --python-version 3.11 --extra dev --no-header --no-emit-index-url \
-		pyproject.toml -o requirements.lock
+lock:  ## write requirements.lock anew, for every Python from 3.11 on
+	@test -x $(VENV)/bin/uv || $(MAKE) setup
+	$(VENV)/bin/uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --extra dev --no-header \
+		--no-emit-index-url pyproject.toml -o requirements.lock
+
+wheels: setup  ## kibubu, kibubu-host and kibubu-client as wheel and sdist, in dist/
+	for project in . packaging/host packaging/client; do $(UV) build --python $(PY) --out-dir dist $$project || exit; done
 
 clean:  ## remove the virtual environment and caches; the cluster's state in .kibubu stays
 	rm -rf $(VENV) build dist .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from cluster.home import default_home
 from kibubu_process.settings import host_and_port
 
 PROJECT_ROOT = Path(__file__).resolve().parent.parent
@@ -213,7 +214,7 @@ def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layo
     """Of the local cluster. Raises LayoutError where another one is named."""
     if environment.get(CLUSTER_VARIABLE):
         raise needs_local_processes()
-    home = Path(environment.get(HOME_VARIABLE) or PROJECT_ROOT / ".kibubu").expanduser().absolute()
+    home = Path(environment.get(HOME_VARIABLE) or default_home(environment)).expanduser().absolute()
     raw = environment.get(PORT_BASE_VARIABLE) or str(PORT_BASE_DEFAULT)
     if not (raw.isascii() and raw.isdecimal() and 1_024 <= int(raw) <= 65_535 - PORTS_PER_CLUSTER):
         raise LayoutError(f"{PORT_BASE_VARIABLE}: must be 1024..{65_535 - PORTS_PER_CLUSTER}, is {raw!r}")
