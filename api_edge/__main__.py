@@ -9,6 +9,7 @@ from api_edge.config import load_config
 from api_edge.limits import CONNECTIONS_MAX, LEDGER_DEADLINE_S, STOP_S
 from api_edge.wiring import build_app
 from kibubu_client import Client
+from kibubu_client.tls_source import source_of
 from kibubu_process import http
 from kibubu_process.open_files import allow_files
 from kibubu_process.small_calls import rest_collector
@@ -16,7 +17,14 @@ from kibubu_process.start import begin, refuse
 
 
 def main() -> int:
-    config, registry = begin("api", "python -m api_edge", __doc__, load_config, lambda config: config.tls)
+    config, registry = begin(
+        "api",
+        "python -m api_edge",
+        __doc__,
+        load_config,
+        lambda config: source_of(config.tls),
+        https=lambda config: config.https,
+    )
     make_client = partial(Client, config.nodes, config.tls, deadline_s=LEDGER_DEADLINE_S)
     try:
         app = build_app(make_client, config.settings, registry)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ssl
 from dataclasses import dataclass
 from functools import partial
 from ipaddress import ip_network
@@ -20,7 +19,7 @@ from kibubu_client import Client, TlsFiles
 from kibubu_client.phones import currency_of_phone
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
-from kibubu_process.https import Https, server_context
+from kibubu_process.https import Https, ServerContext, server_context
 from kibubu_process.settings import Address, Listen, Networks, Nodes, Text, TlsPaths, host_and_port
 
 _Prefix = Annotated[str, Meta(pattern=r"\A(/[0-9A-Za-z_.-]+)+\Z", title="a path such as /v1.2/mm")]
@@ -70,7 +69,7 @@ class ApiConfig:
     metrics_address: tuple[str, int]
     tls: TlsFiles
     nodes: tuple[str, ...]
-    https: ssl.SSLContext | None
+    https: ServerContext | None
     settings: EdgeSettings
 
 

@@ -8,7 +8,7 @@ import logging
 import signal
 import sys
 import time
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -28,8 +28,10 @@ from fraud.model import FIRST, Model, ModelError, Scored, load_model
 from fraud.reading_apart import load_apart
 from fraud.slots import Slots, disagreements
 from kibubu_client.channels import server_credentials
+from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
+from kibubu_process.reloading import Reloader, survive_sighup
 from kibubu_process.settings import host_and_port
 from kibubu_process.small_calls import read_calls_where_they_are_taken, rest_collector
 from kibubu_process.start import serve_metrics
@@ -137,7 +139,8 @@ def may_call(auth_context: Mapping[str, Iterable[bytes]], roles: frozenset[str] 
 
 
 class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
-    def __init__(self, slots: Slots, metrics: Metrics) -> None:
+    def __init__(self, slots: Slots, metrics: Metrics, distrusts: Callable[[Any], bool] = lambda caller: False) -> None:
+        self._distrusts = distrusts
         self._slots = slots
         self._metrics = metrics
         self._loading = asyncio.Lock()  # one model at a time is read, and put in its place in the order of the calls
@@ -150,7 +153,10 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         self, requests: AsyncIterator[fraud_pb2.ScoreRequest], context: Any
     ) -> AsyncIterator[fraud_pb2.ScoreResponse]:
         await self._check_role(context)
+        caller = context.auth_context()
         async for request in requests:
+            if self._distrusts(caller):
+                await self._check_role(context)
             yield await self._answer(request, context)
 
     async def _answer(self, request: fraud_pb2.ScoreRequest, context: Any) -> fraud_pb2.ScoreResponse:
@@ -218,6 +224,8 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         return fraud_pb2.RollBackModelResponse(model_sha256=model.sha256)
 
     async def _check_role(self, context: Any, roles: frozenset[str] = ROLES) -> None:
+        if self._distrusts(context.auth_context()):
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "this certificate's authority was dropped")
         if not may_call(context.auth_context(), roles):
             self._metrics.refused.labels("role").inc()
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, f"only {' and '.join(sorted(roles))} may call this")
@@ -236,7 +244,8 @@ def build_server(
         ("grpc.http2.min_ping_interval_without_data_ms", 5_000),  # callers ping as kibubu_client/channels.py says
     ]
     server, slots = grpc.aio.server(options=options), Slots(model, first)
-    fraud_pb2_grpc.add_FraudServiceServicer_to_server(FraudServicer(slots, Metrics(registry, slots)), server)
+    servicer = FraudServicer(slots, Metrics(registry, slots), source_of(config).distrusts)
+    fraud_pb2_grpc.add_FraudServiceServicer_to_server(servicer, server)
     health_servicer = health.aio.HealthServicer()
     health_pb2_grpc.add_HealthServicer_to_server(health_servicer, server)
     service = fraud_pb2.DESCRIPTOR.services_by_name["FraudService"].full_name
@@ -264,7 +273,8 @@ async def serve(config: FraudConfig, model: Model) -> None:
     registry = CollectorRegistry()
     for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         registry.register(collector)
-    note_certificate(config, registry)
+    note_certificate(tls := source_of(config), registry)
+    Reloader(tls=tls).start(registry)
     server, server_health, _ = build_server(config, model, registry, load_model(FIRST))
     serve_metrics(host_and_port(config.metrics_address), registry)
     rows = warm_up(model)
@@ -281,6 +291,7 @@ async def serve(config: FraudConfig, model: Model) -> None:
 
 
 def main() -> int:
+    survive_sighup()
     parser = argparse.ArgumentParser(prog="python -m fraud.serve", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the sidecar's TOML file")
     arguments = parser.parse_args()

@@ -26,6 +26,11 @@ class Calls:
         none does, the call raises OlderReleaseError."""
         self._leader.skip_older_nodes()
 
+    def reload_certificates(self) -> None:
+        """Takes up replaced TLS files at once, as for `loop.add_signal_handler(SIGHUP, ...)`. Calls do so by themselves
+        within a second."""
+        self._leader.renewed()
+
     async def close(self) -> None:
         await asyncio.gather(*(batcher.close() for batcher in self._batchers))
         await self._leader.close()

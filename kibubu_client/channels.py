@@ -11,38 +11,23 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import grpc
-from cryptography import x509
-from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-ROLES_PROVED = b"# Every server proves its role."  # a line of the authorities' file, outside its certificates
-ANY_SERVER = "kibubu"  # in every server's certificate
-NODE, FRAUD = "node", "fraud"  # the roles that serve
+from kibubu_client.certificates import ANY_SERVER as ANY_SERVER
+from kibubu_client.certificates import FRAUD as FRAUD
+from kibubu_client.certificates import NODE as NODE
+from kibubu_client.certificates import ROLES_PROVED as ROLES_PROVED
+from kibubu_client.certificates import name_of as name_of
+from kibubu_client.tls_source import Files as Files
+from kibubu_client.tls_source import TlsFiles as TlsFiles
+from kibubu_client.tls_source import TlsSource, source_of
+
 KEEPALIVE_S = 10.0
 _MIB = 1 << 20
 _NEVER_MS = 2**31 - 1
 _log = logging.getLogger("kibubu.client")
-
-
-@dataclass(frozen=True, slots=True)
-class TlsFiles:
-    ca: Path
-    cert: Path
-    key: Path
-
-
-class Files(Protocol):
-    """TlsFiles, or whatever has the same three."""
-
-    @property
-    def ca(self) -> Path: ...
-    @property
-    def cert(self) -> Path: ...
-    @property
-    def key(self) -> Path: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,35 +71,30 @@ TO_PEER = Callee(
 
 
 class Shown:
-    """A process's certificate, key and trusted authorities, whose files may be replaced while it runs. `key`: the
-    private key as PEM, where the file is encrypted; then the files are never reloaded."""
+    """The certificate, key and trusted authorities that one channel or server was made with. `key`: the private key as
+    PEM, where the file is encrypted."""
 
     def __init__(self, files: Files, key: bytes = b"") -> None:
         """Raises OSError when a file is missing."""
-        self._files, self._is_fixed = files, bool(key)
-        self._seen = self._state()
-        self.ca, self.cert, self.key = files.ca.read_bytes(), files.cert.read_bytes(), key or files.key.read_bytes()
+        self._source = TlsSource(files, key) if key else source_of(files)
+        self._follow()
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the process has taken up other files since. It reads no file."""
+        return self._pems is not self._source.pems
 
     def renew(self) -> bool:
-        """Reloads the files; True if they changed. Files that do not match are still being replaced, and are
-        ignored."""
-        try:
-            state = self._state()
-            if self._is_fixed or state == self._seen:
-                return False
-            ca, cert, key = (path.read_bytes() for path in (self._files.ca, self._files.cert, self._files.key))
-            x509.load_pem_x509_certificates(ca)
-            if load_pem_private_key(key, None).public_key() != x509.load_pem_x509_certificate(cert).public_key():
-                return False
-        except (OSError, ValueError, TypeError):
+        """Reads the files; True if other ones are in use now."""
+        self._source.reload()
+        if not self.is_outdated:
             return False
-        self._seen, self.ca, self.cert, self.key = state, ca, cert, key
-        _log.info("the certificate %s was replaced, and is read anew", self._files.cert)
+        self._follow()
         return True
 
-    def _state(self) -> tuple[tuple[int, int], ...]:
-        found = [path.stat() for path in (self._files.ca, self._files.cert, self._files.key)]
-        return tuple((one.st_ino, one.st_mtime_ns) for one in found)
+    def _follow(self) -> None:
+        pems = self._pems = self._source.pems
+        self.ca, self.cert, self.key = pems.ca, pems.cert, pems.key
 
     def channel_credentials(self) -> grpc.ChannelCredentials:
         return grpc.ssl_channel_credentials(self.ca, private_key=self.key, certificate_chain=self.cert)
@@ -122,11 +102,6 @@ class Shown:
     def options(self, callee: Callee, name: str = "") -> tuple[tuple[str, Any], ...]:
         """Channel options for the callee. `name`: what its certificate must name instead of its role."""
         return (("grpc.ssl_target_name_override", name or server_name(self.ca, callee.role)), *callee.options.items())
-
-
-def name_of(role: str) -> str:
-    """The name that the callee's certificate must have."""
-    return f"{role}.{ANY_SERVER}"
 
 
 _warned: set[str] = set()

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import itertools
 import logging
+import time
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from typing import Any
 
@@ -15,6 +16,7 @@ from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 
 from kibubu_client.attempts import MAYBE_HAPPENED, PAUSE_S_MAX, PAUSE_S_MIN, trailers_of
 from kibubu_client.errors import AheadOfLogError, InvalidRequestError
+from kibubu_client.leader import RELOAD_EVERY_S
 
 NEXT_POSITION_KEY = "kibubu-next-position"
 SILENCE_S_MAX = 8.0  # a node sends a page every two seconds; after this silence the next node is tried
@@ -47,19 +49,23 @@ class Feed:
         self._payments, self._transfers = payments, transfers
         self._notices = notices
         self._only_stored = only_stored
+        self._reload_at_s = 0.0
 
     async def __aiter__(self) -> AsyncIterator[feed_pb2.FollowResponse]:
-        pause_s, first = PAUSE_S_MIN, self._channels[0]
-        for stub in self._stubs:
+        pause_s = PAUSE_S_MIN
+        while True:
+            first, stub = self._channels[0], next(self._stubs)
             try:
                 async with contextlib.aclosing(self._follow(stub)) as responses:
                     async for response in responses:
                         pause_s = PAUSE_S_MIN
                         yield response
-                return  # a finite feed has reached its end
+                        if self._was_replaced(first):
+                            break
+                    else:
+                        return  # a finite feed has reached its end
             except grpc.aio.AioRpcError as error:
-                before, first = first, self._channels[0]
-                if first is not before:
+                if self._channels[0] is not first:
                     continue  # this certificate was replaced meanwhile
                 if error.code() is grpc.StatusCode.OUT_OF_RANGE:
                     raise _ahead(error) from error
@@ -72,6 +78,13 @@ class Feed:
                 _log.info("the feed goes on at another node: this one is silent")
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+    def _was_replaced(self, first: grpc.aio.Channel) -> bool:
+        """Whether there are channels of another certificate. Asking reads files, so not every page does."""
+        if time.monotonic() < self._reload_at_s:
+            return False
+        self._reload_at_s = time.monotonic() + RELOAD_EVERY_S
+        return self._channels[0] is not first
 
     async def _follow(self, stub: Any) -> AsyncGenerator[feed_pb2.FollowResponse, None]:
         request = feed_pb2.FollowRequest(

@@ -20,6 +20,8 @@ from kibubu_client.errors import (
 )
 from kibubu_client.rescue import Rescue
 
+RELOAD_EVERY_S = 1.0  # a call looks at the certificate's files if none has for so long
+REPLACED_OPEN_S = 15.0  # longer than an attempt, and than a feed waits for its next page
 # A node ends the connection, or refuses the call, when the caller's certificate has expired or was withdrawn.
 _MAYBE_ITS_CERTIFICATE = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.PERMISSION_DENIED)
 
@@ -32,7 +34,8 @@ class LeaderCaller:
         self._shown = Shown(tls, key)
         self._addresses = tuple(addresses)
         self._channels = self._connected()
-        self._replaced: list[grpc.aio.Channel] = []  # kept open for calls in flight
+        self._replaced: dict[grpc.aio.Channel, asyncio.Task[None]] = {}  # kept open for calls in flight
+        self._reload_at_s = time.monotonic() + RELOAD_EVERY_S
         self._methods: dict[tuple[str, type[Any], str], Any] = {}
         self._route = Route(self._addresses)
         self._older_nodes_max = 0
@@ -51,6 +54,8 @@ class LeaderCaller:
         return _Channels(self)
 
     async def close(self) -> None:
+        for closing in self._replaced.values():
+            closing.cancel()
         await asyncio.gather(*(channel.close() for channel in (*self._replaced, *self._channels.values())))
 
     def _connected(self) -> dict[str, grpc.aio.Channel]:
@@ -59,19 +64,26 @@ class LeaderCaller:
 
     def renewed(self) -> dict[str, grpc.aio.Channel]:
         """The channels, made anew where the certificate's files have been replaced."""
+        self._reload_at_s = time.monotonic() + RELOAD_EVERY_S
         if self._shown.renew():
-            self._replaced += self._channels.values()
+            self._replaced |= {one: asyncio.create_task(self._close_later(one)) for one in self._channels.values()}
             self._channels = self._connected()
             self._methods.clear()
         return self._channels
+
+    async def _close_later(self, channel: grpc.aio.Channel) -> None:
+        await asyncio.sleep(REPLACED_OPEN_S)
+        await channel.close()
+        del self._replaced[channel]
 
     async def call(self, stub: type[Any], method: str, request: Any, deadline_s: float, *, waits: bool = False) -> Any:
         """The response. Raises NotAppliedError or UnknownOutcomeError at the deadline, InvalidRequestError at once.
         `waits`: the leader holds such a call until it has news, so its silence is no reason to ask another node."""
         attempts = Attempts(self._route, time.monotonic() + deadline_s, older_nodes_max=self._older_nodes_max)
         while True:
-            address, timeout_s = self._route.address, attempts.timeout_s(time.monotonic())
-            channels = self._channels
+            now_s = time.monotonic()
+            address, timeout_s = self._route.address, attempts.timeout_s(now_s)
+            channels = self.renewed() if now_s >= self._reload_at_s or self._shown.is_outdated else self._channels
             call = self._method(address, stub, method)(request, timeout=timeout_s)
             rescue = self._rescue(call, address, stub, method, request, timeout_s)
             if waits:

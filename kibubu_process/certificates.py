@@ -1,33 +1,48 @@
-"""What a process's certificates say, as metrics on which there are alerts: when its own and its authority's end, and
-whether it asks the servers that it calls for their role."""
+"""The certificates that a process has in use, as metrics: when its own and its authority's end, whether it asks the
+servers that it calls for their role, and which authorities it trusts. A change of authority goes by the last."""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from cryptography import x509
-from prometheus_client import CollectorRegistry, Gauge
+from prometheus_client import CollectorRegistry
+from prometheus_client.core import GaugeMetricFamily, Metric
 
 from kibubu_process.config import ConfigError
+from kibubu_process.reloading import Reloadable
 
-ROLES_PROVED = b"# Every server proves its role."  # as kibubu_client/channels.py looks for it
+ROLES_PROVED = b"# Every server proves its role."  # as kibubu_client/certificates.py looks for it
+AUTHORITY_METRIC = "kibubu_authority_info"
+_Form_co = TypeVar("_Form_co", covariant=True)
 
 
-class TlsFiles(Protocol):
+class _Pair(Protocol[_Form_co]):
     @property
-    def ca(self) -> Path: ...
+    def ca(self) -> _Form_co: ...
     @property
-    def cert(self) -> Path: ...
+    def cert(self) -> _Form_co: ...
 
 
-def note_certificate(files: TlsFiles, registry: CollectorRegistry) -> None:
-    """Raises ConfigError when nobody would accept it. A file that is put in its place counts as soon as it is there."""
+class TlsSource(Reloadable, Protocol):
+    """As kibubu_client/tls_source.py makes it."""
+
+    @property
+    def files(self) -> _Pair[Path]: ...
+    @property
+    def pems(self) -> _Pair[bytes]: ...
+    def signers(self) -> list[x509.Certificate]: ...
+
+
+def note_certificate(source: TlsSource, registry: CollectorRegistry) -> None:
+    """Raises ConfigError when nobody would accept it."""
+    files = source.files
     try:
-        ends_s, authority_ends_s = _ends_s(files.cert), _authority_ends_s(files)
-        checks_roles = ROLES_PROVED in files.ca.read_bytes().splitlines()
-    except (OSError, ValueError) as error:
+        ends_s, authority_ends_s = _ends_s(source), _authority_ends_s(source)
+    except ValueError as error:
         raise ConfigError(f"tls.cert: {files.cert} is no certificate: {error}") from error
     if ends_s < time.time():
         day = time.strftime("%Y-%m-%d", time.gmtime(ends_s))
@@ -35,47 +50,44 @@ def note_certificate(files: TlsFiles, registry: CollectorRegistry) -> None:
     if authority_ends_s < time.time():
         day = time.strftime("%Y-%m-%d", time.gmtime(authority_ends_s))
         raise ConfigError(f"tls.ca: the authority in {files.ca} ended on {day}; renew it (`kibubu certificates renew`)")
-
-    def newest_ends_s() -> float:
-        try:
-            return _ends_s(files.cert)
-        except (OSError, ValueError):
-            return ends_s
-
-    def newest_authority_ends_s() -> float:
-        try:
-            return _authority_ends_s(files)
-        except (OSError, ValueError):
-            return authority_ends_s
-
-    Gauge(
-        "kibubu_certificate_expires_timestamp_seconds", "When this process's certificate ends", registry=registry
-    ).set_function(newest_ends_s)
-    Gauge(
-        "kibubu_authority_expires_timestamp_seconds",
-        "When the authority that signed this process's certificate ends",
-        registry=registry,
-    ).set_function(newest_authority_ends_s)
-    Gauge(
-        "kibubu_checks_server_role", "1 = since its start this process asks servers for their role", registry=registry
-    ).set(checks_roles)
+    registry.register(_Collector(source))
 
 
-def _ends_s(path: Path) -> float:
-    return x509.load_pem_x509_certificate(path.read_bytes()).not_valid_after_utc.timestamp()
+def authority_id(authority: x509.Certificate) -> str:
+    """Of its key, so that a renewed authority stays the same one."""
+    return x509.SubjectKeyIdentifier.from_public_key(authority.public_key()).digest[:4].hex()
 
 
-def _authority_ends_s(files: TlsFiles) -> float:
+class _Collector:
+    def __init__(self, source: TlsSource) -> None:
+        self._source = source
+
+    def collect(self) -> Iterable[Metric]:
+        source = self._source
+        yield GaugeMetricFamily(
+            "kibubu_certificate_expires_timestamp_seconds", "When this process's certificate ends", _ends_s(source)
+        )
+        yield GaugeMetricFamily(
+            "kibubu_authority_expires_timestamp_seconds",
+            "When the authority that signed this process's certificate ends",
+            _authority_ends_s(source),
+        )
+        checks_roles = ROLES_PROVED in source.pems.ca.splitlines()
+        yield GaugeMetricFamily("kibubu_checks_server_role", "1 = it asks servers for their role", checks_roles)
+        trusted = GaugeMetricFamily(
+            AUTHORITY_METRIC, "Each trusted authority; 1 = it signed this process's certificate", labels=["authority"]
+        )
+        signers = set(map(authority_id, source.signers()))
+        for one in sorted(set(map(authority_id, x509.load_pem_x509_certificates(source.pems.ca)))):
+            trusted.add_metric([one], one in signers)
+        yield trusted
+
+
+def _ends_s(source: TlsSource) -> float:
+    return x509.load_pem_x509_certificate(source.pems.cert).not_valid_after_utc.timestamp()
+
+
+def _authority_ends_s(source: TlsSource) -> float:
     """Where several authorities are trusted, the one that signed counts; if it is not there, the last to end."""
-    own = x509.load_pem_x509_certificate(files.cert.read_bytes())
-    trusted = x509.load_pem_x509_certificates(files.ca.read_bytes())
-    signers = [one for one in trusted if _has_signed(one, own)]
-    return max(one.not_valid_after_utc.timestamp() for one in signers or trusted)
-
-
-def _has_signed(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
-    try:
-        certificate.verify_directly_issued_by(authority)
-    except Exception:  # of another one, however that shows
-        return False
-    return True
+    authorities = source.signers() or x509.load_pem_x509_certificates(source.pems.ca)
+    return max(one.not_valid_after_utc.timestamp() for one in authorities)

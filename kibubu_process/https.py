@@ -1,12 +1,22 @@
-"""The table [https] of an edge that ends TLS itself."""
+"""The table [https] of an edge that ends TLS itself, and its files, which may be replaced while it runs."""
 
 from __future__ import annotations
 
+import datetime
+import logging
 import ssl
-from typing import Annotated
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Annotated, Any
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+from prometheus_client.core import GaugeMetricFamily, Metric
 
 from kibubu_process.config import ConfigError, Table
 from kibubu_process.settings import OptionalPath
+
+_log = logging.getLogger("kibubu.process")
 
 
 class Https(Table, frozen=True, forbid_unknown_fields=True):
@@ -14,15 +24,92 @@ class Https(Table, frozen=True, forbid_unknown_fields=True):
     key: Annotated[OptionalPath, "its private key"] = None
 
 
-def server_context(table: Https) -> ssl.SSLContext | None:
-    """None = the table is empty. Raises ConfigError."""
+class Issuers:
+    """The authorities of some callers' certificates, which a ServerContext keeps up to date."""
+
+    def __init__(self, file: Path) -> None:
+        """Raises OSError or ValueError."""
+        self.file, self.certificates = file, _certificates_in(file)
+
+
+class ServerContext(ssl.SSLContext):
+    """Hands each new connection to a context of the newest good files; open connections go on. Loading into the
+    context in use would leave it broken by a key that does not fit, and could drop no authority."""
+
+    problem = ""  # why the files that are there are not the ones in use
+
+    def load(self, cert: Path, key: Path, issuers: Sequence[Issuers]) -> None:
+        """Raises OSError or ValueError."""
+        self._cert, self._key, self._issuers = cert, key, issuers
+        self._take_up(self._read())
+
+    def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
+        return self._newest.wrap_bio(*args, **options)
+
+    def reload(self) -> None:
+        try:
+            if (found := self._read()) != self._in_use:
+                _check_usable(_certificates_in(self._cert)[0])
+                self._take_up(found)
+                _log.info("%s and its callers' authorities are taken up anew", self._cert)
+            self.problem = ""
+        except (OSError, ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
+            if (problem := f"https: {error}") != self.problem:
+                _log.warning("%s is not taken up, and the former files stay in use: %s", self._cert, problem)
+            self.problem = problem
+
+    def collect(self) -> Iterable[Metric]:
+        yield GaugeMetricFamily(
+            "kibubu_https_expires_timestamp_seconds", "When the certificate that HTTP callers see ends", self._ends_s
+        )
+
+    def _read(self) -> list[bytes]:
+        return [path.read_bytes() for path in (self._cert, self._key, *(one.file for one in self._issuers))]
+
+    def _take_up(self, found: list[bytes]) -> None:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(self._cert, self._key, password="")  # never ask on the terminal
+        ends_s = _certificates_in(self._cert)[0].not_valid_after_utc.timestamp()
+        trusted = {one: _certificates_in(one.file) for one in self._issuers}
+        if der := b"".join(one.public_bytes(Encoding.DER) for several in trusted.values() for one in several):
+            context.load_verify_locations(cadata=der)
+            context.verify_mode = ssl.CERT_OPTIONAL  # callers without a certificate share the port
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an issuer need not be a root
+        if self._read() != found:
+            raise ValueError("the files changed while they were read")
+        for issuers, certificates in trusted.items():
+            issuers.certificates = certificates
+        self._newest: ssl.SSLContext = context
+        self._in_use: list[bytes] = found
+        self._ends_s: float = ends_s
+
+
+def server_context(table: Https, issuers: Sequence[Issuers] = ()) -> ServerContext | None:
+    """None = the table is empty. With `issuers`, callers are asked for a certificate. Raises ConfigError."""
     if table == Https():
         return None
     if table.cert is None or table.key is None:
         raise ConfigError("https: needs both cert and key")
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context = ServerContext(ssl.PROTOCOL_TLS_SERVER)
     try:
-        context.load_cert_chain(table.cert, table.key, password="")  # never ask on the terminal
-    except OSError as error:
-        raise ConfigError(f"https: cert and key must be a pair in PEM, without a password: {error.strerror}") from error
+        context.load(table.cert, table.key, issuers)
+    except (OSError, ValueError) as error:
+        reason = error.strerror if isinstance(error, OSError) else error
+        raise ConfigError(f"https: cert and key must be a pair in PEM, without a password: {reason}") from error
     return context
+
+
+def _certificates_in(file: Path) -> tuple[x509.Certificate, ...]:
+    pem = file.read_bytes()
+    if not 0 < pem.count(b"-----BEGIN CERTIFICATE-----") == pem.count(b"-----END CERTIFICATE-----"):
+        raise ValueError(f"{file} must hold whole certificates in PEM")
+    return tuple(x509.load_pem_x509_certificates(pem))
+
+
+def _check_usable(certificate: x509.Certificate) -> None:
+    begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if not begins <= datetime.datetime.now(datetime.UTC) <= ends:
+        raise ValueError(f"cert is good only from {begins:%Y-%m-%d %H:%M} to {ends:%Y-%m-%d %H:%M} UTC")
+    for one in certificate.extensions:
+        if isinstance(one.value, x509.ExtendedKeyUsage) and x509.ExtendedKeyUsageOID.SERVER_AUTH not in one.value:
+            raise ValueError("cert must allow server usage")

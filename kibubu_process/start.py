@@ -17,8 +17,10 @@ from wsgiref.simple_server import WSGIServer
 
 from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, start_http_server
 
-from kibubu_process.certificates import TlsFiles, note_certificate
+from kibubu_process.certificates import TlsSource, note_certificate
 from kibubu_process.config import ConfigError
+from kibubu_process.https import ServerContext
+from kibubu_process.reloading import Reloader, survive_sighup
 
 REFUSED = 2  # the exit code of a process that cannot begin
 METRICS_CALL_S_MAX = 5.0  # for a scraper's request to arrive
@@ -37,12 +39,14 @@ def begin(
     program: str,
     about: str | None,
     load: Callable[..., Config],
-    certificate: Callable[[Config], TlsFiles] | None = None,
+    certificate: Callable[[Config], TlsSource] | None = None,
     options: Mapping[str, tuple[str, str]] = MappingProxyType({}),
+    https: Callable[[Config], ServerContext | None] = lambda config: None,
 ) -> tuple[Config, CollectorRegistry]:
     """The configuration and a registry that is served. Exits when either cannot be had. `certificate`: of a process
     that shows one. `options`: further ones, that `load` takes by these names: flag and help. Files that the process
     makes are its user's alone."""
+    survive_sighup()
     os.umask(0o077)
     parser = argparse.ArgumentParser(prog=program, description=about)
     parser.add_argument("--config", type=Path, required=True, help="its TOML file")
@@ -56,12 +60,19 @@ def begin(
         registry.register(collector)
     try:
         config = load(given.pop("config"), **given)
-        if certificate is not None:
-            note_certificate(certificate(config), registry)
+        _follow_files(certificate(config) if certificate else None, https(config), registry)
         serve_metrics(config.metrics_address, registry)
     except (ConfigError, OSError) as error:
         refuse(name, error)
     return config, registry
+
+
+def _follow_files(tls: TlsSource | None, https: ServerContext | None, registry: CollectorRegistry) -> None:
+    if tls is not None:
+        note_certificate(tls, registry)
+    if https is not None:
+        registry.register(https)
+    Reloader(tls=tls, https=https).start(registry)
 
 
 def serve_metrics(

@@ -10,10 +10,12 @@ from pathlib import Path
 from kibubu_process.config import ConfigError
 from kibubu_process.memory import keep_memory
 from kibubu_process.open_files import allow_files
+from kibubu_process.reloading import survive_sighup
 from kibubu_process.small_calls import collect_seldom, read_calls_where_they_are_taken
 
 
 def main() -> int:
+    survive_sighup()
     parser = argparse.ArgumentParser(prog="python -m node", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the node's TOML file")
     arguments = parser.parse_args()

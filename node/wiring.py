@@ -26,8 +26,10 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry
 
+from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
+from kibubu_process.reloading import Reloader
 from kibubu_process.settings import host_and_port
 from kibubu_process.small_calls import rest_collector
 from kibubu_process.start import serve_metrics
@@ -141,7 +143,8 @@ class Node:
         self._store.on_failure = self._die
         self._scrubber = Scrubber(data.store.database, data.log)
         self._registry = CollectorRegistry()
-        note_certificate(config.tls, self._registry)
+        self._tls = source_of(config.tls)
+        note_certificate(self._tls, self._registry)
         self._metrics = NodeMetrics(self._registry)
         self._reports = ReportThreads(self._metrics.queue_full)
         self._applied = AppliedSignal(lambda: self._store.applied_position)
@@ -172,6 +175,7 @@ class Node:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopping.set)
+        Reloader(tls=self._tls).start(self._registry)
         server, fraud = self._build_server()
         self._engine.start()
         await server.start()
@@ -233,7 +237,8 @@ class Node:
         self._runners = self._leaders_work(view, pipeline, admission)
         server = grpc.aio.server(options=server_options())
         edges = EdgeWatch(config.edge_limits, metrics)
-        services: Any = RoleChecks(server, RefusedCertificates(self._store), edges)  # stands for the server meanwhile
+        is_withdrawn, distrusts = RefusedCertificates(self._store), self._tls.distrusts
+        services: Any = RoleChecks(server, lambda caller: is_withdrawn(caller) or distrusts(caller), edges)
         ledger_pb2_grpc.add_LedgerServiceServicer_to_server(
             LedgerServicer(self._store, admission, barrier, guard, self._pin_key, transfers, time_ns, self._reports),
             services,

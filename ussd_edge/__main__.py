@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from prometheus_client import CollectorRegistry, Gauge
 
 from kibubu_client import Client
+from kibubu_client.tls_source import source_of
 from kibubu_process import http
 from kibubu_process.start import begin
 from ussd_edge.app import UssdApp
@@ -47,7 +48,14 @@ def _warnings(config: EdgeConfig) -> Iterator[str]:
 
 
 def main() -> int:
-    config, registry = begin("edge", "python -m ussd_edge", __doc__, load_config, lambda config: config.tls)
+    config, registry = begin(
+        "edge",
+        "python -m ussd_edge",
+        __doc__,
+        load_config,
+        lambda config: source_of(config.tls),
+        https=lambda config: config.https,
+    )
     http.serve(build_app(config, registry), config.http_address, connections_max=CONNECTIONS_MAX, tls=config.https)
     return 0
 

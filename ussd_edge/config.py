@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ssl
 from dataclasses import dataclass
 from ipaddress import ip_network
 from pathlib import Path
@@ -15,7 +14,7 @@ from kibubu_client import TlsFiles
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
-from kibubu_process.https import Https, server_context
+from kibubu_process.https import Https, ServerContext, server_context
 from kibubu_process.settings import (
     Address,
     CustomerCare,
@@ -33,7 +32,6 @@ from ussd_edge.app import EdgeSettings
 from ussd_edge.gateway_config import GatewayTable, Rate, gateway_settings, unmet_without_proxy
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.guard import Access
-from ussd_edge.https import ask_for_certificates
 from ussd_edge.limits import HANDSET_STEPS_PER_MINUTE_MAX
 from ussd_edge.menu.journeys import NUMBERINGS
 from ussd_edge.menu.texts import LANGUAGES
@@ -102,7 +100,7 @@ class EdgeConfig:
     settings: EdgeSettings
     takes_pins_in_clear: bool  # over a network, as far as the file says
     redis_replication: Replication | None
-    https: ssl.SSLContext | None
+    https: ServerContext | None
     unmet_guards: tuple[str, ...]  # unless a proxy meets them
 
 
@@ -163,17 +161,14 @@ def _settings(file: EdgeFile) -> EdgeSettings:
     )
 
 
-def _https(table: Https, settings: EdgeSettings) -> ssl.SSLContext | None:
+def _https(table: Https, settings: EdgeSettings) -> ServerContext | None:
     clients = {name: one.access.client for name, one in settings.gateways.items() if one.access.client is not None}
-    context = server_context(table)
-    if context is None:
-        if clients:
-            raise ConfigError(
-                f"gateways.{min(clients)}.client_ca_file: the edge sees a certificate only where TLS ends at it; name "
-                "https.cert and https.key, or let your proxy check the certificate and add the secret of secret_file"
-            )
-        return None
-    ask_for_certificates(context, clients.values())
+    context = server_context(table, [one.issuers for one in clients.values()])
+    if context is None and clients:
+        raise ConfigError(
+            f"gateways.{min(clients)}.client_ca_file: the edge sees a certificate only where TLS ends at it; name "
+            "https.cert and https.key, or let your proxy check the certificate and add the secret of secret_file"
+        )
     return context
 
 

@@ -10,11 +10,12 @@ from msgspec import Meta
 
 from kibubu_process.addresses import is_loopback, is_within
 from kibubu_process.config import ConfigError, Table
+from kibubu_process.https import Issuers
 from kibubu_process.settings import Networks, OptionalPath, Text, between, secret_in
 from ussd_edge.app import GatewaySettings
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.guard import Access
-from ussd_edge.https import ClientIdentity, issuers_in
+from ussd_edge.https import ClientIdentity
 from ussd_edge.limits import (
     ANSWER_MS_LEAST,
     ANSWER_MS_MAX,
@@ -77,7 +78,7 @@ def _client(key: str, table: GatewayTable) -> ClientIdentity | None:
     if table.client_ca_file is None:
         return None
     try:
-        return ClientIdentity(issuers_in(table.client_ca_file), table.client_name)
+        return ClientIdentity(Issuers(table.client_ca_file), table.client_name)
     except (OSError, ValueError) as error:
         raise ConfigError(f"{key}.client_ca_file: {table.client_ca_file}: must hold certificates in PEM") from error
 

@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.channels import server_credentials
+from kibubu_client.tls_source import source_of
 from kibubu_process.memory import port_options
 from node.consensus.data_age import DataAge, age_in, must_stop, must_wait
 from node.consensus.direct_streams import DirectReceiver
@@ -95,7 +96,7 @@ _End = tuple[grpc.StatusCode, str]  # why a stream must not go on
 
 class LinkServer(grpc.GenericRpcHandler):
     def __init__(self, config: ConsensusConfig, tls: TlsFiles, is_refused: Callable[[Mapping[str, Any]], bool]) -> None:
-        self._config, self._is_refused = config, is_refused
+        self._config, self._is_refused, self._tls = config, is_refused, source_of(tls)
         self._events: TransportEvents | None = None
         self._lock = threading.Lock()
         self._newest: dict[str, tuple[int, int]] = {}  # peer -> incarnation, epoch of its current stream
@@ -127,7 +128,7 @@ class LinkServer(grpc.GenericRpcHandler):
         try:
             # The certificate comes first: a caller of another role must not hold a thread by keeping silent.
             certified_id = node_of_certificate(context.auth_context())
-            if self._is_refused(context.auth_context()):
+            if self._is_withdrawn(context.auth_context()):
                 raise LinkRefusedError(f"the certificate of {certified_id!r} was withdrawn")
             hello = decode_hello(next(requests, raft_pb2.LinkFrame()).frame)
             check_hello(hello, certified_id, self._config)
@@ -149,6 +150,9 @@ class LinkServer(grpc.GenericRpcHandler):
         if end is not None:
             context.abort(*end)
 
+    def _is_withdrawn(self, auth_context: Mapping[str, Any]) -> bool:
+        return self._is_refused(auth_context) or self._tls.distrusts(auth_context)
+
     def _receive(self, events: TransportEvents, hello: Hello, context: grpc.ServicerContext) -> _End | None:
         """Until the stream ends: its frames go to the engine on the thread that reads the socket."""
         ends: list[_End] = []
@@ -165,7 +169,7 @@ class LinkServer(grpc.GenericRpcHandler):
 
         DirectReceiver(context, deliver, ended.set).start()
         while not ended.wait(WITHDRAWN_CHECK_S):
-            if self._is_refused(context.auth_context()):
+            if self._is_withdrawn(context.auth_context()):
                 context.cancel()  # the peer reconnects, and is refused with the reason
         return ends[0] if ends else None
 

@@ -26,6 +26,7 @@ from node.consensus.seams import ConsensusConfig, TlsFiles, TransportEvents
 
 DIRECT_BYTES_MAX = 16 << 10
 RETRY_MIN_S, RETRY_MAX_S = 0.05, 0.5
+OUTDATED_CHECK_S = 0.25  # between checks whether a stream was opened with another certificate or other settings
 
 
 class GrpcTransport:
@@ -183,7 +184,7 @@ class _Link:
                 self._open_channel()
             connected = self._connect_once(epoch)
             pause_s = RETRY_MIN_S if connected else min(pause_s * 2, RETRY_MAX_S)
-            self._stopping.wait(pause_s)
+            self._stopping.wait(0 if self._shown.is_outdated else pause_s)
 
     def _connect_once(self, epoch: int) -> bool:
         """Runs until the stream ends; True when it had been accepted."""
@@ -194,7 +195,8 @@ class _Link:
         outbox = _Outbox(self._config.send_queue_bytes_max)
         connected = False
         try:
-            metadata = (*RULES_KNOWN, *self._config.settings.metadata, *self._events.data_age().metadata())
+            settings = self._config.settings.metadata
+            metadata = (*RULES_KNOWN, *settings, *self._events.data_age().metadata())
             call = self._stub.Link(outbox.drain(encode_hello(mine)), metadata=metadata)
             self._call = call
             outbox.send_through(call)
@@ -206,9 +208,7 @@ class _Link:
                 connected = True
                 self._outbox = outbox
                 self._events.connected(self._peer)
-                ended = threading.Event()  # not by reading on: a reader wakes whenever a frame has been sent
-                if call.add_callback(ended.set):
-                    ended.wait()
+                self._wait_for_end(call, settings)
                 self._stop_if_outdated(call)
         except grpc.RpcError as error:
             self._stop_if_outdated(error)
@@ -222,6 +222,15 @@ class _Link:
             if connected:
                 self._events.disconnected(self._peer)
         return connected
+
+    def _wait_for_end(self, call: grpc.Call, settings: Metadata) -> None:
+        """A peer learns of another certificate or other settings only by a new stream, so they end this one."""
+        ended = threading.Event()  # not by reading on: a reader wakes whenever a frame has been sent
+        if not call.add_callback(ended.set):
+            return
+        while not ended.wait(OUTDATED_CHECK_S):
+            if self._shown.is_outdated or self._config.settings.metadata != settings:
+                self.renew()
 
     def _may_take_part(self, metadata: Metadata) -> bool:
         """Check a peer that has accepted this node, because an older release does not make these checks itself."""

@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 from cluster.setup import certificates
 from cluster.setup.certificates import TlsPaths
 from kibubu_client import channels
+from kibubu_client.tls_source import TlsSource, source_of
 from kibubu_process.certificates import ROLES_PROVED, note_certificate
 from kibubu_process.config import ConfigError
 from tests.kibubu_client import released_certificates
@@ -28,7 +29,7 @@ def certificate(folder: Path) -> TlsPaths:
 
 def test_its_end_is_a_metric(tmp_path: Path) -> None:
     registry = CollectorRegistry()
-    note_certificate(certificate(tmp_path), registry)
+    note_certificate(source_of(certificate(tmp_path)), registry)
     ends = registry.get_sample_value(ENDS)
     assert ends is not None
     days = (datetime.datetime.fromtimestamp(ends, datetime.UTC) - datetime.datetime.now(datetime.UTC)).days
@@ -40,20 +41,21 @@ def test_whether_its_process_asks_servers_for_their_role_is_a_metric(tmp_path: P
     for line in (b"", ROLES_PROVED + b"\n"):
         files, registry = certificate(tmp_path), CollectorRegistry()
         files.ca.write_bytes(line + files.ca.read_bytes().removeprefix(ROLES_PROVED + b"\n"))
-        note_certificate(files, registry)
+        note_certificate(source_of(files), registry)
         checked.append(registry.get_sample_value("kibubu_checks_server_role"))
     assert checked == [0, 1]
     assert ROLES_PROVED == channels.ROLES_PROVED
 
 
-def test_a_new_one_in_its_place_counts_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_one_in_its_place_counts_once_it_is_in_use(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     files, registry = certificate(tmp_path), CollectorRegistry()
-    note_certificate(files, registry)
+    note_certificate(source_of(files), registry)
     before = registry.get_sample_value(ENDS)
     files.cert.unlink()
+    source_of(files).reload()
     assert registry.get_sample_value(ENDS) == before
     monkeypatch.setattr(certificates, "_VALID_DAYS", 5)
-    certificate(tmp_path)
+    source_of(certificate(tmp_path)).reload()
     assert registry.get_sample_value(ENDS) < before - 800 * 86_400
 
 
@@ -61,29 +63,31 @@ def test_one_that_has_ended_is_refused(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.setattr(certificates, "_now", lambda: datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC))
     path = certificate(tmp_path)
     with pytest.raises(ConfigError, match=re.escape(f"tls.cert: {path.cert} ended on 2022-04-05; no other process")):
-        note_certificate(path, CollectorRegistry())
+        note_certificate(source_of(path), CollectorRegistry())
 
 
 def test_the_end_of_its_authority_is_a_metric_and_one_that_has_ended_is_refused(tmp_path: Path) -> None:
     released_certificates.make(tmp_path, [("edge", "e1")], days_ago=800)
     certificates.ensure_certificates(tmp_path, [("edge", "e1")])  # another one, which lasts longer than its authority
     files, registry = certificates.tls_paths(tmp_path, "edge", "e1"), CollectorRegistry()
-    note_certificate(files, registry)
+    note_certificate(source_of(files), registry)
 
     def days_left() -> int:
         return round(((registry.get_sample_value(AUTHORITY_ENDS) or 0) - time.time()) / 86_400)
 
     assert days_left() == 25
     certificates.renew_authority(tmp_path)
+    source_of(files).reload()
     assert days_left() == 20 * 365
     released_certificates.make(tmp_path / "old", [], days_ago=830)
     (tmp_path / "old" / "ca.crt").replace(files.ca)
     with pytest.raises(ConfigError, match=r"tls.ca: the authority in .* ended on .*`kibubu certificates renew`"):
-        note_certificate(files, CollectorRegistry())
+        note_certificate(TlsSource(files), CollectorRegistry())
 
 
 def test_what_is_none_is_refused(tmp_path: Path) -> None:
     (tmp_path / "e.crt").write_text("no certificate", encoding="utf-8")
-    for name in ("e.crt", "missing.crt"):
-        with pytest.raises(ConfigError, match=rf"tls.cert: .*{name} is no certificate"):
-            note_certificate(TlsPaths(tmp_path / "e.crt", tmp_path / name, tmp_path / "e.key"), CollectorRegistry())
+    for name, error in (("e.crt", ConfigError), ("missing.crt", FileNotFoundError)):
+        files = TlsPaths(tmp_path / "e.crt", tmp_path / name, tmp_path / "e.crt")
+        with pytest.raises(error, match=rf"tls.cert: .*{name} is no certificate"):
+            note_certificate(source_of(files), CollectorRegistry())

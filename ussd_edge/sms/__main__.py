@@ -7,6 +7,7 @@ import sqlite3
 import sys
 
 from kibubu_client import Client, InvalidRequestError
+from kibubu_client.tls_source import source_of
 from kibubu_process.start import begin, refuse, until_stopped
 from ussd_edge.catalogues import load_sentences
 from ussd_edge.sms.config import SmsConfig, load_config
@@ -27,7 +28,7 @@ async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None
 
 def main() -> int:
     config, registry = begin(
-        "sms", "python -m ussd_edge.sms", __doc__, load_config, lambda config: config.tls,
+        "sms", "python -m ussd_edge.sms", __doc__, load_config, lambda config: source_of(config.tls),
         options={"start": ("--from", "where a new outbox begins, instead of the file's `start`")},
     )  # fmt: skip
     try:

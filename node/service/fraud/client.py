@@ -32,6 +32,8 @@ ROW_S = 40e-6  # more of the deadline for each row: some forty times what it tak
 REASONS_PER_ROW = 3
 FIRST_CALL_S = 10.0  # of the call that makes a new connection ready for payments
 PROBE_EVERY_S = KEEPALIVE_S / 2  # so that a sidecar always has answered something between two pings
+OUTDATED_CHECK_S = 0.25  # between checks whether the node has taken up another certificate
+REPLACED_OPEN_S = 1.0  # for the questions that a replaced connection still has
 _DECISIONS = bytes(range(FraudDecision.ALLOW, FraudDecision.REFUSE + 1))  # that a sidecar may give
 
 
@@ -84,7 +86,8 @@ class _Connection:
         self.stub: Any = fraud_pb2_grpc.FraudServiceStub(self.channel)
         self.stream = ScoreStream(self.stub.ScoreStream)
 
-    async def close(self) -> None:
+    async def close(self, after_s: float = 0) -> None:
+        await asyncio.sleep(after_s)
         await self.stream.close()
         await self.channel.close()
 
@@ -116,14 +119,30 @@ class FraudClient:
         """Runs for as long as the node does: connects before the first payment and again whenever the connection was
         lost, so that no payment spends its deadline on a handshake."""
         while True:
+            if self._shown.renew():
+                await self._change_over()
             connection = self._connection
             state = connection.channel.get_state(try_to_connect=True)
             if state is grpc.ChannelConnectivity.READY:
                 await self._ask_whether_it_is_there(connection)
-            elif self._shown.renew():
-                self._connect_anew(connection)
-                continue
-            await _change_of(connection.channel, state, PROBE_EVERY_S)
+            await self._rest(connection, state)
+
+    async def _rest(self, connection: _Connection, state: grpc.ChannelConnectivity) -> None:
+        """Until the next probe is due, or the connection or the certificate has changed."""
+        change = asyncio.create_task(_change_of(connection.channel, state, PROBE_EVERY_S))
+        try:
+            while not (change.done() or self._shown.is_outdated):
+                await asyncio.wait([change], timeout=OUTDATED_CHECK_S)
+        finally:
+            change.cancel()
+
+    async def _change_over(self) -> None:
+        """To another certificate. Payments use the former connection until the new one has answered or failed."""
+        new = _Connection(self._address, self._shown)
+        try:
+            await self._ask_whether_it_is_there(new)
+        finally:
+            self._replace_by(new, REPLACED_OPEN_S)
 
     async def _ask_whether_it_is_there(self, connection: _Connection) -> None:
         try:
@@ -136,11 +155,13 @@ class FraudClient:
                 self._connect_anew(connection)
 
     def _connect_anew(self, silent: _Connection) -> None:
-        if silent is not self._connection:
-            return
-        self._connection, self._unanswered = _Connection(self._address, self._shown), 0
-        self._connection.channel.get_state(try_to_connect=True)
-        closing = asyncio.create_task(silent.close())
+        if silent is self._connection:
+            self._replace_by(_Connection(self._address, self._shown))
+
+    def _replace_by(self, new: _Connection, former_open_s: float = 0) -> None:
+        former, self._connection, self._unanswered = self._connection, new, 0
+        new.channel.get_state(try_to_connect=True)
+        closing = asyncio.create_task(former.close(former_open_s))
         self._closing.add(closing)
         closing.add_done_callback(self._closing.discard)
 
