@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import click
 
+from cluster import home, output
 from cluster.command_tree import HELP_OPTIONS, Root
 
 COMMANDS = {
@@ -19,9 +20,10 @@ COMMANDS = {
     "certificate": "certificate:certificate",
     "certificates": "certificate:certificates",
     "chaos": "chaos:chaos",
+    "completion": "completion:completion",
     "document": "documents:document",
     "down": "local:down",
-    "feed": "books:feed",
+    "feed": "feed:feed",
     "fraud": "fraud:fraud",
     "kill": "local:kill",
     "pause": "local:pause",
@@ -36,17 +38,25 @@ COMMANDS = {
     "simulate": "simulate:simulate",
     "start": "local:start",
     "statement": "books:statement",
-    "status": "local:status",
+    "status": "status:status",
     "stop-payment": "pay:stop_payment",
     "tariff": "documents:tariff",
-    "transfer": "local:transfer",
+    "transfer": "transfer:transfer",
     "trial-balance": "books:trial_balance",
     "up": "local:up",
-    "verify": "local:verify",
+    "verify": "status:verify",
 }
 
 
+def _print_version(ctx: click.Context, _param: click.Parameter, is_wanted: bool) -> None:
+    if is_wanted and not ctx.resilient_parsing:
+        version = home.version()
+        output.result(f"kibubu {version}", version=version)
+        ctx.exit()
+
+
 @click.group(cls=Root, places=COMMANDS, context_settings={"help_option_names": HELP_OPTIONS})
+@click.option("--version", is_flag=True, expose_value=False, callback=_print_version, help="Show the version and exit.")
 def main() -> None:
     """Kibubu: mobile money on three nodes."""
 

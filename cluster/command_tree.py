@@ -43,14 +43,14 @@ class Root(click.Group):
         settings |= {"standalone_mode": False, "obj": words}
         with _variables_restored(), output.of_one_command():
             try:
-                sys.exit(super().main(words, *more, **settings) or 0)
+                with errors.of_installation():
+                    sys.exit(super().main(words, *more, **settings) or 0)
             except (click.ClickException, click.Abort) as error:
                 if isinstance(error, click.UsageError) and _names_json(words):
                     output.use_json()  # the parser may have stopped before it came to the option
                 sys.exit(int(errors.report(error)))
             except Exception as error:
-                if output.is_json():
-                    errors.report(error)
+                output.result(error={"kind": "crashed", "exit_code": 1, "message": repr(error)})
                 raise
 
 

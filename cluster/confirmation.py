@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 
 import click
 
@@ -13,7 +14,7 @@ YES = click.option("--yes", is_flag=True, help="Do not ask.")
 
 
 def somebody_is_there() -> bool:
-    return sys.stdin is not None and sys.stdin.isatty()
+    return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
 
 
 def confirm(plan: str, *, yes: bool, scripts_go_on: bool = False) -> None:
@@ -23,8 +24,15 @@ def confirm(plan: str, *, yes: bool, scripts_go_on: bool = False) -> None:
     if not somebody_is_there():
         raise CommandError(f"{plan}\nNothing was done: there is no terminal to ask at, so say --yes.", ExitCode.USAGE)
     with progress.paused():
-        click.echo(plan, err=True)
+        # A name in the plan is somebody else's text, and must not steer the terminal.
+        click.echo("".join(one for one in plan if one.isprintable() or one == "\n"), err=True)
         click.confirm("Go on?", abort=True, err=True)
+
+
+def confirm_at_terminal(plan: str | Callable[[], str], *, yes: bool) -> None:
+    """Scripts go on, and are spared the calls that look up the plan's names."""
+    if not yes and somebody_is_there():
+        confirm(plan if isinstance(plan, str) else plan(), yes=False)
 
 
 def ask_to(action: str) -> None:

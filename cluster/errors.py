@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from cluster import output
+from cluster.home import HomeError
 
 
 class ExitCode(IntEnum):
@@ -54,6 +55,20 @@ def repeatable_with(request_id: str) -> Iterator[None]:
         raise CommandError(f"{error}{advice}", id=request_id) from error
     except KeyboardInterrupt as error:
         raise CommandError(f"interrupted{advice}", ExitCode.OUTCOME_UNKNOWN, id=request_id) from error
+
+
+@contextlib.contextmanager
+def of_installation() -> Iterator[None]:
+    """Any command may lack a library of an extra, or a place for the local cluster."""
+    try:
+        with expected(HomeError):
+            yield
+    except ModuleNotFoundError as error:
+        from cluster.extras import advice
+
+        if line := advice(error):
+            raise CommandError(line) from error
+        raise
 
 
 def report(error: BaseException) -> ExitCode:

@@ -1,4 +1,4 @@
-"""The values of `--output json`: ids in hexadecimal, times in ISO 8601 and UTC, enums by name, integers as numbers."""
+"""The values of `--output json`: ids in hexadecimal, times in ISO 8601, enums by name, integers as numbers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from enum import Enum
 from typing import Any
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_TIME_ENDINGS = ("time_ns", "timestamp_ns")
+_TIME_ENDINGS = ("time_ns", "timestamp_ns", "until_ns", "as_of_ns")
 
 
 def json_line(fields: Mapping[str, Any]) -> str:
@@ -27,8 +27,12 @@ def iso_time(time_ns: int) -> str | None:
 def fields_of(message: Any, *left_out: str) -> dict[str, Any]:
     """Of a protobuf message, with the fields that are zero. A status is its name."""
     fields = {one.name: _field(message, one) for one in message.DESCRIPTOR.fields if one.name not in left_out}
-    if "status_name" in fields:
-        fields["status"] = fields.pop("status_name")
+    for name in [name for name in fields if name.endswith("status_name")]:
+        fields[name.removesuffix("_name")] = fields.pop(name)
+    if isinstance(fields.get("decision"), int):
+        from node.ledger.statuses import FraudDecision
+
+        fields["decision"] = name_in(FraudDecision, fields["decision"])
     return fields
 
 
@@ -48,6 +52,10 @@ def enum_name(enum: Any, number: int) -> str:
     value = enum.values_by_number.get(number)
     prefix = re.sub(r"(?<!^)(?=[A-Z])", "_", enum.name).upper()
     return str(value.name.removeprefix(f"{prefix}_").lower() if value else number)
+
+
+def name_in(enum: type[Enum], number: int) -> str:
+    return next((one.name.lower() for one in enum if one.value == number), str(number))
 
 
 def _plain(value: Any) -> Any:

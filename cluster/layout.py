@@ -15,7 +15,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from cluster.home import default_home
-from kibubu_process.settings import host_and_port
 
 PROJECT_ROOT = Path(__file__).resolve().parent.parent
 HOME_VARIABLE = "KIBUBU_HOME"
@@ -148,6 +147,8 @@ class Layout:
 
     @property
     def ports(self) -> tuple[int, ...]:
+        from kibubu_process.settings import host_and_port  # too slow to import for `kibubu --help`
+
         addresses = [
             *self.api_addresses,
             *(self.peer_address(node_id) for node_id in NODE_IDS),

@@ -18,6 +18,13 @@ if TYPE_CHECKING:
 PIPE_WIDTH = 120  # a pipe has no width of its own
 
 
+class Report:
+    """What an operation has found or done, in both forms."""
+
+    def __init__(self, text: RenderableType, /, **fields: Any) -> None:
+        self.text, self.fields = text, fields
+
+
 class _Document:
     def __init__(self, file: TextIO) -> None:
         self.file = file
@@ -58,14 +65,31 @@ def of_one_command() -> Iterator[None]:
                     document.write(document.fields)
 
 
-def result(text: RenderableType | None = None, /, **fields: Any) -> None:
+def result(text: Report | RenderableType | None = None, /, **fields: Any) -> None:
     """Prints the text or table; in JSON mode adds the fields to the document, which is printed after an error too."""
+    if isinstance(text, Report):
+        text, fields = text.text, text.fields | fields
     if _document is not None:
         _document.fields |= fields
     elif isinstance(text, str):
         click.echo(text)
     elif text is not None:
         console().print(text)
+
+
+def wide_result(report: Report, width: int | None = None, *, pipe_width: int | None = None, **style: Any) -> None:
+    """`result` for a table with a width of its own."""
+    result(**report.fields)
+    if _document is None:
+        console(width, pipe_width=pipe_width).print(report.text, **style)
+
+
+def item(name: str, text: str, value: Any) -> None:
+    """Prints a line of a list; in JSON mode adds the value to the field `name`."""
+    if _document is None:
+        click.echo(text)
+    else:
+        _document.fields.setdefault(name, []).append(value)
 
 
 def begin_stream() -> None:
@@ -83,7 +107,6 @@ def event(text: str | None = None, /, **fields: Any) -> None:
 
 
 def console(width: int | None = None, *, pipe_width: int | None = PIPE_WIDTH) -> Console:
-    """For tables. It prints nothing in JSON mode."""
     from rich.console import Console
 
-    return Console(width=width or (None if sys.stdout.isatty() else pipe_width), quiet=is_json())
+    return Console(width=width or (None if sys.stdout.isatty() else pipe_width))

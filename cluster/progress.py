@@ -23,6 +23,9 @@ class Bar:
     def advance(self, steps: int = 1) -> None:
         self.done += steps
 
+    def update(self, done: int, total: int) -> None:
+        self.done, self.total = done, total
+
 
 open_bars: list[Bar] = []
 erasers: list[Callable[[], None]] = []

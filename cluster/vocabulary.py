@@ -22,6 +22,31 @@ CODE_OPERATOR = 1_001  # transfers made by hand with `kibubu transfer`
 CODE_BENCH = 1_002
 CODE_CHAOS = 1_003
 
+# What options offer. Help shows these without importing a message or a reader of tables.
+TIER_MAX = 63
+BATCH_ROWS_MAX = 100_000
+SANDBOX_BUSINESS = "sandbox"
+RIGHT_NAMES = ("collect", "pay-out", "read", "reverse", "approve")
+DELIVERY_STATES = ("pending", "delivered", "failed", "switched_off", "skipped")
+REPEAT_MINUTES_MAX = 60  # as payments.proto says
+PAYMENT_KINDS = {
+    "send": "PAYMENT_KIND_SEND_MONEY",
+    "till": "PAYMENT_KIND_PAY_TILL",
+    "bill": "PAYMENT_KIND_PAY_BILL",
+    "airtime": "PAYMENT_KIND_BUY_AIRTIME",
+    "voucher": "PAYMENT_KIND_SEND_TO_UNREGISTERED",
+    "redeem": "PAYMENT_KIND_REDEEM_VOUCHER",
+    "cash-in": "PAYMENT_KIND_CASH_IN",
+    "cash-out": "PAYMENT_KIND_CASH_OUT",
+    "float": "PAYMENT_KIND_AGENT_FLOAT",
+    "payout": "PAYMENT_KIND_MERCHANT_PAYOUT",
+    "reverse": "PAYMENT_KIND_REVERSAL",
+    "refund": "PAYMENT_KIND_REFUND",
+    "remit": "PAYMENT_KIND_REMITTANCE",
+    "request": "PAYMENT_KIND_PAY_REQUEST",
+}
+"""By the word that names each on the command line."""
+
 
 class AccountKind(IntEnum):
     CUSTOMER = 1

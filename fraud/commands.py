@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Protocol
-
-from rich.console import Console
-from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
 from fraud import bands, report, shipped, train, trial_tables
 from fraud.comparison import compare
@@ -22,7 +18,7 @@ from fraud.model import load_model
 from fraud.paysim import train as paysim
 from fraud.simulate import simulate
 from fraud.simulate.files import read_history, write_simulated
-from fraud.trial import Trial
+from fraud.trial import Figures, Trial
 from node.ledger.fraud_costs import Costs, costs_from
 
 Echo = Callable[[str], None]
@@ -135,7 +131,9 @@ def evaluate(
     return report.rows_of(compared)
 
 
-def decide(data: Path | None, customers: int, days: int, seed: int, model_dir: Path) -> list[list[str]]:
+def decide(
+    data: Path | None, customers: int, days: int, seed: int, model_dir: Path
+) -> tuple[list[list[str]], list[bands.Band]]:
     """What a model's decisions would be with other bands of questions; the table, header first. Raises DataError and
     ModelError."""
     model = load_model(model_dir)  # first, so that a broken model is reported at once
@@ -146,26 +144,27 @@ def decide(data: Path | None, customers: int, days: int, seed: int, model_dir: P
         model.probabilities(history.features[later]), history.amounts_minor[later], history.fraud[later],
         history.cases[later], costs,
     )  # fmt: skip
-    return bands.rows_of(tried)
+    return bands.rows_of(tried), tried
 
 
-def try_models(folders: list[Path], customers: int, seed: int, *, with_curve: bool) -> list[trial_tables.Table]:
+def try_models(
+    folders: list[Path], customers: int, seed: int, *, with_curve: bool
+) -> tuple[list[trial_tables.Table], list[Figures]]:
     """The targets for each model, then the details of the first. Raises ModelError (a ValueError)."""
     first, *others = (load_model(folder) for folder in folders)
     trial = Trial(customers, seed)
     figures = trial.whole(first, with_curve=with_curve)
     beside = {f"beside it, {model.sha256[:8]}": trial.run(model) for model in others}
-    return [trial_tables.targets({first.sha256[:8]: figures} | beside), *trial_tables.details(figures)]
+    tables = [trial_tables.targets({first.sha256[:8]: figures} | beside), *trial_tables.details(figures)]
+    return tables, [figures, *beside.values()]
 
 
-def simulate_to(output: Path, customers: int, days: int, seed: int, echo: Echo) -> None:
-    """Writes Parquet, with a progress bar on a terminal. Raises ValueError."""
-    with Progress(TextColumn("payments"), BarColumn(), TimeRemainingColumn(), disable=not sys.stderr.isatty(),
-                  console=Console(stderr=True)) as bar:  # fmt: skip
-        task = bar.add_task("events", total=None)
-        started_at = time.perf_counter()
-        rows = write_simulated(
-            output, customers, days, seed, lambda done, total: bar.update(task, completed=done, total=total)
-        )
+def simulate_to(
+    output: Path, customers: int, days: int, seed: int, echo: Echo, progress: Callable[[int, int], None]
+) -> int:
+    """Writes Parquet, and returns the number of payments. Raises ValueError."""
+    started_at = time.perf_counter()
+    rows = write_simulated(output, customers, days, seed, progress)
     seconds = time.perf_counter() - started_at
     echo(f"written {output}: {rows:,} payments in {seconds:.1f} s ({rows / seconds * 60 / 1e6:.1f} million a minute)")
+    return rows

@@ -1,7 +1,9 @@
 """The public Python client: finds the leader, asks again with the same id, joins concurrent calls into batches."""
 
+import importlib
+from typing import TYPE_CHECKING
+
 from kibubu_client.channels import TlsFiles
-from kibubu_client.client import Client
 from kibubu_client.errors import (
     AheadOfLogError,
     InvalidRequestError,
@@ -9,9 +11,25 @@ from kibubu_client.errors import (
     NotAppliedError,
     UnknownOutcomeError,
 )
-from kibubu_client.feed import Feed
 from kibubu_client.ids import id_bytes, new_id
-from kibubu_client.records import pack_transfer
+
+# These bring numpy and every service's messages, so they are imported at their first use.
+if TYPE_CHECKING:
+    from kibubu_client.client import Client
+    from kibubu_client.feed import Feed
+    from kibubu_client.records import pack_transfer
+else:
+    _MODULES = {"Client": "client", "Feed": "feed", "pack_transfer": "records"}
+
+    def __getattr__(name: str) -> object:
+        if name not in _MODULES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        globals()[name] = getattr(importlib.import_module(f"{__name__}.{_MODULES[name]}"), name)
+        return globals()[name]
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})
+
 
 __all__ = [
     "AheadOfLogError",

@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
-from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller, CallError
+from cluster import output
 from cluster.commands.imports import import_accounts
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
 from cluster.commands.secret import HOW, SECRET
-from cluster.ids import new_id
-from cluster.money import currency_of
-from cluster.operations import proposals
-from cluster.operations.accounts import AccountNameError, find_account, handle_of
-from cluster.operations.customers import open_account, registration_lines
-from cluster.setup.config_files import OPERATOR
-from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
-from node.ledger.columns import AccountFlag
+from cluster.confirmation import YES, confirm_at_terminal
+from cluster.errors import refused
+from cluster.json_fields import fields_of, name_in
+from cluster.layout import OPERATOR
+from cluster.money import currency_of, money
+from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
+
+if TYPE_CHECKING:
+    from kibubu.ledger.v1 import ledger_pb2
+
+    from cluster.calls import Caller
+    from node.ledger.columns import AccountFlag
 
 _AT = click.DateTime(["%Y-%m-%dT%H:%M:%S", "%Y-%m-%dT%H:%M", "%Y-%m-%d"])
 _ACCOUNT = click.argument("account")
@@ -38,11 +40,21 @@ def account() -> None:
 @IN_CURRENCY
 def register(msisdn: str, name: str, tier: int, currency: str) -> None:
     """An account for the phone number MSISDN (254712000001). Its PIN comes with `kibubu account reset-pin`."""
-    with caller_as(OPERATOR, AccountNameError) as caller:
+    from cluster.operations.accounts import handle_of
+    from cluster.operations.customers import open_account
+
+    with caller_as(OPERATOR) as caller:
         result = open_account(caller, handle_of(msisdn, currency).value, name, tier, currency)
     if result.status not in COMMAND_DONE:
-        raise click.ClickException(f"refused: {result.status_name}")
-    click.echo(f"{name} (#{result.account_number}) at position {result.position}")
+        raise refused(result.status_name)
+    output.result(
+        f"{name} (#{result.account_number}) at position {result.position}",
+        status="ok",
+        name=name,
+        currency=currency,
+        account_number=result.account_number,
+        position=result.position,
+    )
 
 
 @account.command()
@@ -50,8 +62,10 @@ def register(msisdn: str, name: str, tier: int, currency: str) -> None:
 @IN_CURRENCY
 def registration(account: str, currency: str) -> None:
     """The ID, who saw it, and a PIN reset that waits; also of a phone that has not chosen its first PIN yet."""
-    with caller_as(OPERATOR, AccountNameError) as caller:
-        click.echo("\n".join(registration_lines(caller, account, currency)))
+    from cluster.operations.customers import registration_of
+
+    with caller_as(OPERATOR) as caller:
+        output.result(registration_of(caller, account, currency))
 
 
 @account.command("record-id")
@@ -62,41 +76,54 @@ def registration(account: str, currency: str) -> None:
 @AS
 def record_id(account: str, number: str, born: str, kind: str, person: str) -> None:
     """The ID that a customer has shown, or its correction. It ends a PIN reset that waits; the tier stays."""
+    from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
+
+    from cluster.ids import new_id
+    from cluster.operations import proposals
+    from cluster.operations.accounts import find_account
+    from cluster.operations.naming import party_fields
+
     identity = customers_pb2.Identity(id_kind=kind, id_number=number, birth_date=born)
-    with caller_as(person, AccountNameError) as caller:
+    with caller_as(person) as caller:
         found = find_account(caller, account)
         answer = caller.leader(
             lambda channel: customers_pb2_grpc.CustomersServiceStub(channel).RecordId,
             customers_pb2.RecordIdRequest(request_id=new_id(), account_number=found.account_number, identity=identity),
         )
     if answer.status and not answer.proposal_id:
-        raise click.ClickException(f"refused: {answer.status_name}")
+        raise refused(answer.status_name)
     who = f"{found.name or account} (#{found.account_number})"
-    click.echo(proposals.waits(who, answer.proposal_id) if answer.proposal_id else f"{who}: the ID is recorded")
+    output.result(status="ok", **party_fields(found))
+    output.result(proposals.waits(who, answer.proposal_id) if answer.proposal_id else f"{who}: the ID is recorded")
 
 
 @account.command()
 @_ACCOUNT
 def show(account: str) -> None:
     """State, tier, what was used of its limits, the last SIM swap."""
-    with caller_as(OPERATOR, AccountNameError) as caller:
+    from cluster.operations.accounts import find_account
+    from node.ledger.columns import AccountFlag
+
+    with caller_as(OPERATOR) as caller:
         found = find_account(caller, account)
     currency = currency_of(found.ledger)
     flags = [flag.name.lower().replace("_", " ") for flag in AccountFlag if flag & found.flags and flag.name]
-    click.echo(f"{found.name} (#{found.account_number}), {currency.letters}: {', '.join(flags) or 'no flags'}")
-    click.echo(f"  PIN         {'set' if found.pin_is_set else 'not set'}")
+    output.result(**fields_of(found, "ledger", "kind", "flags"))
+    output.result(currency=currency.letters, kind=name_in(AccountKind, found.kind), flags=flags)
+    output.result(f"{found.name} (#{found.account_number}), {currency.letters}: {', '.join(flags) or 'no flags'}")
+    output.result(f"  PIN         {'set' if found.pin_is_set else 'not set'}")
     if found.sim_swap_time_ns:
-        click.echo(
+        output.result(
             f"  SIM swap    {datetime.fromtimestamp(found.sim_swap_time_ns // 10**9, UTC):%Y-%m-%d %H:%M:%S} UTC"
         )
     if not found.HasField("usage"):
-        click.echo("  tier        0, without limits")
+        output.result("  tier        0, without limits")
         return
     used = found.usage
     amounts = [currency.text(minor) for minor in _used(used)]
-    click.echo(f"  tier        {used.tier}, {used.tier_name}{', dormant' if used.is_dormant else ''}")
-    click.echo(f"  used        day {amounts[0]}, week {amounts[1]}, month {amounts[2]}")
-    click.echo(f"  left today  {'no limit' if used.left_today_minor < 0 else amounts[3]}")
+    output.result(f"  tier        {used.tier}, {used.tier_name}{', dormant' if used.is_dormant else ''}")
+    output.result(f"  used        day {amounts[0]}, week {amounts[1]}, month {amounts[2]}")
+    output.result(f"  left today  {'no limit' if used.left_today_minor < 0 else amounts[3]}")
 
 
 def _used(used: ledger_pb2.Usage) -> tuple[int, int, int, int]:
@@ -113,8 +140,14 @@ def tier(account: str, tier: int) -> None:
 
 @account.command()
 @_ACCOUNT
-def freeze(account: str) -> None:
+@YES
+def freeze(account: str, *, yes: bool) -> None:
     """Nothing goes in or out."""
+    from node.ledger.columns import AccountFlag
+
+    confirm_at_terminal(
+        lambda: f"This freezes {_described(account)}: nothing goes in or out until it is thawed.", yes=yes
+    )
     _update_flags(account, add=AccountFlag.FROZEN)
 
 
@@ -122,33 +155,45 @@ def freeze(account: str) -> None:
 @_ACCOUNT
 def thaw(account: str) -> None:
     """The end of freezing."""
+    from node.ledger.columns import AccountFlag
+
     _update_flags(account, remove=AccountFlag.FROZEN)
 
 
 @account.command()
 @_ACCOUNT
-def close(account: str) -> None:
+@YES
+def close(account: str, *, yes: bool) -> None:
     """For ever; only without money in it."""
+    from node.ledger.columns import AccountFlag
+
+    confirm_at_terminal(lambda: f"This closes {_described(account)} for ever.", yes=yes)
     _update_flags(account, add=AccountFlag.CLOSED)
 
 
 @account.command("free-number")
 @_ACCOUNT
-def free_number(account: str) -> None:
+@YES
+def free_number(account: str, *, yes: bool) -> None:
     """The phone number of ACCOUNT belongs to somebody else now: it may be registered anew."""
-    with caller_as(OPERATOR, AccountNameError) as caller:
+    from cluster.operations.accounts import AccountNameError, find_account, handle_of
+
+    with caller_as(OPERATOR) as caller:
         found = find_account(caller, account)
         named = "" if account.startswith("#") else handle_of(account, currency_of(found.ledger).letters).value
         numbers = [handle for handle in found.handles if handle.key == "msisdn" and named in ("", handle.value)]
         if len(numbers) != 1:
             raise AccountNameError(f"{account}: name it by the one phone number that is to be free")
+        confirm_at_terminal(lambda: f"This takes {numbers[0].value} away from {_described(account)}.", yes=yes)
         _send(caller, found, account, remove_handle=numbers[0])
 
 
 @account.command()
 @_ACCOUNT
-def block(account: str) -> None:
+@YES
+def block(account: str, *, yes: bool) -> None:
     """As its owner could from any phone: nothing goes out until the PIN is reset."""
+    confirm_at_terminal(lambda: f"This blocks {_described(account)}: nothing goes out until its PIN is reset.", yes=yes)
     _update(account, block=True)
 
 
@@ -159,8 +204,12 @@ def block(account: str) -> None:
     help=f"Asked for where neither it nor KIBUBU_PIN is given; {HOW}",
 )  # fmt: skip
 @AS
-def reset_pin(account: str, pin: str, person: str) -> None:
+@YES
+def reset_pin(account: str, pin: str, person: str, *, yes: bool) -> None:
     """A temporary PIN, good for nothing but choosing another; unlocks and wakes the account."""
+    confirm_at_terminal(
+        lambda: f"This gives {_described(account, person)} to whoever has its phone and this PIN.", yes=yes
+    )
     _update(account, person, reset_pin=pin)
 
 
@@ -174,8 +223,23 @@ def sim_swap(account: str, at: datetime | None, *, never: bool) -> None:
     _update(account, set_sim_swap_time_ns=0 if never else int(moment.timestamp()) * 10**9)
 
 
+def _described(account: str, person: str = OPERATOR) -> str:
+    from cluster.operations.accounts import find_account
+    from cluster.operations.naming import party_text
+
+    with caller_as(person) as caller:
+        found = find_account(caller, account)
+    return f"the account of {party_text(found)} ({money(currency_of(found.ledger).letters, found.balance_minor)})"
+
+
 def _update_flags(account: str, *, add: AccountFlag | int = 0, remove: AccountFlag | int = 0) -> None:
-    with caller_as(OPERATOR, AccountNameError) as caller:
+    from kibubu.ledger.v1 import ledger_pb2
+
+    from cluster.calls import CallError
+    from cluster.operations.accounts import find_account
+    from node.ledger.columns import AccountFlag
+
+    with caller_as(OPERATOR) as caller:
         found = find_account(caller, account)
         try:
             _send(caller, found, account, change_flags=ledger_pb2.FlagChange(add=int(add), remove=int(remove)))
@@ -188,23 +252,36 @@ def _update_flags(account: str, *, add: AccountFlag | int = 0, remove: AccountFl
 
 
 def _update(account: str, person: str = OPERATOR, **change: Any) -> None:
-    with caller_as(person, AccountNameError) as caller:
+    from cluster.operations.accounts import find_account
+
+    with caller_as(person) as caller:
         _send(caller, find_account(caller, account), account, **change)
 
 
 def _send(caller: Caller, found: ledger_pb2.Account, name: str, **change: Any) -> None:
+    from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+
+    from cluster.ids import new_id
+    from cluster.operations import proposals
+    from cluster.operations.naming import party_fields
+
     update = ledger_pb2.AccountUpdate(request_id=new_id(), account_number=found.account_number, **change)
     answer = caller.leader(
         lambda channel: ledger_pb2_grpc.LedgerServiceStub(channel).UpdateAccounts,
         ledger_pb2.UpdateAccountsRequest(updates=[update]),
     )
     (result,) = answer.results
+    output.result(**party_fields(found))
     if result.status == COMMAND_WAITS:
-        click.echo(proposals.waits(f"{found.name or name} (#{found.account_number})", result.proposal_id))
+        output.result(proposals.waits(f"{found.name or name} (#{found.account_number})", result.proposal_id))
         return
     if result.status not in COMMAND_DONE:
-        raise click.ClickException(f"refused: {result.status_name}")
-    click.echo(f"{found.name or name} (#{found.account_number}) changed at position {result.position}")
+        raise refused(result.status_name)
+    output.result(
+        f"{found.name or name} (#{found.account_number}) changed at position {result.position}",
+        status="ok",
+        position=result.position,
+    )
 
 
 account.add_command(import_accounts)

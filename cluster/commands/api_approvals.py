@@ -3,15 +3,23 @@
 from __future__ import annotations
 
 import uuid
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
 
 import click
-from kibubu.business.v1 import operations_pb2 as operations
-from kibubu.business.v1.common_pb2 import Party
-from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 
+from cluster import output
 from cluster.commands.person import AS, caller_as
+from cluster.confirmation import YES, confirm_at_terminal
+from cluster.json_fields import fields_of
+from cluster.layout import OPERATOR
 from cluster.money import money
-from cluster.setup.config_files import OPERATOR
+
+if TYPE_CHECKING:
+    from kibubu.business.v1 import operations_pb2 as operations
+    from kibubu.business.v1.common_pb2 import Party
+
+    from cluster.calls import Caller
 
 _OPERATION_ID = click.argument("operation_id", type=click.UUID)
 
@@ -25,40 +33,67 @@ def approval() -> None:
 @click.argument("business", default="")
 def list_approvals(business: str) -> None:
     """What waits, of all businesses or of one, newest first."""
-    request = operations.ListOperationsRequest(business=business, only_awaiting_approval=True)
     with caller_as(OPERATOR) as caller:
-        while (page := caller.leader(lambda c: OperationsServiceStub(c).ListOperations, request)).operations:
-            click.echo("\n".join(map(_line, page.operations)))
-            request.offset += len(page.operations)
+        found = list(_waiting(caller, business))
+    output.result("\n".join(map(_line, found)) or "nothing waits", operations=[_fields(one) for one in found])
+
+
+def _waiting(caller: Caller, business: str = "") -> Iterator[operations.Operation]:
+    from kibubu.business.v1 import operations_pb2 as operations
+    from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
+
+    request = operations.ListOperationsRequest(business=business, only_awaiting_approval=True)
+    while (page := caller.leader(lambda c: OperationsServiceStub(c).ListOperations, request)).operations:
+        yield from page.operations
+        request.offset += len(page.operations)
     if page.HasField("refusal"):
         raise click.ClickException(page.refusal.sentence)
-    if not request.offset:
-        click.echo("nothing waits")
 
 
 @approval.command()
 @_OPERATION_ID
 @AS
-def approve(operation_id: uuid.UUID, person: str) -> None:
+@YES
+def approve(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
     """It goes ahead. Not by who holds the key that asked for it, or has made its secret."""
-    _decide(operation_id, operations.DECISION_APPROVE, person, "approved")
+    from kibubu.business.v1 import operations_pb2 as operations
+
+    _decide(operation_id, operations.DECISION_APPROVE, person, "approved", yes=yes)
 
 
 @approval.command()
 @_OPERATION_ID
 @AS
-def reject(operation_id: uuid.UUID, person: str) -> None:
+@YES
+def reject(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
     """It fails, and the business gets its callback."""
-    _decide(operation_id, operations.DECISION_REJECT, person, "rejected")
+    from kibubu.business.v1 import operations_pb2 as operations
+
+    _decide(operation_id, operations.DECISION_REJECT, person, "rejected", yes=yes)
 
 
-def _decide(operation_id: uuid.UUID, decision: operations.Decision.ValueType, person: str, verb: str) -> None:
+def _decide(
+    operation_id: uuid.UUID, decision: operations.Decision.ValueType, person: str, verb: str, *, yes: bool
+) -> None:
+    from kibubu.business.v1 import operations_pb2 as operations
+    from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
+
     request = operations.DecideOperationRequest(operation_id=operation_id.bytes, decision=decision)
     with caller_as(person) as caller:
+        confirm_at_terminal(lambda: f"This will be {verb}: {_described(caller, operation_id)}.", yes=yes)
         answer = caller.leader(lambda channel: OperationsServiceStub(channel).DecideOperation, request).answer
     if answer.HasField("refusal"):
         raise click.ClickException(answer.refusal.sentence)
-    click.echo(f"{_line(answer.operation)}; {verb} by {answer.operation.checker}")
+    output.result(f"{_line(answer.operation)}; {verb} by {answer.operation.checker}", **_fields(answer.operation))
+
+
+def _described(caller: Caller, operation_id: uuid.UUID) -> str:
+    lines = (_line(one) for one in _waiting(caller) if one.operation_id == operation_id.bytes)
+    return next(lines, f"{operation_id}, if it still waits")
+
+
+def _fields(operation: operations.Operation) -> dict[str, Any]:
+    return fields_of(operation) | {"operation_id": uuid.UUID(bytes=operation.operation_id)}
 
 
 def _line(operation: operations.Operation) -> str:

@@ -5,23 +5,25 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
-from kibubu.business.v1 import callbacks_pb2 as pb
-from kibubu.business.v1.callbacks_pb2_grpc import CallbacksServiceStub
 
-from cluster.calls import CallError
+from cluster import output
 from cluster.commands.days import moment_of
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
-from cluster.operations.api_keys import all_keys
-from kibubu_client.callbacks import STATE_NAMES, STATES
+from cluster.confirmation import YES, confirm_at_terminal
+from cluster.json_fields import fields_of
+from cluster.vocabulary import DELIVERY_STATES
 from kibubu_process.country_clock import clock_of
+
+if TYPE_CHECKING:
+    from kibubu.business.v1 import callbacks_pb2 as pb
 
 _BUSINESS = click.argument("business")
 _NUMBER = click.IntRange(1, 2**63)
 _SINCE = click.option("--since", metavar="MOMENT", help="As '2027-01-31 09:30', by the clock of --currency.")
-_STATE = click.option("--state", type=click.Choice(list(STATES)), help="Only those.")
+_STATE = click.option("--state", type=click.Choice(DELIVERY_STATES), help="Only those.")
 _Call = Callable[..., Any]
 
 
@@ -38,14 +40,17 @@ def callback() -> None:
 @AS
 def list_deliveries(business: str, since: str | None, state: str | None, currency: str, person: str) -> None:
     """The deliveries of BUSINESS, oldest first."""
+    from kibubu.business.v1 import callbacks_pb2 as pb
+
     count = 0
+    output.result(deliveries=[])
     with _calls(person, business) as call:
         for page in _pages(call, pb.ListDeliveriesRequest(**_selection(since, state, currency))):
             count += len(page.deliveries)
             for delivery in page.deliveries:
-                click.echo(_line(delivery, currency))
+                output.item("deliveries", _line(delivery, currency), _fields(delivery))
     if not count:
-        click.echo("no deliveries")
+        output.result("no deliveries")
 
 
 @callback.command()
@@ -55,16 +60,22 @@ def list_deliveries(business: str, since: str | None, state: str | None, currenc
 @AS
 def show(business: str, number: int, currency: str, person: str) -> None:
     """One delivery with its attempts, newest first."""
+    from kibubu.business.v1 import callbacks_pb2 as pb
+
     with _calls(person, business) as call:
         found = call(pb.GetDeliveryRequest(number=number))
-    click.echo(_line(found.delivery, currency))
+    output.result(
+        _line(found.delivery, currency),
+        **_fields(found.delivery),
+        attempts=[_attempt_fields(one) for one in found.attempts],
+    )
     if found.delivery.due_time_ns:
-        click.echo(f"next attempt at {_time(found.delivery.due_time_ns, currency)}")
+        output.result(f"next attempt at {_time(found.delivery.due_time_ns, currency)}")
     for attempt in found.attempts:
         answer = f"{attempt.status} {attempt.answer.decode(errors='replace')}" if attempt.status else attempt.error
-        click.echo(_printable(f"{_time(attempt.send_time_ns, currency)}  {attempt.method} {attempt.url}"))
-        click.echo(_printable(f"  sent: {attempt.body.decode(errors='replace')}"))
-        click.echo(_printable(f"  after {attempt.duration_ms} ms: {answer}"))
+        output.result(_printable(f"{_time(attempt.send_time_ns, currency)}  {attempt.method} {attempt.url}"))
+        output.result(_printable(f"  sent: {attempt.body.decode(errors='replace')}"))
+        output.result(_printable(f"  after {attempt.duration_ms} ms: {answer}"))
 
 
 @callback.command()
@@ -74,13 +85,23 @@ def show(business: str, number: int, currency: str, person: str) -> None:
 @_STATE
 @IN_CURRENCY
 @AS
-def resend(business: str, number: int | None, since: str | None, state: str | None, currency: str, person: str) -> None:
+@YES
+def resend(
+    business: str, number: int | None, since: str | None, state: str | None, currency: str, person: str, *, yes: bool
+) -> None:
     """Send one delivery again, or all --since a moment."""
+    from kibubu.business.v1 import callbacks_pb2 as pb
+
     if bool(number) == bool(since) or (number and state):
         raise click.ClickException("name either a delivery's number, or --since with or without --state")
     with _calls(person, business) as call:
+        if since:
+            confirm_at_terminal(
+                f"This sends {business} all its {state or 'earlier'} callbacks since {since} again.", yes=yes
+            )
         pages = _pages(call, pb.ResendDeliveriesRequest(number=number, **_selection(since, state, currency)))
-        click.echo(f"{sum(page.count for page in pages)} queued")
+        queued = sum(page.count for page in pages)
+    output.result(f"{queued} queued", queued=queued)
 
 
 @callback.command("switch-on")
@@ -89,9 +110,13 @@ def resend(business: str, number: int | None, since: str | None, state: str | No
 @AS
 def switch_on(business: str, url: str, person: str) -> None:
     """Call an address again that has answered 410."""
+    from kibubu.business.v1 import callbacks_pb2 as pb
+
     with _calls(person, business) as call:
         call(pb.SwitchAddressOnRequest(url=url))
-    click.echo("it is on; `resend --since MOMENT --state switched_off` sends what it has missed")
+    output.result(
+        "it is on; `resend --since MOMENT --state switched_off` sends what it has missed", business=business, url=url
+    )
 
 
 @callback.command()
@@ -100,18 +125,30 @@ def switch_on(business: str, url: str, person: str) -> None:
 @click.option("--overlap-hours", type=click.IntRange(0, 168), help="So long the old one signs too; 24 without it.")
 @IN_CURRENCY
 @AS
-def secret(business: str, overlap_hours: int | None, currency: str, person: str, *, rotate: bool) -> None:
+@YES
+def secret(business: str, overlap_hours: int | None, currency: str, person: str, *, rotate: bool, yes: bool) -> None:
     """The secrets that sign the callbacks of BUSINESS, the current one first."""
+    from kibubu.business.v1 import callbacks_pb2 as pb
+
     if overlap_hours is not None and not rotate:
         raise click.ClickException("--overlap-hours: only with --rotate")
     change = pb.ChangeSigningSecretRequest(request_id=os.urandom(16), overlap_s=overlap_hours and overlap_hours * 3_600)
     with _calls(person, business) as call:
+        if rotate:
+            hours = 24 if overlap_hours is None else overlap_hours
+            confirm_at_terminal(f"This gives {business} a new signing secret; the old one ends in {hours} h.", yes=yes)
         for one in call(change if rotate else pb.GetSigningSecretsRequest()).secrets:
-            click.echo(one.secret + (f"  until {_time(one.expire_time_ns, currency)}" if one.expire_time_ns else ""))
+            until = f"  until {_time(one.expire_time_ns, currency)}" if one.expire_time_ns else ""
+            output.item("secrets", one.secret + until, one)
 
 
 @contextmanager
 def _calls(person: str, business: str) -> Iterator[_Call]:
+    from kibubu.business.v1.callbacks_pb2_grpc import CallbacksServiceStub
+
+    from cluster.calls import CallError
+    from cluster.operations.api_keys import all_keys
+
     def call(request: Any) -> Any:
         request.business, method = business, request.DESCRIPTOR.name.removesuffix("Request")
         response: Any = caller.leader(lambda channel: getattr(CallbacksServiceStub(channel), method), request)
@@ -135,11 +172,23 @@ def _pages(call: _Call, request: pb.ListDeliveriesRequest | pb.ResendDeliveriesR
 
 
 def _selection(since: str | None, state: str | None, currency: str) -> dict[str, Any]:
+    from kibubu_client.callbacks import STATES
+
     since_ns = clock_of(currency).timestamp_ns(moment_of("--since", since)) if since else 0
     return {"since_time_ns": since_ns, "state": STATES[state] if state else None}
 
 
+def _fields(delivery: pb.Delivery) -> dict[str, Any]:
+    return fields_of(delivery) | {"last_attempt": _attempt_fields(delivery.last_attempt)}
+
+
+def _attempt_fields(attempt: pb.Attempt) -> dict[str, Any]:
+    return fields_of(attempt) | {name: getattr(attempt, name).decode(errors="replace") for name in ("body", "answer")}
+
+
 def _line(delivery: pb.Delivery, currency: str) -> str:
+    from kibubu_client.callbacks import STATE_NAMES
+
     state, last = STATE_NAMES.get(delivery.state, "unknown"), delivery.last_attempt
     head = f"{delivery.number:>6}  {_time(delivery.queue_time_ns, currency)}  {state:<12}"
     return _printable(f"{head}  {delivery.event.id}  {delivery.event.url}  {last.status or last.error}").rstrip()

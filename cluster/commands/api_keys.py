@@ -4,17 +4,23 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
-from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutKeyResponse
 
-from cluster.calls import Caller, UnknownOutcomeError
+from cluster import output
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
+from cluster.confirmation import YES, confirm_at_terminal
+from cluster.json_fields import fields_of
+from cluster.layout import OPERATOR
 from cluster.money import AmountError, parse_amount_minor
-from cluster.operations import api_keys, proposals
-from cluster.setup.config_files import OPERATOR
+from cluster.vocabulary import RIGHT_NAMES
 from node.ledger.currencies import CURRENCIES
+
+if TYPE_CHECKING:
+    from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutKeyResponse
+
+    from cluster.calls import Caller
 
 _KEY_ID = click.argument("key_id")
 _Command = Callable[..., None]
@@ -28,7 +34,7 @@ def _terms(*, are_required: bool) -> Callable[[_Command], _Command]:
             help="till:123456, paybill:888880 or agent:20001, abroad as till:123456/UGX; once for each.",
         ),
         click.option(
-            "--right", "rights", multiple=True, required=are_required, type=click.Choice(list(api_keys.RIGHTS)),
+            "--right", "rights", multiple=True, required=are_required, type=click.Choice(RIGHT_NAMES),
             help="Once for each.",
         ),
         click.option("--daily-max", metavar="AMOUNT|none", help="What it may move in a day, in --currency."),
@@ -55,6 +61,8 @@ def keys() -> None:
 @_terms(are_required=True)
 def create(business: str, person: str, **terms: Any) -> None:
     """A new key of BUSINESS (a short name, as mama-mboga). Its secret is shown this once."""
+    from kibubu.business.v1.keys_pb2 import Key
+
     key = Key(key_id=str(uuid.uuid4()), business=business)
     with caller_as(person) as caller:
         _set_terms(key, **terms)
@@ -66,10 +74,12 @@ def create(business: str, person: str, **terms: Any) -> None:
 @click.option("--withdrawn", is_flag=True, help="Also those that were withdrawn.")
 def list_keys(business: str, *, withdrawn: bool) -> None:
     """The keys of all businesses, or of one."""
+    from cluster.operations import api_keys
+
     with caller_as(OPERATOR) as caller:
         found = [key for key in api_keys.all_keys(caller, business) if withdrawn or not key.withdrawn]
     found.sort(key=lambda key: (key.business, key.holder))
-    click.echo("\n".join(map(api_keys.key_text, found)) or "no keys")
+    output.result("\n".join(map(api_keys.key_text, found)) or "no keys", keys=found)
 
 
 @keys.command()
@@ -77,6 +87,8 @@ def list_keys(business: str, *, withdrawn: bool) -> None:
 @_terms(are_required=False)
 def change(key_id: str, person: str, **terms: Any) -> None:
     """What is named is replaced (all accounts, all rights); the rest stays."""
+    from cluster.operations import api_keys
+
     with caller_as(person) as caller:
         key = _key_in_use(caller, key_id)
         _set_terms(key, **terms)
@@ -90,21 +102,30 @@ def change(key_id: str, person: str, **terms: Any) -> None:
     help="For so long the old secret still works; 0 if it has leaked.",
 )  # fmt: skip
 @AS
-def rotate(key_id: str, overlap_hours: int, person: str) -> None:
+@YES
+def rotate(key_id: str, overlap_hours: int, person: str, *, yes: bool) -> None:
     """A new secret for the same key."""
+    from cluster.operations import api_keys
+
     with caller_as(person) as caller:
-        _put_with_new_secret(caller, _key_in_use(caller, key_id), overlap_hours * 3_600)
+        key = _key_in_use(caller, key_id)
+        confirm_at_terminal(f"This ends, in {overlap_hours} h, the secret of {api_keys.key_text(key)}", yes=yes)
+        _put_with_new_secret(caller, key, overlap_hours * 3_600)
     when = f"{overlap_hours} h after" if overlap_hours else "when"
-    click.echo(f"the old secret and its tokens end {when} the new one is in force")
+    output.result(f"the old secret and its tokens end {when} the new one is in force", overlap_s=overlap_hours * 3_600)
 
 
 @keys.command()
 @_KEY_ID
 @AS
-def withdraw(key_id: str, person: str) -> None:
+@YES
+def withdraw(key_id: str, person: str, *, yes: bool) -> None:
     """Ends the key and its tokens, at once and for ever. It never needs a second operator."""
+    from cluster.operations import api_keys
+
     with caller_as(person) as caller:
         key = api_keys.existing_key(caller, key_id)
+        confirm_at_terminal(f"This ends, at once and for ever, {api_keys.key_text(key)}", yes=yes)
         key.withdrawn = True
         _report(key_id, api_keys.put_key(caller, key))
 
@@ -115,21 +136,29 @@ def withdraw(key_id: str, person: str) -> None:
 @click.option("--business", default="", help="Gives it to this business; the keys of the former one lose it.")
 @IN_CURRENCY
 @AS
-def business_account(name: str, approval_above: str, business: str, currency: str, person: str) -> None:
+@YES
+def business_account(name: str, approval_above: str, business: str, currency: str, person: str, *, yes: bool) -> None:
     """Which payments of a till, paybill or agent (NAME as till:123456) wait for the business's second person."""
+    from cluster.operations import api_keys, proposals
+
     with caller_as(person) as caller:
         account = _account(name, currency)
         if (minor := _limit_minor(approval_above, account.currency, "--approval-above")) is not None:
             account.approval_above_minor = minor
+        if business:
+            confirm_at_terminal(f"This gives {name} to {business}; the keys of any other business lose it.", yes=yes)
         response = api_keys.put_account(caller, account, business)
+    output.result(status="ok", business=response.business, account=account)
     text = f"{response.business}: {api_keys.account_text(account)}"
-    click.echo(proposals.waits(text, response.proposal_id) if response.proposal_id else text)
+    output.result(proposals.waits(text, response.proposal_id) if response.proposal_id else text)
 
 
 def _set_terms(
     key: Key, *, holder: str | None, accounts: Sequence[str], rights: Sequence[str], daily_max: str | None,
     rate: int | None, currency: str,
 ) -> None:  # fmt: skip
+    from cluster.operations import api_keys
+
     key.holder = key.holder if holder is None else holder
     key.requests_per_s_max = rate or key.requests_per_s_max
     if accounts:
@@ -148,6 +177,8 @@ def _set_terms(
 
 
 def _account(name: str, currency: str) -> KeyAccount:
+    from kibubu.business.v1.keys_pb2 import KeyAccount
+
     handle, _, own_currency = name.partition("/")
     kind, _, number = handle.partition(":")
     currency = own_currency.upper() or currency
@@ -166,6 +197,8 @@ def _limit_minor(text: str, currency: str, option: str) -> int | None:
 
 
 def _key_in_use(caller: Caller, key_id: str) -> Key:
+    from cluster.operations import api_keys
+
     key = api_keys.existing_key(caller, key_id)
     if key.withdrawn:
         raise click.ClickException(f"key {key_id} is withdrawn for ever; `kibubu api key create` makes another")
@@ -173,15 +206,27 @@ def _key_in_use(caller: Caller, key_id: str) -> Key:
 
 
 def _put_with_new_secret(caller: Caller, key: Key, former_secret_lifetime_s: int = 0) -> None:
+    from cluster.calls import UnknownOutcomeError
+    from cluster.operations import api_keys
+
     secret = api_keys.new_secret()
     try:
         _report(key.key_id, api_keys.put_key(caller, key, secret, former_secret_lifetime_s))
     except UnknownOutcomeError:
-        click.echo(f"if `kibubu api key list` shows version {key.version + 1} of {key.key_id}, its secret is {secret}")
+        output.result(
+            f"if `kibubu api key list` shows version {key.version + 1} of {key.key_id}, its secret is {secret}",
+            key_id=key.key_id,
+            version=key.version + 1,
+            secret=secret,
+        )
         raise
-    click.echo(f"  secret    {secret}   (shown only now)")
+    output.result(f"  secret    {secret}   (shown only now)", secret=secret)
 
 
 def _report(key_id: str, response: PutKeyResponse) -> None:
-    waits = response.proposal_id
-    click.echo(proposals.waits(f"key {key_id}", waits) if waits else api_keys.key_text(response.key))
+    from cluster.operations import api_keys, proposals
+
+    if response.proposal_id:
+        output.result(proposals.waits(f"key {key_id}", response.proposal_id), key_id=key_id)
+    else:
+        output.result(api_keys.key_text(response.key), status="ok", **fields_of(response.key))

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
+import json
 import signal
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import click
-from rich.console import Console
 
+from cluster import output
 from cluster.layout import layout_from_environment
-from cluster.temporary import temporary_cluster
+from cluster.output import Report
 
 ACCOUNTS_MAX = 20_000_000
 STORED_MAX = 1_000_000_000
-_console = Console(width=200)
+_WIDTH = 200
 _MODES = ("compare", "peer", "restart", "overload", "fraud_cost")
 
 
@@ -90,6 +91,7 @@ def _measure(wanted: list[Any], options: dict[str, Any]) -> None:
     from cluster.bench.people import Size
     from cluster.bench.repeats import Pace
     from cluster.bench.run import WrongBooksError, measure
+    from cluster.temporary import temporary_cluster
 
     chosen = wanted
     if options["overload"]:
@@ -104,7 +106,7 @@ def _measure(wanted: list[Any], options: dict[str, Any]) -> None:
             found = measure(layout, wanted, pace, click.echo, size=size, restart=options["restart"])
     except (WrongBooksError, ValueError, RuntimeError) as error:
         raise click.ClickException(str(error)) from error
-    _console.print(report.table(found.rows))
+    output.wide_result(Report(report.table(found.rows)), _WIDTH)
     more = overloads(chosen, found.rows, found.peaks) if options["overload"] else []
     for line in [*(one.line() for one in more), *report.size_lines(found.rows)]:
         click.echo(line)
@@ -115,8 +117,7 @@ def _measure(wanted: list[Any], options: dict[str, Any]) -> None:
         restarts=[one.as_json() for one in found.restarts],
         overload=[one.as_json() for one in more],
     )
-    for path in paths:
-        click.echo(f"written {path}")
+    _report_files(paths)
 
 
 def _compare(before_name: str, after_name: str, folder: Path) -> None:
@@ -127,9 +128,9 @@ def _compare(before_name: str, after_name: str, folder: Path) -> None:
         found = compare.changes(before, after)
     except compare.ComparisonError as error:
         raise click.ClickException(str(error)) from error
-    _console.print(compare.table(before, after, found))
+    output.wide_result(Report(compare.table(before, after, found)), _WIDTH)
     marked = [one for one in found if one.verdict in {"better", "worse"}]
-    click.echo(f"{len(marked)} of {len(found)} figures changed beyond the noise")
+    output.result(f"{len(marked)} of {len(found)} figures changed beyond the noise", changes=found)
 
 
 def _fraud_cost(options: dict[str, Any]) -> None:
@@ -139,6 +140,7 @@ def _fraud_cost(options: dict[str, Any]) -> None:
     from cluster.bench.repeats import Pace
     from cluster.bench.run import WrongBooksError
     from cluster.operations.lifecycle import ClusterError
+    from cluster.temporary import temporary_cluster
     from kibubu_process.small_calls import read_calls_where_they_are_taken
 
     read_calls_where_they_are_taken()  # as the nodes, whose calls to the sidecar are measured
@@ -150,8 +152,7 @@ def _fraud_cost(options: dict[str, Any]) -> None:
     except (WrongBooksError, ClusterError, ValueError, RuntimeError) as error:
         raise click.ClickException(str(error)) from error
     more = {"calls": [one.as_json() for one in calls], "fraud_cost": turns.as_json()}
-    for path in report.write([], options["output"], **more):
-        click.echo(f"written {path}")
+    _report_files(report.write([], options["output"], **more))
 
 
 def _beside_peer(only: tuple[str, ...], options: dict[str, Any]) -> None:
@@ -159,6 +160,7 @@ def _beside_peer(only: tuple[str, ...], options: dict[str, Any]) -> None:
     from cluster.bench.postgresql import PeerError
     from cluster.bench.repeats import Pace
     from cluster.bench.run import WrongBooksError
+    from cluster.temporary import temporary_cluster
 
     wanted = _named(peer_run.SETTINGS, only)
     pace = Pace(options["seconds"], options["repeats"])
@@ -168,9 +170,12 @@ def _beside_peer(only: tuple[str, ...], options: dict[str, Any]) -> None:
             rows = peer_run.measure(layout, wanted, pace, options["accounts"], options["peer_acks"], click.echo)
     except (PeerError, WrongBooksError, ValueError, RuntimeError) as error:
         raise click.ClickException(str(error)) from error
-    _console.print(report.table(rows))
+    output.wide_result(Report(report.table(rows)), _WIDTH)
     ratios = peer_run.ratios(rows)
     for one in ratios:
         click.echo(one.line())
-    for path in report.write(rows, options["output"], peer=[one.as_json() for one in ratios]):
-        click.echo(f"written {path}")
+    _report_files(report.write(rows, options["output"], peer=[one.as_json() for one in ratios]))
+
+
+def _report_files(paths: list[Path]) -> None:
+    output.result("\n".join(f"written {path}" for path in paths), files=paths, **json.loads(paths[0].read_bytes()))

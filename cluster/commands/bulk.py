@@ -2,33 +2,35 @@
 
 from __future__ import annotations
 
-import secrets
 import time
 from collections.abc import Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
-from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
-from cluster.calls import Caller, CallError
-from cluster.commands import bulk_views as views
+from cluster import output, progress
 from cluster.commands.brought import ERRORS, FILE, as_saved, check_lines, hand_back
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
-from cluster.money import currency_named, money
-from cluster.operations import bulk as batches
-from cluster.operations import document_preview
-from cluster.operations.bulk_review import Review, available_minor, review_of
-from cluster.operations.bulk_submit import Submission
-from cluster.setup.config_files import OPERATOR
-from cluster.tables.salaries import CORRECTS, ROWS_MAX, read_salaries
+from cluster.confirmation import YES, ask_to, confirm_at_terminal
+from cluster.errors import CommandError, repeatable_with
+from cluster.layout import OPERATOR
+from cluster.money import money
+from cluster.vocabulary import BATCH_ROWS_MAX
 from kibubu_process.country_clock import clock_of
-from kibubu_tables.problems import TableError
-from kibubu_tables.table import Saved
+
+if TYPE_CHECKING:
+    from kibubu.bulk.v1 import bulk_pb2
+
+    from cluster.calls import Caller
+    from cluster.operations.bulk_review import Review
+    from cluster.operations.bulk_submit import Submission
+    from kibubu_tables.table import Saved
 
 LEFT_OUT_SHOWN_MAX = 20
 _NEW_FILE = click.Path(dir_okay=False, path_type=Path)
 _SHOWN = click.option(
-    "--rows", "shown", type=click.IntRange(0, ROWS_MAX), default=20, show_default=True, help="How many to show."
+    "--rows", "shown", type=click.IntRange(0, BATCH_ROWS_MAX), default=20, show_default=True, help="How many to show."
 )
 _AGAINST = click.option("--against", multiple=True, help="Compare with this batch instead of last month's.")
 
@@ -52,29 +54,39 @@ def submit(
     allow_duplicates: bool,
 ) -> None:  # fmt: skip
     """FILE is a table (CSV or .xlsx) with the columns phone, amount and reference. Nothing is paid yet."""
+    import secrets
+
+    from cluster.commands import bulk_views as views
+    from cluster.operations import bulk as batches
+    from cluster.operations.bulk_submit import Submission
+    from cluster.tables.salaries import CORRECTS, read_salaries
+    from kibubu_tables.problems import TableError
+
     chosen = batch_id or f"{clock_of(currency).date_of(time.time_ns()):%Y%m%d}-{secrets.token_hex(3)}"
     key, _, number = payer.replace(" ", "").partition(":")
     with caller_as(person, TableError) as caller:
         salaries = read_salaries(file, currency, saved, allow_duplicates=allow_duplicates)
         submission = Submission(caller, chosen, f"{key.lower()}:{number}", currency, salaries)
         _check(submission, file, errors)
-        try:
+        with repeatable_with(chosen):
             batch = submission.submit()
             repeats = batches.repeats_of(caller, chosen)
-        except CallError as error:
-            raise click.ClickException(f"{error}\n  to ask again: the same command with --id {chosen}") from error
-        _print_batch(batch)
+        views.print_batch(batch)
         table = salaries.table
         hand_back(table, errors, {CORRECTS: lambda line: table.text(line, CORRECTS) or f"{chosen}/line-{line.number}"})
     for note in salaries.notes:
         click.echo(note)
     if repeats:
         click.echo(views.repeat_lines(batch, repeats))
-    click.echo(f"somebody else approves it: kibubu bulk approve {chosen} --as NAME")
+    output.result(
+        f"somebody else approves it: kibubu bulk approve {chosen} --as NAME", notes=salaries.notes, repeats=repeats
+    )
 
 
 def _check(submission: Submission, file: Path, errors: Path | None) -> None:
     """Before the first page is stored, since that uses up the batch's id. Raises TableError."""
+    from kibubu_tables.problems import TableError
+
     table = submission.salaries.table
     if errors is not None or submission.has_many_pages():
         submission.validate()
@@ -83,38 +95,37 @@ def _check(submission: Submission, file: Path, errors: Path | None) -> None:
     check_lines(table, file, errors)
 
 
-def _print_batch(batch: bulk_pb2.Batch) -> None:
-    clock = clock_of(batch.currency)
-    click.echo(
-        f"{batch.batch_id}: {batch.rows:,} rows, {money(batch.currency, batch.total_minor)} from {batch.payer},"
-        f" {batches.STATES[batch.state]}"
-    )
-    click.echo(f"  submitted by {batch.maker} on {clock.local(batch.submit_time_ns):%d/%m/%Y %H:%M:%S}")
-    if batch.checker:
-        state = batches.STATES[batch.state]
-        click.echo(f"  {state} by {batch.checker} on {clock.local(batch.decide_time_ns):%d/%m/%Y %H:%M:%S}")
-    click.echo(f"  digest {batch.digest}")
-
-
 @bulk.command()
 @click.argument("batch_id")
 @_AGAINST
 @_SHOWN
-@click.option("--csv", "output", type=_NEW_FILE, help="Write every person, with both sums, to this file.")
+@click.option("--csv", "csv_file", type=_NEW_FILE, help="Write every person, with both sums, to this file.")
 @AS
-def review(batch_id: str, against: Sequence[str], shown: int, output: Path | None, person: str) -> None:
+def review(batch_id: str, against: Sequence[str], shown: int, csv_file: Path | None, person: str) -> None:
     """Names, sums, and what differs from last month. Nothing is decided."""
+    from cluster.commands import bulk_views as views
+    from cluster.operations import bulk as batches
+
     with caller_as(person) as caller:
         found = _reviewed(caller, batches.batch_of(caller, batch_id), against, shown)
-        if output is not None:
-            views.write_people(output, found)
+        if csv_file is not None:
+            views.write_people(csv_file, found)
 
 
 def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], shown: int) -> Review:
+    from cluster.commands import bulk_views as views
+    from cluster.operations import bulk as batches
+    from cluster.operations import document_preview
+    from cluster.operations.bulk_review import available_minor, review_of
+
     found = review_of(caller, batch, against)
-    _print_batch(batch)
-    views.print_review(found, available_minor(caller, batch), shown)
-    if repeats := batches.repeats_of(caller, batch.batch_id):
+    views.print_batch(batch)
+    funds_minor, repeats = available_minor(caller, batch), batches.repeats_of(caller, batch.batch_id)
+    if output.is_json():
+        output.result(review=views.review_fields(found), available_minor=funds_minor, repeats=repeats)
+    if not output.is_json() or document_preview.somebody_is_there():
+        views.print_review(found, funds_minor, shown)
+    if repeats:
         click.echo(views.repeat_lines(batch, repeats))
     return found
 
@@ -135,15 +146,21 @@ def approve(
     batch_id: str, against: Sequence[str], shown: int, person: str, *, run: bool, pay_again: bool | None, yes: bool
 ) -> None:
     """By somebody else than who submitted it: shows its review, asks, and pays it."""
+    from kibubu.bulk.v1 import bulk_pb2
+
+    from cluster.commands import bulk_views as views
+    from cluster.operations import bulk as batches
+    from cluster.operations import document_preview
+
     with caller_as(person) as caller:
         batch = batches.batch_of(caller, batch_id)
         if batch.state == bulk_pb2.BATCH_STATE_SUBMITTED:
             _reviewed(caller, batch, against, shown)
             if not yes and document_preview.somebody_is_there():
-                click.confirm(f"approve {money(batch.currency, batch.total_minor)}", abort=True)
+                ask_to(f"approve {money(batch.currency, batch.total_minor)}")
         if pay_again is None:  # a script may pay the same wages every week, and nobody is there to say so
             pay_again = not (batch.corrects or document_preview.somebody_is_there())
-        _print_batch(_decided(caller, batch, approve=True, refuse_repeats=not pay_again))
+        views.print_batch(_decided(caller, batch, approve=True, refuse_repeats=not pay_again))
         if run:
             _run(caller, batch_id)
 
@@ -151,13 +168,23 @@ def approve(
 @bulk.command()
 @click.argument("batch_id")
 @AS
-def reject(batch_id: str, person: str) -> None:
+@YES
+def reject(batch_id: str, person: str, *, yes: bool) -> None:
     """For ever: what is right in it is submitted anew."""
+    from cluster.commands import bulk_views as views
+    from cluster.operations import bulk as batches
+
     with caller_as(person) as caller:
-        _print_batch(_decided(caller, batches.batch_of(caller, batch_id), approve=False))
+        batch = batches.batch_of(caller, batch_id)
+        confirm_at_terminal(f"This rejects for ever {views.batch_text(batch)}.", yes=yes)
+        views.print_batch(_decided(caller, batch, approve=False))
 
 
 def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_repeats: bool = False) -> bulk_pb2.Batch:
+    from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
+
+    from cluster.operations import bulk as batches
+
     request = bulk_pb2.DecideBatchRequest(
         batch_id=batch.batch_id, approve=approve, digest=batch.digest, refuse_repeats=refuse_repeats
     )
@@ -170,38 +197,34 @@ def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_rep
 @click.argument("batch_id")
 @click.option("--all", "every", is_flag=True, help="Also refused rows that a later batch has, too.")
 @AS
-def resume(batch_id: str, person: str, *, every: bool) -> None:
+@YES
+def resume(batch_id: str, person: str, *, every: bool, yes: bool) -> None:
     """Pay what is not paid yet, also what was refused. As often as you like: each row is paid once."""
+    from cluster.commands import bulk_views as views
+    from cluster.operations import bulk as batches
+
     with caller_as(person) as caller:
+        confirm_at_terminal(
+            lambda: f"This pays what is unpaid of {views.batch_text(batches.batch_of(caller, batch_id))}.", yes=yes
+        )
         _run(caller, batch_id, every=every)
 
 
 def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
+    from cluster.commands import bulk_views as views
+    from cluster.operations import bulk as batches
+
     batch = batches.batch_of(caller, batch_id)
     left_out = {} if every else batches.submitted_again(caller, batch)
     for row, later in sorted(left_out.items())[:LEFT_OUT_SHOWN_MAX]:
         click.echo(f"row {row} was refused and is in batch {later}, too: it is left to that one (--all pays it here)")
-    with click.progressbar(length=batch.rows, label="paying") as bar:
+    output.result("paying", batch=batch)
+    with progress.bar("rows", batch.rows) as bar:
         try:
-            tally = batches.run(caller, batch, lambda so_far: bar.update(so_far.rows - bar.pos), left_out)
+            tally = batches.run(caller, batch, lambda so_far: bar.advance(so_far.rows - bar.done), left_out)
         except batches.StoppedError as error:
-            raise click.ClickException(f"{error}\n  to go on: kibubu bulk resume {batch_id}") from error
-    _print_tally(batch, tally)
-
-
-def _print_tally(batch: bulk_pb2.Batch, tally: batches.Tally) -> None:
-    click.echo(
-        f"{tally.paid:,} of {batch.rows:,} rows paid: {money(batch.currency, tally.paid_minor)} and fees of"
-        f" {currency_named(batch.currency).text(tally.fees_minor)}"
-    )
-    for status, count in sorted(tally.statuses.items()):
-        if status != "ok":
-            click.echo(f"  {count:,} {status}")
-    unpaid = batch.rows - tally.paid - tally.statuses[batches.PAID_ELSEWHERE]
-    if unpaid and batch.state == bulk_pb2.BATCH_STATE_APPROVED:
-        click.echo(f"  once nothing is in the way of these any more: kibubu bulk resume {batch.batch_id}")
-    if unpaid > tally.statuses[batches.NOT_PAID_YET]:
-        click.echo(f"  what is wrong itself, as a new file: kibubu bulk show {batch.batch_id} --errors FILE.csv")
+            raise CommandError(f"{error}\n  to go on: kibubu bulk resume {batch_id}", id=batch_id) from error
+    views.print_tally(batch, tally)
 
 
 @bulk.command()
@@ -211,32 +234,44 @@ def _print_tally(batch: bulk_pb2.Batch, tally: batches.Tally) -> None:
 @click.option("--unpaid", type=_NEW_FILE, help="The same as a plain list, whose rows are not tied to these.")
 def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) -> None:
     """The batch, its progress, and what became of each row."""
+    from kibubu.bulk.v1 import bulk_pb2
+
+    from cluster.commands import bulk_views as views
+    from cluster.operations import bulk as batches
+
     with caller_as(OPERATOR) as caller:
         batch = batches.batch_of(caller, batch_id)
         rows = list(batches.outcomes(caller, batch, with_prospects=batch.state == bulk_pb2.BATCH_STATE_SUBMITTED))
-        _print_batch(batch)
+        views.print_batch(batch)
         tally = batches.Tally()
         for one in rows:
             tally.add(one)
-        _print_tally(batch, tally)
-        views.print_rows(batch, rows[:shown])
+        views.print_tally(batch, tally)
+        if output.is_json():
+            output.result(rows=[views.row_fields(one) for one in rows])
+        else:
+            views.print_rows(batch, rows[:shown])
         refused = [one for one in rows if batches.is_refused(one)]  # what was not tried yet is left to `resume`
         if errors is not None:
             views.write_errors(errors, batch, refused)
-            click.echo(f"{len(refused):,} rows in {errors}")
+            output.result(f"{len(refused):,} rows in {errors}", errors_file=errors)
         if unpaid is not None:
             views.write_unpaid(unpaid, batch, refused)
-            click.echo(f"{len(refused):,} rows in {unpaid}")
+            output.result(f"{len(refused):,} rows in {unpaid}", unpaid_file=unpaid)
             click.echo("  (do not resume this batch once the corrected one is approved)")
 
 
 @bulk.command("list")
 def list_batches() -> None:
     """All batches, by id."""
+    from cluster.commands import bulk_views as views
+    from cluster.operations import bulk as batches
+
     with caller_as(OPERATOR) as caller:
-        lines = [
-            (one.batch_id, f"{one.rows:,}", money(one.currency, one.total_minor), one.payer, batches.STATES[one.state],
-             one.maker, one.checker)
-            for one in batches.all_batches(caller)
-        ]  # fmt: skip
-    views.print_table(("batch", "rows", "total", "from", "state", "maker", "checker"), lines)
+        found = list(batches.all_batches(caller))
+    lines = [
+        (one.batch_id, f"{one.rows:,}", money(one.currency, one.total_minor), one.payer, batches.STATES[one.state],
+         one.maker, one.checker)
+        for one in found
+    ]  # fmt: skip
+    output.result(views.table_of(("batch", "rows", "total", "from", "state", "maker", "checker"), lines), batches=found)

@@ -3,35 +3,86 @@
 from __future__ import annotations
 
 import csv
-import sys
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import Any
 
 import click
 from kibubu.bulk.v1 import bulk_pb2
-from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from cluster import output
+from cluster.json_fields import fields_of
 from cluster.money import currency_named, money, plain
 from cluster.operations import bulk as batches
 from cluster.operations.bulk_review import Review
 from cluster.operations.whole_file import whole_file
+from kibubu_process.country_clock import clock_of
 from kibubu_tables.table import for_spreadsheet
 from kibubu_tables.values import as_text
 
 _NUMBERS = ("row", "rows", "amount", "before", "total")
-_console = Console(width=None if sys.stdout.isatty() else 120)
 
 
-def print_table(titles: Sequence[str], lines: Iterable[Sequence[str]]) -> None:
+def table_of(titles: Sequence[str], lines: Iterable[Sequence[str]]) -> Table:
     table = Table()
     for title in titles:
         table.add_column(title, justify="right" if title in _NUMBERS else "left", overflow="fold")
     for line in lines:
         table.add_row(*(Text("".join(filter(str.isprintable, cell))) for cell in line))
-    _console.print(table)
+    return table
+
+
+def batch_text(batch: bulk_pb2.Batch) -> str:
+    return f"{batch.batch_id}: {batch.rows:,} rows, {money(batch.currency, batch.total_minor)} from {batch.payer}"
+
+
+def print_batch(batch: bulk_pb2.Batch) -> None:
+    clock = clock_of(batch.currency)
+    output.result(f"{batch_text(batch)}, {batches.STATES[batch.state]}", batch=batch)
+    output.result(f"  submitted by {batch.maker} on {clock.local(batch.submit_time_ns):%d/%m/%Y %H:%M:%S}")
+    if batch.checker:
+        state = batches.STATES[batch.state]
+        output.result(f"  {state} by {batch.checker} on {clock.local(batch.decide_time_ns):%d/%m/%Y %H:%M:%S}")
+    output.result(f"  digest {batch.digest}")
+
+
+def print_tally(batch: bulk_pb2.Batch, tally: batches.Tally) -> None:
+    output.result(
+        f"{tally.paid:,} of {batch.rows:,} rows paid: {money(batch.currency, tally.paid_minor)} and fees of"
+        f" {currency_named(batch.currency).text(tally.fees_minor)}",
+        tally=tally,
+    )
+    for status, count in sorted(tally.statuses.items()):
+        if status != "ok":
+            output.result(f"  {count:,} {status}")
+    unpaid = batch.rows - tally.paid - tally.statuses[batches.PAID_ELSEWHERE]
+    if unpaid and batch.state == bulk_pb2.BATCH_STATE_APPROVED:
+        output.result(f"  once nothing is in the way of these any more: kibubu bulk resume {batch.batch_id}")
+    if unpaid > tally.statuses[batches.NOT_PAID_YET]:
+        output.result(f"  what is wrong itself, as a new file: kibubu bulk show {batch.batch_id} --errors FILE.csv")
+
+
+def row_fields(one: bulk_pb2.RowOutcome) -> dict[str, Any]:
+    return fields_of(one.row) | {
+        "name": batches.name_of(one),
+        "status": batches.status_of(one),
+        "expected_status": one.prospect.status_name or None,
+        "fee_minor": one.outcome.fee_minor if one.decided else one.prospect.fee_minor,
+        "receipt": one.outcome.receipt,
+    }
+
+
+def review_fields(review: Review) -> dict[str, Any]:
+    return {
+        "due_minor": sum(one.row.amount_minor for one in review.due),
+        "fees_minor": sum(one.prospect.fee_minor for one in review.due),
+        "rows": [row_fields(one) for one in review.rows],
+        "compared_with": [one.batch_id for one in review.compared],
+        "people": [one._asdict() | {"change": one.change} for one in review.people],
+    }
 
 
 def print_rows(batch: bulk_pb2.Batch, rows: Iterable[bulk_pb2.RowOutcome]) -> None:
@@ -41,7 +92,7 @@ def print_rows(batch: bulk_pb2.Batch, rows: Iterable[bulk_pb2.RowOutcome]) -> No
          _outlook(one), one.outcome.receipt)
         for one in rows
     )  # fmt: skip
-    print_table(("row", "phone", "name", "amount", "reference", "outcome", "receipt"), lines)
+    output.console().print(table_of(("row", "phone", "name", "amount", "reference", "outcome", "receipt"), lines))
 
 
 def _outlook(one: bulk_pb2.RowOutcome) -> str:
@@ -84,7 +135,7 @@ def _print_differences(review: Review, shown: int) -> None:
         people = [one for one in review.people if one.change == change]
         click.echo(f"{change}{_cut(len(people), shown)}")
         lines = ((one.phone, one.name, text(one.before_minor), text(one.amount_minor)) for one in people[:shown])
-        print_table(("phone", "name", "before", "amount"), lines)
+        output.console().print(table_of(("phone", "name", "before", "amount"), lines))
 
 
 def _cut(count: int, shown: int) -> str:

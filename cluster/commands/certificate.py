@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from cluster.commands.person import AS, EXPECTED, caller_as
+from cluster.commands.person import AS, caller_as, cluster_errors
 from cluster.layout import existing_layout
 from cluster.operations import refused_certificates
 from cluster.setup import api_edge
@@ -37,13 +37,11 @@ def withdraw(name: str, person: str, *, replace: bool) -> None:
 @certificate.command()
 def renew() -> None:
     """Put off the end of the authority and of all processes' certificates, while they run."""
-    try:
+    with cluster_errors():
         layout = existing_layout()
         folder = layout.certificates
         ends = renew_authority(folder)
         made = ensure_certificates(folder, [*CERTIFIED, *api_edge.certified(layout)])
-    except EXPECTED as error:
-        raise click.ClickException(str(error)) from error
     click.echo(f"the authority ends on {ends:%Y-%m-%d}; made anew: {', '.join(made) or 'nothing, all last for long'}")
     click.echo("processes take up what is new by themselves, those of release 0.1.0 when they are restarted;")
     click.echo(f"on other machines, put {folder / 'ca.crt'} in the place of theirs")

@@ -5,11 +5,11 @@ from __future__ import annotations
 import signal
 import sys
 import time
-import zipfile
 from pathlib import Path
 
 import click
 
+from cluster import output
 from cluster.layout import layout_from_environment
 
 _TERMINATED = 128 + signal.SIGTERM
@@ -24,7 +24,7 @@ _TERMINATED = 128 + signal.SIGTERM
 @click.option("--think-ms", type=click.FloatRange(0, 10_000), help="A client's pause; 0 = full load.  [20]")
 @click.option("--seed", type=int, default=1, show_default=True, help="Of the traffic, the order and the targets.")
 @click.option("--keep", is_flag=True, help="Leave the cluster's files for inspection.")
-@click.option("--output", type=click.Path(path_type=Path), default=Path("chaos-results"), show_default=True)
+@click.option("--output", "results", type=click.Path(path_type=Path), default=Path("chaos-results"), show_default=True)
 @click.option(
     "--check",
     "saved",
@@ -33,7 +33,7 @@ _TERMINATED = 128 + signal.SIGTERM
 )
 def chaos(
     *, names: tuple[str, ...], list_only: bool, kills: int | None, seconds: float, stored: int, think_ms: float | None,
-    seed: int, keep: bool, output: Path, saved: Path | None,
+    seed: int, keep: bool, results: Path, saved: Path | None,
 ) -> None:  # fmt: skip
     """Hurt a temporary cluster under load in every way that this machine permits, then prove that nothing was lost."""
     if list_only:
@@ -67,10 +67,11 @@ def chaos(
         )  # fmt: skip
     report.skipped = choice.skipped
     for line in report.lines():
-        click.echo(line)
-    folder = output / f"{choice.name}-seed{seed}-{time.strftime('%Y%m%d-%H%M%S')}"
+        output.result(line)
+    folder = results / f"{choice.name}-seed{seed}-{time.strftime('%Y%m%d-%H%M%S')}"
     for path in reports.write(report, saved_evidence, folder):
-        click.echo(f"written {path}")
+        output.item("files", f"written {path}", path)
+    output.result(report=report)
     _conclude(report.problems)
 
 
@@ -80,12 +81,15 @@ def _list() -> None:
 
     for scenario in scenarios().values():
         reasons = [reason for fault in scenario.faults for reason in forbidden(fault.needs)]
-        click.echo(f"{scenario.name:24} {scenario.description}")
+        fields = {"name": scenario.name, "description": scenario.description, "forbidden": reasons}
+        output.item("scenarios", f"{scenario.name:24} {scenario.description}", fields)
         if reasons and len(scenario.faults) == 1:
-            click.echo(f"{'':24} SKIPPED here: {'; '.join(reasons)}")
+            output.result(f"{'':24} SKIPPED here: {'; '.join(reasons)}")
 
 
 def _check(saved: Path) -> None:
+    import zipfile
+
     from cluster.chaos.report import Report
     from cluster.chaos.run import judge
     from cluster.chaos.saved import load
@@ -99,15 +103,17 @@ def _check(saved: Path) -> None:
     click.echo(report.checked_line)
     if not report.payments_checked:
         click.secho("the file holds no payments: transfers alone were judged", fg="yellow")
+    output.result(report=report)
     _conclude(report.problems)
 
 
 def _conclude(problems: list[str]) -> None:
     from cluster.chaos.report import PROBLEMS_SHOWN_MAX
 
+    output.result(ok=not problems, problems=problems)
     for problem in problems[:PROBLEMS_SHOWN_MAX]:
         click.echo(f"PROBLEM {problem}", err=True)
     if problems:
         click.echo(f"{len(problems)} problems", err=True)
         sys.exit(1)
-    click.echo("nothing lost, nothing twice, money conserved, hashes agree")
+    output.result("nothing lost, nothing twice, money conserved, hashes agree")

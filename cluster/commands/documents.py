@@ -2,37 +2,42 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
-from rich.console import Console
-from rich.table import Table
 
-from cluster.calls import Caller, CallError
+from cluster import output
 from cluster.commands.brought import as_saved
 from cluster.commands.person import AS, AUTHOR, IN_CURRENCY, caller_as
-from cluster.ids import new_id
-from cluster.operations import document_preview, proposals
-from cluster.operations.document_preview import ACCEPT_UNUSUAL, YES
-from cluster.setup.config_files import OPERATOR
-from cluster.tables.documents import read_document
+from cluster.errors import refused
+from cluster.json_fields import fields_of
+from cluster.layout import OPERATOR
 from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
-from kibubu_tables.problems import TableError
-from kibubu_tables.table import Saved
 from node.ledger.currencies import CURRENCIES, Currency
 
-_console = Console(width=None if sys.stdout.isatty() else 120)
+if TYPE_CHECKING:
+    from kibubu.config.v1 import config_pb2
+    from rich.table import Table
+
+    from cluster.calls import Caller
+    from kibubu_tables.table import Saved
+
 _DAY = click.DateTime(["%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _AT = click.option("--at", "at", type=_DAY, help="Another moment than now (UTC), as 2027-01-01.")
+YES = click.option("--yes", is_flag=True, help="Show what changes, and do not ask.")
+ACCEPT_UNUSUAL = click.option(
+    "--accept-unusual", is_flag=True,
+    help="It is meant, though it looks like a slip: a price that is gone, a rate more than 10 % from the last one ...",
+)  # fmt: skip
 
 
 def _ask(caller: Caller, method: str, request: Any) -> Any:
+    from kibubu.config.v1 import config_pb2_grpc
+
     of: Callable[[Any], Any] = lambda channel: getattr(config_pb2_grpc.ConfigServiceStub(channel), method)  # noqa: E731
     return caller.leader(of, request)
 
@@ -40,6 +45,14 @@ def _ask(caller: Caller, method: str, request: Any) -> Any:
 def _put(
     kind: str, key: str, file: Path, saved: Saved, author: str, person: str, *, yes: bool, accept_unusual: bool
 ) -> None:
+    from kibubu.config.v1 import config_pb2
+
+    from cluster.calls import CallError
+    from cluster.ids import new_id
+    from cluster.operations import document_preview, proposals
+    from cluster.tables.documents import read_document
+    from kibubu_tables.problems import TableError
+
     with caller_as(person, TableError) as caller:
         brought = read_document(kind, file, saved)
         request = config_pb2.PutDocumentRequest(
@@ -55,11 +68,11 @@ def _put(
     if author and answer.author not in ("", author):
         click.echo(f"the ledger names {answer.author}, whose certificate called, and not {author}: see --as", err=True)
     if answer.status == COMMAND_WAITS:
-        click.echo(proposals.waits(f"{kind} {answer.key}", answer.proposal_id))
+        output.result(proposals.waits(f"{kind} {answer.key}", answer.proposal_id))
         return
     if answer.status not in COMMAND_DONE:
-        raise click.ClickException(f"refused: {answer.status_name}")
-    click.echo(document_preview.result_line(kind, answer))
+        raise refused(answer.status_name)
+    output.result(document_preview.result_line(kind, answer), kind=kind, **fields_of(answer))
 
 
 def _time_ns(at: datetime | None) -> int:
@@ -88,16 +101,23 @@ def load(file: Path, saved: Saved, author: str, person: str, *, yes: bool, accep
 @_AT
 def show_tariff(currency: str, at: datetime | None) -> None:
     """What each kind of payment costs."""
+    from kibubu.config.v1 import config_pb2
+
     with caller_as(OPERATOR) as caller:
         found = _ask(caller, "GetTariff", config_pb2.GetTariffRequest(currency=currency, time_ns=_time_ns(at)))
     if not found.found:
         raise click.ClickException(f"no tariff in {currency} is in force then")
-    click.echo(f"{found.name}, {found.tariff_version}, excise {found.excise_percent} %: {found.source}")
+    output.result(
+        f"{found.name}, {found.tariff_version}, excise {found.excise_percent} %: {found.source}",
+        **fields_of(found, "found") | {"currency": currency},
+    )
     for priced in found.tables:
-        _console.print(_priced(priced, CURRENCIES[currency]))
+        output.result(_priced(priced, CURRENCIES[currency]))
 
 
 def _priced(priced: config_pb2.TariffTable, currency: Currency) -> Table:
+    from rich.table import Table
+
     what = "commission" if priced.is_commission else "payer's fee"
     stop = f", may be stopped for {priced.stop_s} s" if priced.stop_s else ""
     table = Table(title=f"{priced.kind}, {currency.letters}{stop}", title_justify="left")
@@ -119,6 +139,8 @@ def _priced(priced: config_pb2.TariffTable, currency: Currency) -> Table:
 @_AT
 def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
     """What a payment of AMOUNT costs: KIND is send_money, pay_bill, cash_out, ..."""
+    from kibubu.config.v1 import config_pb2
+
     money = CURRENCIES[currency]
     try:
         amount_minor = money.minor(amount)
@@ -132,10 +154,16 @@ def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
     if not found.found:
         raise click.ClickException(f"{kind} of {currency} {amount}: the tariff has no price for it then")
     payer, payee = money.text(found.payer_fee_minor), money.text(found.payee_fee_minor)
-    click.echo(f"{kind} of {currency} {money.text(amount_minor)} by tariff {found.tariff_version}:")
-    click.echo(f"  payer's fee {payer}, of it excise {money.text(found.payer_excise_minor)}")
-    click.echo(f"  payee's fee {payee}, of it excise {money.text(found.payee_excise_minor)}")
-    click.echo(f"  commission  {money.text(found.commission_minor)}")
+    output.result(
+        f"{kind} of {currency} {money.text(amount_minor)} by tariff {found.tariff_version}:",
+        kind=kind,
+        currency=currency,
+        amount_minor=amount_minor,
+        **fields_of(found, "found"),
+    )
+    output.result(f"  payer's fee {payer}, of it excise {money.text(found.payer_excise_minor)}")
+    output.result(f"  payee's fee {payee}, of it excise {money.text(found.payee_excise_minor)}")
+    output.result(f"  commission  {money.text(found.commission_minor)}")
 
 
 @click.group()
@@ -165,12 +193,17 @@ def put(
 @click.option("--version", type=click.IntRange(1), default=None, help="Another than the one in force.")
 def show_document(kind: str, key: str, version: int | None) -> None:
     """The body of a document, as it was put."""
+    from kibubu.config.v1 import config_pb2
+
     request = config_pb2.GetDocumentRequest(kind=kind, key=key, version=version or 0)
     with caller_as(OPERATOR) as caller:
         found = _ask(caller, "GetDocument", request)
     if not found.found:
         raise click.ClickException(f"there is no {kind} {key}" + (f" version {version}" if version else ""))
-    click.echo(found.document.body.decode(errors="replace"), nl=False)
+    body = found.document.body.decode(errors="replace")
+    output.result(**fields_of(found.document, "body"), body=body)
+    if not output.is_json():
+        click.echo(body, nl=False)
 
 
 @document.command("list")
@@ -178,17 +211,21 @@ def show_document(kind: str, key: str, version: int | None) -> None:
 @click.argument("key", default="")
 def list_documents(kind: str, key: str) -> None:
     """What is in force of a KIND; with KEY, all versions of it."""
+    from kibubu.config.v1 import config_pb2
+    from rich.table import Table
+
     table = Table(title=f"{kind} {key}".strip(), title_justify="left")
     for title in ("key", "version", "bytes", "position", "since (UTC)", "author"):
         table.add_column(title, justify="right" if title in ("version", "bytes", "position") else "left")
-    token, first = "", True
+    token, first, documents = "", True, []
     with caller_as(OPERATOR) as caller:
         while first or token:
             request = config_pb2.ListDocumentsRequest(kind=kind, key=key, page_token=token)
             page = _ask(caller, "ListDocuments", request)
             for one in page.documents:
+                documents.append(fields_of(one, "body"))
                 since = datetime.fromtimestamp(one.timestamp_ns // 1_000_000_000, UTC)
                 cells = (one.version, one.body_bytes, one.position)
                 table.add_row(one.key, *map(str, cells), f"{since:%Y-%m-%d %H:%M:%S}", one.author)
             token, first = page.next_page_token, False
-    _console.print(table)
+    output.result(table, documents=documents)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import click
-from rich.console import Console
-from rich.table import Table
 
+from cluster import output
 from cluster.commands.person import AS, AUTHOR, caller_as
-from cluster.layout import existing_layout
-from cluster.setup.config_files import OPERATOR
+from cluster.confirmation import YES, confirm_at_terminal
+from cluster.layout import OPERATOR, existing_layout
+from cluster.output import Report
 
 _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 _HISTORY = click.option(
@@ -52,15 +52,18 @@ def change_model(*, use: Path | None, force: bool, challenge: Path | None, roll_
 @click.argument("mode", type=click.Choice(["watch", "decide"]), required=False)
 @AUTHOR
 @AS
-def change_mode(*, mode: str | None, author: str, person: str) -> None:
+@YES
+def change_mode(*, mode: str | None, author: str, person: str, yes: bool) -> None:
     """Whether the model only watches, as in a new cluster, or decides; without a word, which it does."""
     from cluster.operations import fraud_mode
 
     with caller_as(person) as caller:
         if mode is None:
-            click.echo(fraud_mode.MEANINGS[fraud_mode.read(caller)])
+            mode = fraud_mode.read(caller)
+            output.result(fraud_mode.MEANINGS[mode], mode=mode)
         else:
-            click.echo(fraud_mode.change(caller, mode, author or person))
+            confirm_at_terminal(f"From the next payment on, {fraud_mode.MEANINGS[mode]}.", yes=yes)
+            output.result(fraud_mode.change(caller, mode, author or person))
 
 
 @click.command("impact")
@@ -79,9 +82,16 @@ def show_impact(*, days: int, size: int, history: Path) -> None:
             impact = impact_of(read_ledger(log, history, click.echo), log.labels(), days, size)
         except (ValueError, OSError) as error:
             raise click.ClickException(str(error)) from error
-    for header, *rows in (impact.groups, impact.newest):
+    print_tables([impact.groups, impact.newest], 140)
+    output.result(impact.summary, **impact.figures)
+
+
+def print_tables(tables: list[list[list[str]]], width: int) -> None:
+    """Each has its header first."""
+    from rich.table import Table
+
+    for header, *rows in tables:
         table = Table(*header)
         for row in rows:
             table.add_row(*row)
-        Console(width=140).print(table)
-    click.echo(impact.summary)
+        output.wide_result(Report(table), width)

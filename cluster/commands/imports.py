@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
+from cluster import output
 from cluster.commands.brought import ERRORS, FILE, as_saved, check_lines, hand_back
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
-from cluster.operations import imports
-from cluster.tables.accounts import read_customers
-from cluster.tables.labels import read_labels
-from cluster.tables.tiers import TIER_MAX
-from kibubu_tables.problems import TableError
-from kibubu_tables.table import Saved
+from cluster.confirmation import YES, confirm_at_terminal
+from cluster.vocabulary import TIER_MAX
+
+if TYPE_CHECKING:
+    from kibubu_tables.table import Saved
 
 
 @click.command("import")
@@ -23,15 +24,23 @@ from kibubu_tables.table import Saved
 @ERRORS
 @as_saved
 @AS
+@YES
 def import_accounts(
-    file: Path, tier: int | None, currency: str, errors: Path | None, saved: Saved, person: str
+    file: Path, tier: int | None, currency: str, errors: Path | None, saved: Saved, person: str, *, yes: bool
 ) -> None:
     """Open an account for each line of FILE, a table with the columns phone, name, tier and currency."""
+    from cluster.operations import imports
+    from cluster.tables.accounts import read_customers
+    from kibubu_tables.problems import TableError
+
     with caller_as(person, TableError) as caller:
         table, customers = read_customers(file, currency, tier, saved)
         new, there = imports.without_account(caller, table, customers)
         check_lines(table, file, errors)
-        click.echo(f"{imports.open_accounts(caller, table, new):,} accounts opened, {there:,} were there already")
+        if new:
+            confirm_at_terminal(f"This opens {len(new):,} accounts, the first for {new[0][1].name}.", yes=yes)
+        opened = imports.open_accounts(caller, table, new)
+        output.result(f"{opened:,} accounts opened, {there:,} were there already", opened=opened, existing=there)
         hand_back(table, errors, {})
 
 
@@ -42,10 +51,15 @@ def import_accounts(
 @AS
 def import_labels(file: Path, errors: Path | None, saved: Saved, person: str) -> None:
     """Label the payments in FILE, a table with the columns payment (id or receipt), label, source and comment."""
+    from cluster.operations import imports
+    from cluster.tables.labels import read_labels
+    from kibubu_tables.problems import TableError
+
     with caller_as(person, TableError) as caller:
         table, labels = read_labels(file, saved)
         by_payment = imports.labels_by_payment(caller, table, labels)
         check_lines(table, file, errors)
         hand_back(table, errors, {})
-        for result in imports.put_labels(caller, by_payment, person):
-            click.echo(result)
+        output.result(labels=[])
+        for payment_id, report in zip(by_payment, imports.put_labels(caller, by_payment, person), strict=True):
+            output.item("labels", str(report.text), {"payment_id": payment_id, **report.fields})

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import click
-from rich.console import Console
 
-from cluster.calls import CallError
+from cluster import output, progress
 from cluster.commands.person import AMOUNT, AS, ID, IN_CURRENCY, caller_as
 from cluster.commands.secret import HOW, SECRET
-from cluster.ids import new_id
-from cluster.operations import payments
-from cluster.operations.accounts import AccountNameError
+from cluster.confirmation import YES, ask_to, confirm_at_terminal
+from cluster.errors import repeatable_with
+from cluster.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
 
 
 @click.command()
-@click.argument("kind", type=click.Choice(list(payments.KINDS)))
+@click.argument("kind", type=click.Choice(list(PAYMENT_KINDS)))
 @click.argument("payer")
 @click.argument("payee", default="")
 @click.argument("amount_minor", metavar="[AMOUNT]", type=AMOUNT, default=None, required=False)
@@ -38,23 +37,27 @@ def pay(
     """PAYER (a number, agent:..., till:..., paybill:...) pays AMOUNT to PAYEE: a quote, then the payment.
 
     What is reversed, refunded, redeemed or asked for has its payee and amount from there; leave them out."""
-    with caller_as("operator", AccountNameError) as caller:
+    from cluster.ids import new_id
+    from cluster.operations import payments
+
+    with caller_as("operator") as caller:
         raw_id = payment_id or new_id()
         payment = payments.payment_of(kind, raw_id, payer, payee, currency, amount_minor or 0, reference, original, to)
         quote = payments.quote(caller, payment)
         click.echo(payments.quote_line(quote, payment))
         if not yes:
-            click.confirm("pay again" if quote.HasField("earlier") else "pay", abort=True)
+            ask_to("pay again" if quote.HasField("earlier") else "pay")
         payment.again = again or (quote.HasField("earlier") and not yes)
         payment.quote, payment.quoted_fee_minor = quote.quote, quote.fee_minor
-        try:
-            click.echo(payments.pay(caller, payment, pin, secret, answer, _ask))
-        except CallError as error:
-            raise CallError(f"{error}\n  to ask again: the same command with --id {raw_id.hex()}") from error
+        output.result(id=raw_id)
+        with repeatable_with(raw_id.hex()):
+            output.result(payments.pay(caller, payment, pin, secret, answer, _ask))
 
 
 def _ask(question: str) -> str:
-    return str(click.prompt(question))
+    output.result(question_text=question)  # a script that cannot answer now comes again with --id and --answer
+    with progress.paused():
+        return str(click.prompt(question))
 
 
 @click.command()
@@ -63,19 +66,29 @@ def _ask(question: str) -> str:
 @IN_CURRENCY
 def stop_payment(payer: str, payment: str, currency: str) -> None:
     """PAYER (a number) takes back a send that waits: PAYMENT is its receipt or id."""
+    from cluster.operations import payments
+
     with caller_as("operator") as caller:
-        click.echo(payments.stop(caller, payer, payment, currency))
+        output.result(payments.stop(caller, payer, payment, currency))
 
 
 @click.command()
 @click.argument("business")
-@click.argument("minutes", type=click.IntRange(0, payments.REPEAT_MINUTES_MAX))
+@click.argument("minutes", type=click.IntRange(0, REPEAT_MINUTES_MAX))
 @IN_CURRENCY
 @AS
 def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None:
     """Refuse what BUSINESS (till:..., paybill:..., agent:...) pays twice within MINUTES; 0 ends the rule."""
-    with caller_as(person, AccountNameError) as caller:
-        click.echo(payments.set_repeat_rule(caller, new_id(), business, currency, minutes))
+    from cluster.ids import new_id
+    from cluster.operations import payments
+
+    with caller_as(person) as caller:
+        output.result(
+            payments.set_repeat_rule(caller, new_id(), business, currency, minutes),
+            business=business,
+            currency=currency,
+            window_s=60 * minutes,
+        )
 
 
 @click.group()
@@ -87,37 +100,49 @@ def reversal() -> None:
 @AS
 def list_(person: str) -> None:
     """What waits, oldest first."""
+    from cluster.operations import payments
+
     with caller_as(person) as caller:
-        Console().print(payments.reversals(caller))
+        output.wide_result(payments.reversals(caller))
 
 
 @reversal.command()
 @click.argument("original")
 @click.argument("amount_minor", metavar="[AMOUNT]", default="")  # as typed, for its currency is the payment's
 @click.option("--return-fee", is_flag=True, help="The payer's fee as well, where all of it goes back.")
+@click.option("--id", "payment_id", type=ID, help="32 hex digits: ask again for what is unknown under the same id.")
 @AS
-def propose(original: str, amount_minor: str, person: str, *, return_fee: bool) -> None:
+def propose(original: str, amount_minor: str, payment_id: bytes | None, person: str, *, return_fee: bool) -> None:
     """Of the payment with the receipt or id ORIGINAL, AMOUNT or all that is left; another person decides."""
-    with caller_as(person) as caller:
-        click.echo(payments.propose(caller, new_id(), original, amount_minor, return_fee=return_fee))
+    from cluster.ids import new_id
+    from cluster.operations import payments
+
+    raw_id = payment_id or new_id()
+    with caller_as(person) as caller, repeatable_with(raw_id.hex()):
+        output.result(payments.propose(caller, raw_id, original, amount_minor, return_fee=return_fee))
 
 
 @reversal.command()
 @click.argument("payment")
 @AS
-def approve(payment: str, person: str) -> None:
+@YES
+def approve(payment: str, person: str, *, yes: bool) -> None:
     """The payer gets the money back. PAYMENT is the reversal's receipt, or the original's; not by who proposed it."""
-    _decide(payment, person, release=True)
+    _decide(payment, person, release=True, yes=yes)
 
 
 @reversal.command()
 @click.argument("payment")
 @AS
-def refuse(payment: str, person: str) -> None:
+@YES
+def refuse(payment: str, person: str, *, yes: bool) -> None:
     """The money stays with the receiver. PAYMENT is the reversal's receipt, or the original's."""
-    _decide(payment, person, release=False)
+    _decide(payment, person, release=False, yes=yes)
 
 
-def _decide(payment: str, person: str, *, release: bool) -> None:
+def _decide(payment: str, person: str, *, release: bool, yes: bool) -> None:
+    from cluster.operations import payments
+
     with caller_as(person) as caller:
-        click.echo(payments.decide(caller, payment, release=release))
+        confirm_at_terminal(lambda: payments.decision_plan(caller, payment, release=release), yes=yes)
+        output.result(payments.decide(caller, payment, release=release))

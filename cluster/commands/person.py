@@ -6,19 +6,19 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from cluster.calls import Caller, CallError, operator_tls
-from cluster.ids import id_of
+from cluster.errors import expected
 from cluster.layout import CURRENCY, OPERATOR, LayoutError, existing_layout, home_currency
 from cluster.money import AmountError, parse_amount_minor
-from cluster.setup.certificates import CertificateError, ensure_certificates
 from node.ledger.currencies import CURRENCIES
 
+if TYPE_CHECKING:
+    from cluster.calls import Caller
+
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)
-EXPECTED = (AmountError, CallError, CertificateError, LayoutError, OSError)
 AS = click.option(
     "--as",
     "person",
@@ -48,6 +48,8 @@ class _Id(click.ParamType[bytes]):
     name = "id"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
+        from cluster.ids import id_of
+
         try:
             return id_of(value)
         except ValueError as error:
@@ -69,17 +71,35 @@ IN_CURRENCY = click.option(
 )  # fmt: skip
 
 
+def cluster_errors(*more: type[Exception]) -> contextlib.AbstractContextManager[None]:
+    from cluster.calls import CallError
+    from cluster.operations.accounts import AccountNameError
+    from cluster.setup.certificates import CertificateError
+
+    return expected(AccountNameError, AmountError, CallError, CertificateError, LayoutError, OSError, *more)
+
+
 @contextlib.contextmanager
 def caller_as(person: str, *more: type[Exception]) -> Iterator[Caller]:
     """An expected error, or one of `more`, is one line and not a traceback."""
-    expected: tuple[type[Exception], ...] = (*EXPECTED, *more)
     if not _NAME.fullmatch(person):
         raise click.ClickException(f"--as: 1 to 20 small letters, digits and -, is {person!r}")
-    try:
-        layout = existing_layout()
-        if layout.is_local:
-            ensure_certificates(layout.certificates, [(OPERATOR, person)])
-        with Caller(layout.api_addresses, operator_tls(layout, person)) as caller:
-            yield caller
-    except expected as error:
-        raise click.ClickException(str(error)) from error
+    with cluster_errors(*more), _connect(person) as caller:
+        yield caller
+
+
+@contextlib.contextmanager
+def usual_caller(*more: type[Exception]) -> Iterator[Caller]:
+    """With the operator's certificate as it is, so it needs neither the authority's key nor a writable home."""
+    with cluster_errors(*more), _connect(None) as caller:
+        yield caller
+
+
+def _connect(person: str | None) -> Caller:
+    from cluster.calls import Caller, operator_tls
+    from cluster.setup.certificates import ensure_certificates
+
+    layout = existing_layout()
+    if person and layout.is_local:
+        ensure_certificates(layout.certificates, [(OPERATOR, person)])
+    return Caller(layout.api_addresses, operator_tls(layout, person or OPERATOR))

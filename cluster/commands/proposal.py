@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import sys
-
 import click
-from rich.console import Console
 
+from cluster import output
 from cluster.commands.person import AS, caller_as
-from cluster.operations import proposals
-from cluster.setup.config_files import OPERATOR
+from cluster.confirmation import YES, ask_to, confirm_at_terminal
+from cluster.json_fields import fields_of
+from cluster.layout import OPERATOR
 
 _ID = click.argument("proposal_id")
 
@@ -23,17 +22,21 @@ def proposal() -> None:
 @click.option("--decided", is_flag=True, help="Also what was decided in the last week.")
 def list_proposals(*, decided: bool) -> None:
     """What waits, oldest day first."""
+    from cluster.operations import proposals
+
     with caller_as(OPERATOR) as caller:
-        table = proposals.listed(caller, decided=decided)
-    Console(width=None if sys.stdout.isatty() else 160).print(table)
+        output.wide_result(proposals.listed(caller, decided=decided), pipe_width=160)
 
 
 @proposal.command()
 @_ID
 def show(proposal_id: str) -> None:
     """What it changes, line by line."""
+    from cluster.operations import proposals
+
     with caller_as(OPERATOR) as caller:
-        click.echo(proposals.shown(proposals.found(caller, proposal_id)))
+        found = proposals.found(caller, proposal_id)
+    output.result(proposals.shown(found), **fields_of(found))
 
 
 @proposal.command()
@@ -42,18 +45,25 @@ def show(proposal_id: str) -> None:
 @click.option("--yes", is_flag=True, help="Do not ask after showing it.")
 def approve(proposal_id: str, person: str, *, yes: bool) -> None:
     """Shows it; then it happens, at once and once. Not by who proposed it."""
+    from cluster.operations import proposals
+
     with caller_as(person) as caller:
         found = proposals.found(caller, proposal_id)
         click.echo(proposals.shown(found))
         if not yes:
-            click.confirm("approve", abort=True)
-        click.echo(proposals.decide(caller, found, approve=True))
+            ask_to("approve")
+        output.result(proposals.decide(caller, found, approve=True))
 
 
 @proposal.command()
 @_ID
 @AS
-def refuse(proposal_id: str, person: str) -> None:
+@YES
+def refuse(proposal_id: str, person: str, *, yes: bool) -> None:
     """It does not happen; whoever wants it must ask anew."""
+    from cluster.operations import proposals
+
     with caller_as(person) as caller:
-        click.echo(proposals.decide(caller, proposals.found(caller, proposal_id), approve=False))
+        found = proposals.found(caller, proposal_id)
+        confirm_at_terminal(f"This refuses what {found.maker} has proposed: {found.what}.", yes=yes)
+        output.result(proposals.decide(caller, found, approve=False))

@@ -4,7 +4,6 @@ command has started, which overwrites them there."""
 
 from __future__ import annotations
 
-import ctypes
 import sys
 from pathlib import Path
 from typing import Any
@@ -20,6 +19,8 @@ class _Secret(click.ParamType[str]):
     name = "text"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        if ctx is not None and ctx.resilient_parsing:  # completion must not wait for input
+            return str(value)
         if value == FROM_INPUT:
             return sys.stdin.readline().rstrip("\r\n")
         if value and any(value in (one, one.partition("=")[2]) for one in sys.argv[1:]) and not hide(str(value)):
@@ -32,6 +33,8 @@ SECRET = _Secret()
 
 def hide(secret: str) -> bool:
     """Overwrite it among this process's arguments, as others see them; False = this platform has no way."""
+    import ctypes
+
     try:
         arguments = Path("/proc/self/cmdline").read_bytes().split(b"\0")
         at = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[_ARGUMENTS_AT])

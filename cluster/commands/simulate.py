@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-import os
+import json
+import signal
 import sys
 from pathlib import Path
 
 import click
+
+from cluster import output
 
 
 @click.command()
@@ -15,9 +18,27 @@ import click
 @click.option("--jobs", type=click.IntRange(1, 256), default=2, show_default=True, help="Processes.")
 def simulate(*, seeds: int, start: int, jobs: int) -> None:
     """Whole clusters in virtual time, with faults; a failing seed is shrunk and can be replayed."""
+    import tempfile
+
     root = Path(__file__).resolve().parents[2]
     if not (root / "tests" / "simulation" / "__main__.py").is_file():
         raise click.ClickException(f"{root} holds no tests/simulation: the simulator runs from the source tree only")
     arguments = ["--seeds", str(seeds), "--start", str(start), "--jobs", str(jobs)]
-    os.chdir(root)
-    os.execv(sys.executable, [sys.executable, "-m", "tests.simulation", *arguments])  # it gets this one's signals
+    with tempfile.NamedTemporaryFile() as summary:
+        code = _relayed([sys.executable, "-u", "-m", "tests.simulation", *arguments, "--summary", summary.name], root)
+        output.result(ok=not code, **json.loads(summary.read() or "{}"))
+    sys.exit(code)
+
+
+def _relayed(command: list[str], folder: Path) -> int:
+    import subprocess
+
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as simulator:
+        before = signal.signal(signal.SIGTERM, lambda *_: simulator.terminate())
+        try:
+            for line in simulator.stdout or ():
+                click.echo(line, nl=False)
+            return simulator.wait()
+        finally:
+            simulator.terminate()
+            signal.signal(signal.SIGTERM, before)

@@ -10,6 +10,7 @@ from datetime import date, datetime
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
+from cluster.operations import naming
 from kibubu_process.country_clock import Clock
 from node.ledger.currencies import clock_of_ledger
 
@@ -32,6 +33,15 @@ class Line:
     code: int
     note: str
     receipt: str = ""  # of the payment that it is a part of
+    other_handle: str = ""  # today's
+
+    @property
+    def kind(self) -> str:
+        return naming.kind_of(self.code)
+
+    @property
+    def other_party(self) -> str:
+        return f"{self.other_name} {self.other_handle}".strip()
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +71,9 @@ def statement(
                 account_number=account, page_size=size, page_token=token, from_time_ns=from_ns, to_time_ns=to_ns
             ),
         )
-        names = _names(caller, {_other(stored, account) for stored in page.transfers})
+        others = naming.accounts_numbered(caller, {_other(stored, account) for stored in page.transfers})
         for stored, receipt in zip(page.transfers, page.receipts, strict=True):
-            yield _line(stored, account, names, receipt, clock)
+            yield _line(stored, account, others[_other(stored, account)], receipt, clock)
         count += len(page.transfers)
         token = page.next_page_token
         if not token:
@@ -75,21 +85,14 @@ def _other(stored: ledger_pb2.StoredTransfer, account: int) -> int:
     return entry.credit_account if entry.debit_account == account else entry.debit_account
 
 
-def _names(caller: Caller, numbers: set[int]) -> dict[int, str]:
-    if not numbers:
-        return {}
-    request = ledger_pb2.LookupAccountsRequest(account_numbers=sorted(numbers))
-    found = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
-    return {account.account_number: account.name for account in found.accounts}
-
-
-def _line(stored: ledger_pb2.StoredTransfer, account: int, names: dict[int, str], receipt: str, clock: Clock) -> Line:
+def _line(
+    stored: ledger_pb2.StoredTransfer, account: int, other: ledger_pb2.Account, receipt: str, clock: Clock
+) -> Line:
     entry, result = stored.transfer, stored.result
     out = entry.debit_account == account
     notes = {_PENDING: "reserved", _POST: "posted", _VOID: "released"}
     texts = [text for flag, text in notes.items() if entry.flags & flag]
     moved = not entry.flags & (_PENDING | _VOID)
-    other = _other(stored, account)
     return Line(
         position=result.position,
         offset=result.offset,
@@ -97,8 +100,9 @@ def _line(stored: ledger_pb2.StoredTransfer, account: int, names: dict[int, str]
         transfer_id=entry.id.hex(),
         amount_minor=(-entry.amount_minor if out else entry.amount_minor) if moved else 0,
         balance_minor=result.debit_balance_minor if out else result.credit_balance_minor,
-        other_account=other,
-        other_name=names.get(other, ""),
+        other_account=other.account_number,
+        other_name=other.name,
+        other_handle=naming.handle_text(other),
         code=entry.code,
         note=" ".join([*texts, entry.narrative]).strip(),
         receipt=receipt,

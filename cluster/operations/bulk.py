@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
+from cluster import progress
 from cluster.calls import Caller, CallError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.references import reference_key
 
@@ -122,7 +123,8 @@ def is_refused(one: bulk_pb2.RowOutcome) -> bool:
 
 
 def outcomes(caller: Caller, batch: bulk_pb2.Batch, *, with_prospects: bool = False) -> Iterator[bulk_pb2.RowOutcome]:
-    for first in range(1, batch.rows + 1, PAGE_ROWS):
+    firsts = range(1, batch.rows + 1, PAGE_ROWS)
+    for first in progress.counted(f"pages of {batch.batch_id}", firsts, len(firsts)):
         request = bulk_pb2.GetBatchRequest(
             batch_id=batch.batch_id, first_row=first, count=PAGE_ROWS, with_prospects=with_prospects
         )
@@ -176,5 +178,5 @@ def run(
 
 def _give_up_late(last_progress_s: float, reason: str) -> None:
     if time.monotonic() - last_progress_s > PATIENCE_S:
-        raise StoppedError(f"no row was decided for {PATIENCE_S:g} s: {reason}")
+        raise StoppedError(f"no row was decided for {PATIENCE_S:g} s: {reason}") from UnknownOutcomeError(reason)
     time.sleep(0.05)  # the next leader may be up by then

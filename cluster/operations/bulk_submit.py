@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
+from cluster import progress
 from cluster.calls import Caller, CallError
 from cluster.operations.bulk import check
 from cluster.tables.columns import PHONE
@@ -74,7 +75,7 @@ class Submission:
         self, pages: Sequence[bulk_pb2.SubmitBatchRequest], *, validate_only: bool
     ) -> Iterator[bulk_pb2.SubmitBatchPageResponse]:
         token = ""
-        for page in pages:
+        for page in progress.counted("pages checked" if validate_only else "pages sent", pages, len(pages)):
             request = bulk_pb2.SubmitBatchPageRequest(
                 page=page, page_token=token, is_last=page is pages[-1], validate_only=validate_only
             )

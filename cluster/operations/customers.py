@@ -9,7 +9,9 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
 from cluster.ids import fixed_id
+from cluster.json_fields import fields_of
 from cluster.operations.accounts import AccountNameError, find_account, handle_of
+from cluster.output import Report
 from cluster.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from kibubu_process.country_clock import clock_of
 from node.ledger.currencies import BY_NUMBER, CURRENCIES
@@ -44,7 +46,7 @@ def _is_outdated(caller: Caller, result: ledger_pb2.CommandResult, handle: ledge
     return result.status == CommandStatus.REQUEST_ID_USED_FOR_ANOTHER_REQUEST
 
 
-def registration_lines(caller: Caller, name: str, currency: str) -> Iterator[str]:
+def registration_of(caller: Caller, name: str, currency: str) -> Report:
     """`name`: a phone number, which needs no account yet, or #12. Raises AccountNameError."""
     if name.startswith("#"):
         account = find_account(caller, name)
@@ -57,6 +59,10 @@ def registration_lines(caller: Caller, name: str, currency: str) -> Iterator[str
         raise AccountNameError(f"{name} has no ID on record: see `kibubu account record-id`")
     if not found.found:
         raise AccountNameError(f"{name} has no account in {currency}, and no registration waits")
+    return Report("\n".join(_lines(caller, found, currency)), **fields_of(found, "found"))
+
+
+def _lines(caller: Caller, found: customers_pb2.GetRegistrationResponse, currency: str) -> Iterator[str]:
     one, identity = found.registration, found.registration.identity
     number = f"#{found.account_number}" if found.account_number else "no account yet"
     yield f"{one.name} ({number}), {one.msisdn}"

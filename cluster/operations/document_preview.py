@@ -8,12 +8,7 @@ import click
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.calls import Caller, CallError
-
-YES = click.option("--yes", is_flag=True, help="Show what changes, and do not ask.")
-ACCEPT_UNUSUAL = click.option(
-    "--accept-unusual", is_flag=True,
-    help="It is meant, though it looks like a slip: a price that is gone, a rate more than 10 % from the last one ...",
-)  # fmt: skip
+from cluster.confirmation import ask_to
 
 
 def somebody_is_there() -> bool:
@@ -38,7 +33,7 @@ def confirm(caller: Caller, request: config_pb2.PutDocumentRequest, *, yes: bool
             )
         request.replaces_version = found.version
     if not yes:
-        click.confirm(f"put this {request.kind}", abort=True)
+        ask_to(f"put this {request.kind}")
 
 
 def _show(found: config_pb2.PreviewDocumentResponse) -> None:

@@ -9,6 +9,7 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.calls import Caller, CallError
 from cluster.operations import proposals
+from cluster.output import Report
 from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
 
 KIND, KEY = "fraud_mode", "all"
@@ -25,7 +26,7 @@ def read(caller: Caller) -> str:
     return str(tomllib.loads(answer.document.body.decode())["mode"]) if answer.found else DECIDE
 
 
-def change(caller: Caller, mode: str, author: str) -> str:
+def change(caller: Caller, mode: str, author: str) -> Report:
     """One line that says what is in force now. Raises CallError."""
     request = config_pb2.PutDocumentRequest(
         request_id=secrets.token_bytes(16), kind=KIND, key=KEY, body=f'mode = "{mode}"\n'.encode(), author=author
@@ -35,4 +36,4 @@ def change(caller: Caller, mode: str, author: str) -> str:
         return proposals.waits(f"the change to {mode}", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
         raise CallError(f"mode: {answer.status_name}")
-    return MEANINGS[mode]
+    return Report(MEANINGS[mode], status="ok", mode=mode)

@@ -14,6 +14,7 @@ import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
+from cluster import progress
 from cluster.calls import Caller, CallError
 from cluster.layout import EDGE, FRAUD, PROMETHEUS, REVIEW, SMS, Layout
 from cluster.setup.certificates import TlsPaths
@@ -113,14 +114,16 @@ def wait_healthy(
     """Waits until every check has succeeded once. Returns what did not, with the reason; empty = all healthy."""
     open_checks = dict(wanted)
     deadline_s = time.monotonic() + timeout_s
-    while open_checks:
-        for name, check in list(open_checks.items()):
-            if check():
-                del open_checks[name]
-        gone = {name: "its process has ended" for name in open_checks if ended(name)}
-        if gone:
-            return gone
-        if time.monotonic() > deadline_s:
-            return dict.fromkeys(open_checks, f"not healthy after {timeout_s:g} s")
-        time.sleep(_POLL_S)
+    with progress.bar("starting", len(wanted)) as bar:
+        while open_checks:
+            for name, check in list(open_checks.items()):
+                if check():
+                    del open_checks[name]
+            gone = {name: "its process has ended" for name in open_checks if ended(name)}
+            if gone:
+                return gone
+            if time.monotonic() > deadline_s:
+                return dict.fromkeys(open_checks, f"not healthy after {timeout_s:g} s")
+            bar.done, bar.label = len(wanted) - len(open_checks), f"waiting for {', '.join(open_checks)}"
+            time.sleep(_POLL_S)
     return {}

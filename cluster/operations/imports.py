@@ -11,9 +11,11 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
+from cluster import progress
 from cluster.calls import Caller, CallError
 from cluster.ids import ID_BYTES, new_id
 from cluster.operations import labels
+from cluster.output import Report
 from cluster.tables.accounts import TIER, Customer
 from cluster.tables.columns import PHONE, refuse_doubles
 from cluster.tables.labels import PAYMENT, Label
@@ -31,7 +33,7 @@ def without_account(caller: Caller, table: Table, customers: Customers) -> tuple
     """Those whose account can be opened, and how many have theirs. The others become problems of the table."""
     tiers = {(one["number"], one["currency"]) for one in _document(caller, "tiers", "tiers").get("tier", ())}
     new, there = [], 0
-    for page in _pages(customers):
+    for page in _pages("checking numbers", customers):
         request = ledger_pb2.LookupAccountsRequest(handles=[_handle(one) for _, one in page])
         answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
         for (line, one), account in zip(page, answer.accounts, strict=True):
@@ -49,7 +51,7 @@ def without_account(caller: Caller, table: Table, customers: Customers) -> tuple
 def open_accounts(caller: Caller, table: Table, customers: Customers) -> int:
     """How many were opened. The ledger gives a number one account, whatever the request's id."""
     opened = 0
-    for page in _pages(customers):
+    for page in _pages("opening accounts", customers):
         request = ledger_pb2.CreateAccountsRequest(accounts=[_new_account(one) for _, one in page])
         answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts, request)
         for (line, _), result in zip(page, answer.results, strict=True):
@@ -60,8 +62,11 @@ def open_accounts(caller: Caller, table: Table, customers: Customers) -> int:
     return opened
 
 
-def _pages(customers: Customers) -> Iterator[Customers]:
-    return (customers[at : at + PAGE_ACCOUNTS] for at in range(0, len(customers), PAGE_ACCOUNTS))
+def _pages(label: str, customers: Customers) -> Iterator[Customers]:
+    with progress.bar(label, len(customers)) as bar:
+        for at in range(0, len(customers), PAGE_ACCOUNTS):
+            bar.done = at
+            yield customers[at : at + PAGE_ACCOUNTS]
 
 
 def _handle(customer: Customer) -> ledger_pb2.Handle:
@@ -78,7 +83,10 @@ def _new_account(customer: Customer) -> ledger_pb2.NewAccount:
 
 def labels_by_payment(caller: Caller, table: Table, read: Sequence[tuple[Line, Label]]) -> dict[bytes, Label]:
     """Doubles are found by the payment itself: one line may have its id, another its receipt."""
-    found = [(line, _payment_id(caller, one.payment), one) for line, one in read]
+    found = [
+        (line, _payment_id(caller, one.payment), one)
+        for line, one in progress.counted("finding payments", read, len(read))
+    ]
     for line, payment_id, one in found:
         if not payment_id:
             table.refuse(line, PAYMENT, f"there is no payment {one.payment}")
@@ -103,12 +111,12 @@ def _payment_id(caller: Caller, named: str) -> bytes:
         return b""  # no receipt that could ever have been given
 
 
-def put_labels(caller: Caller, by_payment: Mapping[bytes, Label], author: str) -> Iterator[str]:
+def put_labels(caller: Caller, by_payment: Mapping[bytes, Label], author: str) -> Iterator[Report]:
     """A line for each. The same label is not put again: it would be young again, and wait anew to count as mature."""
-    for payment_id, one in by_payment.items():
+    for payment_id, one in progress.counted("labelling", by_payment.items(), len(by_payment)):
         before = _document(caller, labels.KIND, payment_id.hex())
         if before == {"label": one.label, "source": one.source, "comment": one.comment}:
-            yield f"{payment_id.hex()} counts as {one.label} already"
+            yield Report(f"{payment_id.hex()} counts as {one.label} already", status="exists", label=one.label)
         else:
             yield labels.label(caller, payment_id, one.label, one.source, one.comment, author)
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from rich.table import Table
 
+from cluster import progress
 from cluster.calls import Caller, CallError
 from cluster.layout import Layout
 from cluster.operations import processes
@@ -99,6 +100,7 @@ class Verdict:
     say: Callable[[str], None] = lambda line: None
     lines: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
+    answers: dict[str, admin_pb2.VerifyResponse] = field(default_factory=dict)
 
     @property
     def ok(self) -> bool:
@@ -113,8 +115,8 @@ def verify(layout: Layout, caller: Caller, say: Callable[[str], None] = lambda l
     """Each node recomputes its books; then the nodes' hashes are compared at a position that all of them have."""
     verdict = Verdict(say)
     _wait_for_late_ones(layout, caller)
-    answers: dict[str, admin_pb2.VerifyResponse] = {}
-    for node_id in layout.node_ids:
+    answers = verdict.answers
+    for node_id in progress.counted("nodes verified", layout.node_ids, len(layout.node_ids)):
         address = layout.api_address(node_id)
         size = node_status(caller, address) or admin_pb2.GetStatusResponse()
         try:

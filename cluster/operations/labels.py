@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import json
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import TextIO
 
@@ -15,6 +15,7 @@ from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
 from cluster.calls import Caller, CallError
 from cluster.operations import proposals
+from cluster.output import Report
 from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
 
 KIND = "fraud_label"
@@ -26,7 +27,7 @@ COLUMNS = (
 )  # fmt: skip
 
 
-def label(caller: Caller, payment_id: bytes, label: str, source: str, comment: str, author: str) -> str:
+def label(caller: Caller, payment_id: bytes, label: str, source: str, comment: str, author: str) -> Report:
     """One line that says what is known now. Raises CallError."""
     looked_up = caller.leader(
         lambda channel: payments_pb2_grpc.PaymentsServiceStub(channel).LookupPayment,
@@ -44,7 +45,13 @@ def label(caller: Caller, payment_id: bytes, label: str, source: str, comment: s
         return proposals.waits("the label", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
         raise CallError(f"{answer.status_name}: nothing was changed")
-    return f"{payment_id.hex()} counts as {label} ({source}), position {answer.position}"
+    return Report(
+        f"{payment_id.hex()} counts as {label} ({source}), position {answer.position}",
+        status="ok",
+        label=label,
+        source=source,
+        position=answer.position,
+    )
 
 
 def labels(caller: Caller, until_ns: int) -> Iterator[review_pb2.Label]:
@@ -58,7 +65,7 @@ def labels(caller: Caller, until_ns: int) -> Iterator[review_pb2.Label]:
             return
 
 
-def write_csv(found: Iterator[review_pb2.Label], file: TextIO) -> int:
+def write_csv(found: Iterable[review_pb2.Label], file: TextIO) -> int:
     """Returns how many."""
     writer, count = csv.writer(file), 0
     writer.writerow(COLUMNS)

@@ -8,34 +8,17 @@ from typing import Any
 
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
-from rich.table import Column, Table
-from rich.text import Text
 
 from cluster.calls import Caller, CallError
 from cluster.ids import id_of
+from cluster.json_fields import fields_of
 from cluster.money import currency_named, money, parse_amount_minor
 from cluster.operations.accounts import handle_of
+from cluster.output import Report
+from cluster.vocabulary import PAYMENT_KINDS
 from kibubu_process.country_clock import clock_of
 
 _P = payments_pb2
-REPEAT_MINUTES_MAX = 60  # as payments.proto says
-KINDS = {
-    "send": _P.PAYMENT_KIND_SEND_MONEY,
-    "till": _P.PAYMENT_KIND_PAY_TILL,
-    "bill": _P.PAYMENT_KIND_PAY_BILL,
-    "airtime": _P.PAYMENT_KIND_BUY_AIRTIME,
-    "voucher": _P.PAYMENT_KIND_SEND_TO_UNREGISTERED,
-    "redeem": _P.PAYMENT_KIND_REDEEM_VOUCHER,
-    "cash-in": _P.PAYMENT_KIND_CASH_IN,
-    "cash-out": _P.PAYMENT_KIND_CASH_OUT,
-    "float": _P.PAYMENT_KIND_AGENT_FLOAT,
-    "payout": _P.PAYMENT_KIND_MERCHANT_PAYOUT,
-    "reverse": _P.PAYMENT_KIND_REVERSAL,
-    "refund": _P.PAYMENT_KIND_REFUND,
-    "remit": _P.PAYMENT_KIND_REMITTANCE,
-    "request": _P.PAYMENT_KIND_PAY_REQUEST,
-}
-"""By the word that names each on the command line."""
 QUESTIONS = {
     _P.QUESTION_STRANGER: 'did a stranger, or "customer care", tell you to pay this? 1 yes, 2 no, 9 check it',
     _P.QUESTION_MONEY_BACK: "did somebody say that money came by mistake, and ask for it? 1 yes, 2 no, 9 check it",
@@ -45,6 +28,12 @@ QUESTIONS = {
 }
 
 
+class RefusedError(CallError):
+    def __init__(self, status: str, why: str = "") -> None:
+        super().__init__(f"refused: {status}{why}")
+        self.fields = {"status": status}
+
+
 def payment_of(
     kind: str, payment_id: bytes, payer: str, payee: str, currency: str, amount_minor: int, reference: str,
     original: str, to: str,
@@ -52,7 +41,7 @@ def payment_of(
     """Raises CallError and AccountNameError."""
     handle = handle_of(payer, currency)
     payment = _P.Payment(
-        payment_id=payment_id, kind=KINDS[kind], payee=payee, amount_minor=amount_minor, currency=currency,
+        payment_id=payment_id, kind=PAYMENT_KINDS[kind], payee=payee, amount_minor=amount_minor, currency=currency,
         reference=reference, payee_currency=to,
     )  # fmt: skip
     if handle.key == "msisdn":
@@ -78,7 +67,7 @@ def quote(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.QuotePa
     request = _P.QuotePaymentRequest(payment=payment)
     answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).QuotePayment, request)
     if answer.gsma_code:
-        raise CallError(f"refused: {answer.status_name}")
+        raise RefusedError(answer.status_name)
     return answer
 
 
@@ -106,7 +95,7 @@ def _earlier_text(earlier: payments_pb2.EarlierPayment, currency: str) -> str:
 
 def pay(
     caller: Caller, payment: payments_pb2.Payment, pin: str, secret: str, answer: str, ask: Callable[[str], str]
-) -> str:
+) -> Report:
     """What became of it, in a line; `ask` puts the fraud check's question to the payer. Raises CallError where it was
     refused."""
     request = _P.MakePaymentRequest(payment=payment, pin=pin, secret=secret, answer=answer)
@@ -119,7 +108,7 @@ def pay(
         why = f" ({outcome.transfer_status_name})" if outcome.transfer_status_name else ""
         if outcome.HasField("earlier"):
             why = f" ({_earlier_text(outcome.earlier, payment.currency)}; --again, without --id, pays once more)"
-        raise CallError(f"refused: {outcome.status_name}{why}")
+        raise RefusedError(outcome.status_name, why)
     text = currency_named(payment.currency).text
     line = f"{outcome.status_name}: {money(payment.currency, outcome.amount_minor)}, fee {text(outcome.fee_minor)}"
     line += f"; available {text(outcome.payer_available_minor)}; receipt {outcome.receipt or '-'}"
@@ -128,10 +117,10 @@ def pay(
         line += f"; `kibubu stop-payment` takes it back until {until:%H:%M:%S}"
     if outcome.voucher_secret:
         line += f"; secret {outcome.voucher_secret}"
-    return line
+    return Report(line, currency=payment.currency, **fields_of(outcome))
 
 
-def stop(caller: Caller, payer: str, named: str, currency: str) -> str:
+def stop(caller: Caller, payer: str, named: str, currency: str) -> Report:
     """By receipt or id. Raises CallError where it was refused."""
     request = _P.StopPaymentRequest(payer_msisdn=payer, currency=currency)
     if len(named) == 32:
@@ -140,10 +129,14 @@ def stop(caller: Caller, payer: str, named: str, currency: str) -> str:
         request.receipt = named
     answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).StopPayment, request)
     if answer.gsma_code:
-        raise CallError(f"refused: {answer.status_name}")
+        raise RefusedError(answer.status_name)
     before = " before" if answer.duplicate else ""
     amount = f"{money(currency, answer.payment.amount_minor)} to {answer.payment.payee_name}"
-    return f"stopped{before}: {amount}; available {currency_named(currency).text(answer.payer_available_minor)}"
+    return Report(
+        f"stopped{before}: {amount}; available {currency_named(currency).text(answer.payer_available_minor)}",
+        currency=currency,
+        **fields_of(answer),
+    )
 
 
 def set_repeat_rule(caller: Caller, request_id: bytes, business: str, currency: str, minutes: int) -> str:
@@ -156,13 +149,20 @@ def set_repeat_rule(caller: Caller, request_id: bytes, business: str, currency: 
     )
     answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).SetRepeatRule, request)
     if answer.status:
-        raise CallError(f"refused: {answer.status_name}")
+        raise RefusedError(answer.status_name)
     return f"{business}: the same payment within {minutes} min is refused" if minutes else f"{business}: no rule"
 
 
-def reversals(caller: Caller) -> Table:
+def _waiting_reversals(caller: Caller) -> review_pb2.ListReversalsResponse:
     request = review_pb2.ListReversalsRequest(page_size=500)
-    answer = caller.leader(lambda c: review_pb2_grpc.ReviewServiceStub(c).ListReversals, request)
+    return caller.leader(lambda c: review_pb2_grpc.ReviewServiceStub(c).ListReversals, request)
+
+
+def reversals(caller: Caller) -> Report:
+    from rich.table import Column, Table
+    from rich.text import Text
+
+    answer = _waiting_reversals(caller)
     reversal, original, amount = (Column(name, no_wrap=True) for name in ("reversal", "of", "amount"))  # never cut
     table = Table(reversal, original, "from", "back to", amount, "asked by", "left", title_justify="left")
     receipts = {one: _looked_up(caller, payment_id=one).outcome.receipt for one in _ids_of(answer.reversals)}
@@ -175,7 +175,11 @@ def reversals(caller: Caller) -> Table:
         )  # fmt: skip
     notes = [f"{receipts[one.payment_id]}: {note}" for one in answer.reversals for note in _notes(one)]
     table.caption, table.caption_justify, table.caption_style = "\n".join(notes), "left", "bold"
-    return table
+    listed = [
+        fields_of(one) | {"receipt": receipts[one.payment_id], "original_receipt": receipts[one.original_payment_id]}
+        for one in answer.reversals
+    ]
+    return Report(table, reversals=listed)
 
 
 def _notes(reversal: review_pb2.Reversal) -> Iterable[str]:
@@ -206,7 +210,7 @@ def _named(caller: Caller, payment: str) -> payments_pb2.Payment:
     return found.payment
 
 
-def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, return_fee: bool) -> str:
+def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, return_fee: bool) -> Report:
     """`amount`: in the original's currency; empty = all that is left of it."""
     payment = _named(caller, original)
     amount_minor = parse_amount_minor(amount, currency_named(payment.currency)) if amount else 0
@@ -215,14 +219,37 @@ def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, re
     )
     outcome = caller.leader(lambda c: review_pb2_grpc.ReviewServiceStub(c).ProposeReversal, request).outcome
     if outcome.gsma_code:
-        raise CallError(f"refused: {outcome.status_name}")
-    return f"{money(payment.currency, outcome.amount_minor)} are reserved; another person decides {outcome.receipt}"
+        raise RefusedError(outcome.status_name)
+    return Report(
+        f"{money(payment.currency, outcome.amount_minor)} are reserved; another person decides {outcome.receipt}",
+        id=payment_id,
+        currency=payment.currency,
+        **fields_of(outcome),
+    )
 
 
-def decide(caller: Caller, payment: str, *, release: bool) -> str:
+def decision_plan(caller: Caller, payment: str, *, release: bool) -> str:
+    payment_id = _named(caller, payment).payment_id
+    for one in _waiting_reversals(caller).reversals:
+        if payment_id in (one.payment_id, one.original_payment_id):
+            amount, receiver, payer = money(one.currency, one.amount_minor), one.receiver.name, one.payer.name
+            plan = (
+                f"takes {amount} from {receiver} and gives it back to"
+                if release
+                else f"leaves {amount} with {receiver}; nothing goes back to"
+            )
+            return "; ".join([f"This {plan} {payer}", *_notes(one)]) + "."
+    return f"This {'approves' if release else 'refuses'} the reversal of {payment}, if one waits."
+
+
+def decide(caller: Caller, payment: str, *, release: bool) -> Report:
     verdict = review_pb2.VERDICT_RELEASE if release else review_pb2.VERDICT_REFUSE
     request = review_pb2.DecideReversalRequest(payment_id=_named(caller, payment).payment_id, verdict=verdict)
     answer = caller.leader(lambda c: review_pb2_grpc.ReviewServiceStub(c).DecideReversal, request)
     if answer.status:
-        raise CallError(f"refused: {answer.status_name}")
-    return f"{'given back' if release else 'left with the receiver'}, position {answer.position}"
+        raise RefusedError(answer.status_name)
+    return Report(
+        f"{'given back' if release else 'left with the receiver'}, position {answer.position}",
+        given_back=release,
+        **fields_of(answer),
+    )

@@ -47,7 +47,7 @@ def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, s
     models.keep(layout, folder, model.sha256)
     models.start_with_champion(caller, layout)
     if fraud_mode.read(caller) == fraud_mode.WATCH:
-        say(fraud_mode.change(caller, fraud_mode.DECIDE, OPERATOR))
+        say(str(fraud_mode.change(caller, fraud_mode.DECIDE, OPERATOR).text))
 
 
 def _is_better(caller: Caller, layout: Layout, model: Model, history: Path, say: Say) -> bool:

@@ -6,9 +6,10 @@ import difflib
 from datetime import UTC, datetime
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
-from rich.table import Table
 
 from cluster.calls import Caller, CallError
+from cluster.json_fields import fields_of
+from cluster.output import Report
 
 _STATES = {
     config_pb2.PROPOSAL_STATE_WAITS: "waits",
@@ -18,16 +19,20 @@ _STATES = {
 }
 
 
-def waits(what: str, proposal_id: str) -> str:
+def waits(what: str, proposal_id: str) -> Report:
     """The line that tells the proposer that a second person must approve."""
-    return (
+    return Report(
         f"{what} waits for another person: proposal {proposal_id}\n"
         f"  any other operator looks at it with: kibubu proposal show {proposal_id}\n"
-        f"  and decides with: kibubu proposal approve {proposal_id} --as NAME (or refuse)"
+        f"  and decides with: kibubu proposal approve {proposal_id} --as NAME (or refuse)",
+        status="waits",
+        proposal_id=proposal_id,
     )
 
 
-def listed(caller: Caller, *, decided: bool) -> Table:
+def listed(caller: Caller, *, decided: bool) -> Report:
+    from rich.table import Table
+
     request = config_pb2.ListProposalsRequest(decided=decided)
     answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).ListProposals, request)
     table = Table()
@@ -36,7 +41,7 @@ def listed(caller: Caller, *, decided: bool) -> Table:
     for one in answer.proposals:
         state = _STATES[one.state] + (f" by {one.checker}" if one.checker else "")
         table.add_row(one.proposal_id, one.what, one.maker, f"{_proposed_at(one):%d/%m/%Y %H:%M}", state)
-    return table
+    return Report(table, proposals=answer.proposals)
 
 
 def _proposed_at(one: config_pb2.Proposal) -> datetime:
@@ -65,7 +70,7 @@ def shown(one: config_pb2.Proposal) -> str:
     return "\n".join(lines)
 
 
-def decide(caller: Caller, one: config_pb2.Proposal, *, approve: bool) -> str:
+def decide(caller: Caller, one: config_pb2.Proposal, *, approve: bool) -> Report:
     """Decides exactly the proposal that `one` shows. Raises CallError if it ends in another state."""
     request = config_pb2.DecideProposalRequest(proposal_id=one.proposal_id, digest=one.digest, approve=approve)
     one = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).DecideProposal, request).proposal
@@ -74,4 +79,4 @@ def decide(caller: Caller, one: config_pb2.Proposal, *, approve: bool) -> str:
         raise CallError(f"{line} already")
     if approve and one.outcome != "ok":
         raise CallError(f"{line}, but nothing changed: {one.outcome}; it must be asked for anew")
-    return line
+    return Report(line, **fields_of(one))

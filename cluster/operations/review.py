@@ -10,7 +10,9 @@ from rich.table import Table
 from rich.text import Text
 
 from cluster.calls import Caller, CallError
+from cluster.json_fields import fields_of
 from cluster.money import currency_named, money
+from cluster.output import Report
 from cluster.vocabulary import STATUS_OK
 from fraud.words import ANSWERS, WORDS, words_of_question
 from kibubu_process.country_clock import clock_of
@@ -25,7 +27,7 @@ STATES = {
 }
 
 
-def queue(caller: Caller, size: int) -> tuple[Table, int]:
+def queue(caller: Caller, size: int) -> Report:
     answer = caller.leader(
         lambda channel: review_pb2_grpc.ReviewServiceStub(channel).ListHeldPayments,
         review_pb2.ListHeldPaymentsRequest(page_size=size),
@@ -38,16 +40,27 @@ def queue(caller: Caller, size: int) -> tuple[Table, int]:
             held.payment_id.hex(), _time(held.held_time_ns, held.currency), f"{left_h:.1f} h", held.payer.name,
             held.payee.name, money(held.currency, held.amount_minor), _score(held), _because(held),
         )  # fmt: skip
-    return table, answer.waiting_total
+    return Report(table, payments=answer.payments, waiting_total=answer.waiting_total)
 
 
-def show(caller: Caller, payment_id: bytes) -> RenderableType:
+def _held(caller: Caller, payment_id: bytes) -> review_pb2.GetHeldPaymentResponse:
     answer = caller.leader(
         lambda channel: review_pb2_grpc.ReviewServiceStub(channel).GetHeldPayment,
         review_pb2.GetHeldPaymentRequest(payment_id=payment_id),
     )
     if not answer.found:
         raise CallError(f"no held payment has the id {payment_id.hex()}")
+    return answer
+
+
+def decision_plan(caller: Caller, payment_id: bytes, *, release: bool) -> str:
+    held = _held(caller, payment_id).payment
+    payment = f"{money(held.currency, held.amount_minor)} from {held.payer.name} to {held.payee.name}"
+    return f"This {'releases' if release else 'refuses'} {payment}, held because: {_because(held)}."
+
+
+def show(caller: Caller, payment_id: bytes) -> Report:
+    answer = _held(caller, payment_id)
     held = answer.payment
     state = STATES.get(held.state, "?") + (f" by {held.analyst}" if held.analyst else "")
     lines = [
@@ -59,29 +72,32 @@ def show(caller: Caller, payment_id: bytes) -> RenderableType:
         *([f"asked: {words_of_question(held.question)}; answered: {ANSWERS[held.answer]}"] if held.answer else []),
         f"{held.analysts_needed} must agree" + "".join(_opinion_text(opinion) for opinion in held.opinions),
     ]
-    return Group(
+    page = Group(
         "\n".join(lines),
         _account("payer", held.payer, list(answer.payer_history), held.currency),
         _account("payee", held.payee, list(answer.payee_history), held.currency),
     )
+    return Report(page, **fields_of(answer, "found"))
 
 
 def decide(
     caller: Caller, payment_id: bytes, verdict: review_pb2.Verdict.ValueType, analyst: str, comment: str = ""
-) -> str:
+) -> Report:
     """One line that says what became of it. Raises CallError when it was decided otherwise before."""
     answer = caller.leader(
         lambda channel: review_pb2_grpc.ReviewServiceStub(channel).DecideHeldPayment,
         review_pb2.DecideHeldPaymentRequest(payment_id=payment_id, verdict=verdict, analyst=analyst, comment=comment),
     )
     if answer.analysts_missing:
-        return f"{analyst} says {VERDICTS[verdict]}; {answer.analysts_missing} other analyst must agree"
+        return Report(
+            f"{analyst} says {VERDICTS[verdict]}; {answer.analysts_missing} other analyst must agree",
+            **fields_of(answer),
+        )
     state = STATES.get(answer.state, "?")
     if answer.status != STATUS_OK:
         raise CallError(f"{answer.status_name}: the payment is {state} already; nothing was changed")
-    return f"{state} by {analyst}" + (
-        " (the ledger had it already)" if answer.duplicate else f", position {answer.position}"
-    )
+    where = " (the ledger had it already)" if answer.duplicate else f", position {answer.position}"
+    return Report(f"{state} by {analyst}{where}", **fields_of(answer))
 
 
 def _account(

@@ -8,6 +8,7 @@ import subprocess
 import time
 from collections.abc import Sequence
 
+from cluster import progress
 from cluster.calls import DEADLINE_S, Caller
 from cluster.layout import Layout
 from cluster.operations import processes
@@ -32,7 +33,7 @@ def restart(layout: Layout, caller: Caller, nodes: Sequence[str], say: Say, comm
         )
     _wait_all_well(layout, caller, "nothing was restarted", say)
     leader = find_leader(caller, layout)
-    for node_id in sorted(nodes, key=lambda node: node == leader):
+    for node_id in progress.counted("nodes restarted", sorted(nodes, key=lambda node: node == leader), len(nodes)):
         led, began_s = node_id == find_leader(caller, layout), time.monotonic()
         line = _filled_in(command, node_id, addresses[node_id])
         try:
@@ -59,7 +60,8 @@ def _filled_in(command: str, node_id: str, address: str) -> str:
 def _run(line: str, node_id: str) -> None:
     """What it prints goes to stderr, since stdout may be JSON."""
     try:
-        subprocess.run(line, shell=True, check=True, timeout=COMMAND_TIMEOUT_S, stdout=_STDERR)
+        with progress.paused():  # ssh may ask for a password
+            subprocess.run(line, shell=True, check=True, timeout=COMMAND_TIMEOUT_S, stdout=_STDERR)
     except subprocess.SubprocessError as error:
         raise ClusterError(f"{error} ({node_id} may not run; no other node was touched after it)") from error
 

@@ -14,7 +14,7 @@ from node.ledger.currencies import Currency
 PDF_LINES_MAX = 5_000
 _CSV_TITLES = (
     "time", "position", "offset", "transfer_id", "amount", "balance", "other_account", "other_name", "code", "note",
-    "receipt",
+    "receipt", "kind",
 )  # fmt: skip
 
 
@@ -34,7 +34,7 @@ def write_csv(path: Path, lines: Iterable[Line], currency: Currency) -> int:
                     line.time.replace(tzinfo=None).isoformat(sep=" "), line.position, line.offset, line.transfer_id,
                     plain(line.amount_minor, currency), plain(line.balance_minor, currency), line.other_account,
                     no_formula(line.other_name), line.code, no_formula(line.note),
-                    line.receipt,
+                    line.receipt, line.kind,
                 )
             )  # fmt: skip
     return count

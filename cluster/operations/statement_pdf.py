@@ -18,8 +18,8 @@ from node.ledger.currencies import Currency
 
 FONT = "DejaVu"
 _FONTS = Path(matplotlib.get_data_path()) / "fonts" / "ttf"  # letters of every language of the menu
-_PDF_TITLES = ("Date and time", "Receipt", "Other party", "Note", "In or out", "Balance")
-_PDF_WIDTHS = (32, 22, 44, 36, 26, 30)
+_PDF_TITLES = ("Date and time", "Receipt", "Kind", "Other party", "Note", "In or out", "Balance")
+_PDF_WIDTHS = (29, 22, 23, 42, 26, 23, 25)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,14 +64,13 @@ def write_pdf(path: Path, heading: Heading, lines: Sequence[Line]) -> None:
     pdf.ln(3)
     pdf.set_font(FONT, size=7)
     with pdf.table(
-        col_widths=_PDF_WIDTHS, text_align=("LEFT", "LEFT", "LEFT", "LEFT", "RIGHT", "RIGHT"), line_height=4.4,
+        col_widths=_PDF_WIDTHS, text_align=("LEFT",) * 5 + ("RIGHT",) * 2, line_height=4.4,
         headings_style=FontFace(emphasis="BOLD", fill_color=(225, 230, 238)),
         cell_fill_color=(245, 247, 250), cell_fill_mode=TableCellFillMode.ROWS,
     ) as table:  # fmt: skip
         table.row(_PDF_TITLES)
         for line in lines:
-            other = f"{line.other_name or '-'} (#{line.other_account})"
-            cells = (f"{line.time:%d/%m/%Y %H:%M:%S}", line.receipt, other, line.note)
+            cells = (f"{line.time:%d/%m/%Y %H:%M:%S}", line.receipt, line.kind, line.other_party, line.note)
             table.row((*cells, text_of(line.amount_minor), text_of(line.balance_minor)))
     with whole_file(path) as partial:
         pdf.output(str(partial))

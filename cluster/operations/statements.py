@@ -4,21 +4,25 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import date
 from itertools import islice
 from pathlib import Path
 
+from kibubu.payments.v1.payments_pb2 import PaymentKind
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from cluster import output, progress
 from cluster.calls import Caller
+from cluster.json_fields import enum_name, fields_of
 from cluster.money import currency_of
 from cluster.operations import books
 from cluster.operations.accounts import find_account
 from cluster.operations.customer_statement import spreadsheet, terminal
 from cluster.operations.customer_statement.reading import CustomerStatement
+from cluster.operations.naming import party_fields, party_text
 from cluster.operations.statement_files import PDF_LINES_MAX, write_csv
 from kibubu_process.country_clock import Clock
 from node.ledger.currencies import Currency
@@ -52,6 +56,8 @@ def for_operator(caller: Caller, wanted: Wanted, console: Console) -> int:
     number, currency = found.account_number, currency_of(found.ledger)
     from_ns, to_ns = wanted.span_ns(currency.clock)
     lines = books.statement(caller, number, currency.clock, from_ns, to_ns, wanted.lines_max)
+    lines = progress.counted("lines read", lines)
+    output.result(**party_fields(found))
     if wanted.csv_file:
         return write_csv(wanted.csv_file, lines, currency)
     if wanted.pdf_file:
@@ -62,7 +68,11 @@ def for_operator(caller: Caller, wanted: Wanted, console: Console) -> int:
         period = wanted.period() if from_ns or to_ns else "all transfers"
         write_pdf(wanted.pdf_file, Heading(found.name, wanted.account, currency, period, *ends), printed)
         return len(printed)
-    table = _table_of_legs(f"{found.name} (#{number})", lines, currency)
+    if output.is_json():
+        legs = [asdict(line) | {"kind": line.kind} for line in lines]
+        output.result(lines=legs)
+        return len(legs)
+    table = _table_of_legs(party_text(found), lines, currency)
     console.print(table)
     return table.row_count
 
@@ -73,6 +83,7 @@ def for_customer(caller: Caller, wanted: Wanted, console: Console) -> int:
     clock, now_ns = currency_of(found.ledger).clock, time.time_ns()
     from_ns, to_ns = wanted.span_ns(clock)
     statement = CustomerStatement(caller, found, from_ns, to_ns, wanted.lines_max)
+    statement.lines = progress.counted("lines read", statement.lines)
     # Paper is read later, and must not seem to cover a day that was not over.
     is_running = from_ns <= now_ns and not 0 < to_ns <= now_ns
     period = wanted.period(f"{clock.local(now_ns):%d/%m/%Y %H:%M}" if is_running else "")
@@ -82,24 +93,31 @@ def for_customer(caller: Caller, wanted: Wanted, console: Console) -> int:
         from cluster.operations.customer_statement.pdf import write_pdf
 
         write_pdf(wanted.pdf_file, statement, period)
+    elif output.is_json():
+        kinds = PaymentKind.DESCRIPTOR
+        output.result(
+            lines=[fields_of(one, "reservation") | {"kind": enum_name(kinds, one.kind)} for one in statement.lines]
+        )
     else:
         terminal.print_statement(console, statement, "the latest payments" if wanted.lines_max else period)
+    totals = asdict(statement.totals) | {"opening_minor": statement.totals.opening_minor}
+    output.result(name=found.name, currency=statement.currency.letters, totals=totals)
     return statement.totals.lines
 
 
 def _table_of_legs(title: str, lines: Iterable[books.Line], currency: Currency) -> Table:
     table = Table(title=Text(title, style="table.title"))
-    for column in ("time", "position", "receipt", "in or out", "other", "balance", "note"):
+    for column in ("time", "receipt", "kind", "in or out", "other", "balance", "note"):
         table.add_column(
             column,
-            justify="right" if column in ("position", "in or out", "balance") else "left",
+            justify="right" if column in ("in or out", "balance") else "left",
             overflow="fold",
             no_wrap=column == "receipt",  # it is typed again
         )
     for line in lines:
         table.add_row(
-            f"{line.time:%d/%m %H:%M:%S}", str(line.position), line.receipt,
-            currency.text(line.amount_minor), Text(f"{line.other_name} #{line.other_account}"),
+            f"{line.time:%d/%m %H:%M:%S}", line.receipt, line.kind,
+            currency.text(line.amount_minor), Text(line.other_party),
             currency.text(line.balance_minor), Text(line.note),
         )  # fmt: skip
     return table

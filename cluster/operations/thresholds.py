@@ -14,6 +14,7 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.calls import Caller, CallError
 from cluster.operations import proposals
+from cluster.output import Report
 from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from node.ledger.fraud_costs import Costs
 
@@ -25,13 +26,18 @@ LATER: dict[str, float | str] = {"fraud_share": 0.0, "pin_cool_down": "ask", "ch
 """Written only where they differ from these defaults, since nodes of release 0.1.0 cannot read them."""
 
 
-def show(caller: Caller) -> str:
+def show(caller: Caller) -> Report:
     version, table, author = _read(caller)
     head = f"version {version} by {author}" if version else "none was set; these are the defaults, and a model's costs"
-    return "\n".join([head, *(f"  {name} = {value}" for name, value in table.items())])
+    return Report(
+        "\n".join([head, *(f"  {name} = {value}" for name, value in table.items())]),
+        version=version,
+        author=author,
+        thresholds=table,
+    )
 
 
-def change(caller: Caller, changes: Sequence[str], author: str) -> str:
+def change(caller: Caller, changes: Sequence[str], author: str) -> Report:
     """One line that says what is in force now. Raises CallError with name and rule."""
     version, table, _ = _read(caller)
     for one in changes:
@@ -53,7 +59,13 @@ def change(caller: Caller, changes: Sequence[str], author: str) -> str:
         return proposals.waits("the change", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
         raise CallError(f"{answer.status_name}: somebody else changed it meanwhile; look again")
-    return f"version {answer.version} is in force, position {answer.position}"
+    return Report(
+        f"version {answer.version} is in force, position {answer.position}",
+        status="ok",
+        version=answer.version,
+        position=answer.position,
+        thresholds=table,
+    )
 
 
 def _read(caller: Caller) -> tuple[int, dict[str, float | str], str]:

@@ -14,9 +14,9 @@ from cluster.progress import Say
 from cluster.setup import sandbox_history
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, handles_of, look_up
-from cluster.vocabulary import AccountKind
+from cluster.vocabulary import SANDBOX_BUSINESS, AccountKind
 
-BUSINESS = "sandbox"
+BUSINESS = SANDBOX_BUSINESS
 CURRENCY = "KES"
 OPENING_MINOR = 100_000_000_000  # 4,000 payments of the largest amount that has a price; no tier limits them
 # Libraries for MTN's API take no other id than a UUID of version 4.

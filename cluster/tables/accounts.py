@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.tables.columns import CURRENCY, NAME_TITLES, PHONE, TIER_TITLES, phone, refuse_doubles
-from cluster.tables.tiers import TIER_MAX
+from cluster.vocabulary import TIER_MAX
 from kibubu_tables import values
 from kibubu_tables.header import Column
 from kibubu_tables.problems import quoted

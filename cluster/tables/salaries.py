@@ -10,13 +10,14 @@ from kibubu.bulk.v1 import bulk_pb2
 
 from cluster.money import money
 from cluster.tables.columns import CURRENCY, PHONE, phone, refuse_doubles
+from cluster.vocabulary import BATCH_ROWS_MAX
 from kibubu_client.amounts import currencies_named
 from kibubu_tables import values
 from kibubu_tables.header import Column
 from kibubu_tables.problems import TableError, quoted
 from kibubu_tables.table import AS_FOUND, Line, Saved, Table, read_table, says_total
 
-ROWS_MAX = 100_000
+ROWS_MAX = BATCH_ROWS_MAX
 REFERENCE_CHARACTERS_MAX = 140
 AMOUNT = Column(
     "amount",

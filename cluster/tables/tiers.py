@@ -6,12 +6,13 @@ from typing import Any
 
 from cluster.money import currency_named, plain
 from cluster.tables.columns import CURRENCY, NAME_TITLES, TIER_TITLES
+from cluster.vocabulary import TIER_MAX
 from kibubu_process.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, clock_of
 from kibubu_tables import values
 from kibubu_tables.header import Column, folded, spellings
 from kibubu_tables.table import Line, Table
 
-TIER_MAX, DORMANT_DAYS_MAX = 63, 36_500
+DORMANT_DAYS_MAX = 36_500
 _NUMBER = Column("number", f"{TIER_TITLES}, namba, numéro, lamba, nọ́mbà", is_needed=True)
 _NAME = Column("name", NAME_TITLES, is_needed=True)
 _CURRENCY = Column(CURRENCY.name, CURRENCY.other_names, is_needed=True)

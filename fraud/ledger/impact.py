@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 
 from fraud.ledger.learning import ids_of
 from fraud.ledger.store import DAY_NS, HistoryFolder
 from node.ledger.columns import AccountKind
-from node.ledger.currencies import BY_NUMBER
+from node.ledger.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.records import Records
 from node.ledger.sight import Watched
 from node.ledger.statuses import FraudDecision
@@ -29,12 +30,13 @@ class Impact:
     groups: list[list[str]]
     newest: list[list[str]]
     summary: str
+    figures: dict[str, Any]  # the same for programs
 
 
 def impact_of(folder: HistoryFolder, labels: Mapping[bytes, bool], days: float, newest_max: int) -> Impact:
     """Of the ledger's last days. Honest is what nobody has found to be fraud."""
     met = np.zeros((len(_GROUPS), 1 + len(_MEETINGS), len(folder.replay.columns)), np.bool_)
-    newest: deque[list[str]] = deque(maxlen=newest_max)
+    newest: deque[dict[str, Any]] = deque(maxlen=newest_max)
     totals = np.zeros(4, np.int64)
     for paid, rows in folder.read(_READ, from_ns=folder.replay.timestamp_ns - int(days * DAY_NS)):
         kind, age_h, pin_h, weekly = rows.T
@@ -47,24 +49,38 @@ def impact_of(folder: HistoryFolder, labels: Mapping[bytes, bool], days: float, 
                 met[group, column, paid["payer"][is_honest & belongs & happened]] = True
         is_first, is_alert = paid["answer"] == 0, is_stop | (watched != 0)
         totals += [(is_first & one).sum() for one in (is_first, is_alert, is_fraud, is_fraud & is_alert)]
-        newest.extend(_lines(paid[is_first & is_alert], labels))
+        newest.extend(_payments(paid[is_first & is_alert], labels))
     groups = [
         [name, f"{payers:,}", *(f"{count:,} ({count / max(payers, 1):.2%})" for count in counts)]
         for name, (payers, *counts) in zip(_GROUPS, met.sum(axis=2).tolist(), strict=True)
     ]
+    columns = [name.replace(" ", "_") for name in ("payers", *_MEETINGS)]
+    figures = dict(zip(("payments", "stopped", "frauds", "frauds_stopped"), totals.tolist(), strict=True))
+    figures["groups"] = [
+        {"group": name, **dict(zip(columns, counts, strict=True))}
+        for name, counts in zip(_GROUPS, met.sum(axis=2).tolist(), strict=True)
+    ]
     return Impact(
         [["honest customers", "who paid", *_MEETINGS], *groups],
-        [["payment", "amount", "score", "decision", "label"], *reversed(newest)],
+        [["payment", "amount", "score", "decision", "label"], *map(_line, reversed(newest))],
         "{:,} payments, of which {:,} were or would have been stopped; of {:,} known frauds, {:,}".format(*totals),
+        figures | {"newest": list(reversed(newest))},
     )
 
 
-def _lines(paid: Records, labels: Mapping[bytes, bool]) -> list[list[str]]:
-    lines = []
+def _payments(paid: Records, labels: Mapping[bytes, bool]) -> Iterator[dict[str, Any]]:
     for payment_id, one in zip(ids_of(paid), paid, strict=True):
-        currency = BY_NUMBER[int(one["ledger"])]
         decision = FraudDecision(one["decision"]).name if one["held"] else f"would {Watched(one['watched']).name}"
-        amount = f"{currency.letters} {currency.text(int(one['amount_minor']))}"
-        label = {True: "fraud", False: "honest", None: ""}[labels.get(payment_id)]
-        lines.append([payment_id.hex(), amount, f"{one['score_ppm'] / 1e6:.3f}", decision.lower(), label])
-    return lines
+        yield {
+            "payment_id": payment_id.hex(),
+            "amount_minor": int(one["amount_minor"]),
+            "currency": BY_NUMBER[int(one["ledger"])].letters,
+            "score_ppm": int(one["score_ppm"]),
+            "decision": decision.lower(),
+            "label": {True: "fraud", False: "honest", None: ""}[labels.get(payment_id)],
+        }
+
+
+def _line(payment: Mapping[str, Any]) -> list[str]:
+    amount = f"{payment['currency']} {CURRENCIES[payment['currency']].text(payment['amount_minor'])}"
+    return [payment["payment_id"], amount, f"{payment['score_ppm'] / 1e6:.3f}", payment["decision"], payment["label"]]

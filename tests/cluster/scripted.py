@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 
 class ScriptedCaller:
     def __init__(self, **answers: Any) -> None:
@@ -14,7 +16,9 @@ class ScriptedCaller:
     def leader(self, method: object, request: Any) -> Any:
         name = type(request).__name__.removesuffix("Request")
         self.asked[name] = request
-        return self._answers[name]
+        if isinstance(answer := self._answers[name], BaseException):
+            raise answer
+        return answer
 
     report = leader
 
@@ -23,3 +27,8 @@ class ScriptedCaller:
 
     def __exit__(self, *error: object) -> None:
         """Nothing is open."""
+
+
+def answer_commands(monkeypatch: pytest.MonkeyPatch, caller: ScriptedCaller) -> None:
+    """Every `kibubu` command gets this caller."""
+    monkeypatch.setattr("cluster.commands.person._connect", lambda *_: caller)

@@ -41,7 +41,7 @@ def test_every_command_is_there_and_explains_itself(tmp_path: Path) -> None:
 # They make a cluster, a town or a model of their own, or read nothing of one.
 WITHOUT_CLUSTER = {
     ("up",), ("down",), ("bench",), ("chaos",), ("simulate",), ("fraud", "evaluate"), ("fraud", "bands"),
-    ("fraud", "trial"),
+    ("fraud", "trial"), ("completion",),
     ("fraud", "simulate"), ("fraud", "train"), ("fraud", "analyst"), ("kill",), ("pause",), ("resume",),
 }  # fmt: skip
 
@@ -99,7 +99,7 @@ def test_rubbish_is_refused_by_the_name_of_its_field(
     needed = [p.opts[0] for p in command.params if isinstance(p, click.Option) and p.required]
     arguments = [p for p in command.params if isinstance(p, click.Argument)]
     for wrong in command.params:
-        if wrong.type.name in ("text", "boolean", "file", "filename", "path"):
+        if wrong.type.name in ("text", "directory", "boolean", "file", "filename", "path"):
             continue  # anything may stand there
         named = [wrong.opts[0], "!"] if isinstance(wrong, click.Option) else []
         words = ["!" if p is wrong else right(p, file) for p in arguments]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import csv
 from pathlib import Path
 
@@ -16,13 +15,9 @@ from pypdf import PdfReader
 from rich.console import Console
 
 from cluster import cli
-from cluster.commands import account as cli_account
-from cluster.commands import books as cli_books
-from cluster.commands import bulk as cli_bulk
-from cluster.commands import local
-from cluster.commands import pay as cli_pay
 from cluster.operations import payments, review
-from tests.cluster.scripted import ScriptedCaller
+from cluster.output import Report
+from tests.cluster.scripted import ScriptedCaller, answer_commands
 
 NAKATO = ledger_pb2.Account(
     account_number=12, name="Nakato", ledger=800, balance_minor=90_000, available_minor=85_000,
@@ -34,20 +29,16 @@ ID = "01" * 16
 
 def said(monkeypatch: pytest.MonkeyPatch, caller: ScriptedCaller, *arguments: object) -> str:
     """What `kibubu` prints when this cluster answers."""
-    monkeypatch.setattr(local, "_caller", lambda layout: caller)
-    monkeypatch.setattr(cli_books, "existing_layout", lambda: None)
-    monkeypatch.setattr(cli_books, "operator_caller", lambda layout: caller)
-    for module in (local, cli_account, cli_bulk, cli_pay):
-        monkeypatch.setattr(module, "caller_as", lambda person, *errors: contextlib.nullcontext(caller))
+    answer_commands(monkeypatch, caller)
     result = CliRunner().invoke(cli.main, [str(argument) for argument in arguments])
     assert result.exit_code == 0, result.output
     return result.output
 
 
-def drawn(shown: object) -> str:
+def drawn(shown: Report) -> str:
     console = Console(width=200)
     with console.capture() as capture:
-        console.print(shown)
+        console.print(shown.text)
     return capture.get()
 
 
@@ -164,7 +155,7 @@ def test_held_payments() -> None:
     caller = ScriptedCaller(
         ListHeldPayments=review_pb2.ListHeldPaymentsResponse(payments=[held], waiting_total=1), GetHeldPayment=answer
     )
-    assert "UGX 5,000" in drawn(review.queue(caller, 10)[0])
+    assert "UGX 5,000" in drawn(review.queue(caller, 10))
     shown = drawn(review.show(caller, bytes(16)))
     for text in ("UGX 5,000 and a fee of 120,", "UGX 90,000, free 0", "+7,000 ", "KES 900.00, free 0.00", "+70.00 "):
         assert text in shown, text

@@ -6,9 +6,11 @@ The first line of a failure is its seed, the last one the command that repeats i
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import signal
 import sys
+from pathlib import Path
 
 from tests.simulation.plan import Plan, make_plan
 from tests.simulation.points import POINTS
@@ -31,6 +33,10 @@ def main() -> int:
         seeds, asked.jobs, canary=asked.canary, stop_at_first=not asked.keep_going, say=_progress
     )
     _report(summary, seconds)
+    if asked.summary:
+        violations = {one.seed: list(map(str, one.violations)) for one in summary.failed}
+        figures = {"seeds": summary.seeds, "simulated_s": summary.seconds, "faults": summary.faults}
+        asked.summary.write_text(json.dumps(figures | {"violations": violations}), encoding="utf-8")
     if summary.failed:
         _failure(summary.failed[0], asked)
         return 1
@@ -49,6 +55,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--trace", action="store_true", help="one seed, with everything that happened")
     parser.add_argument("--faults", default="", help="with --trace: only these, such as 0,3-5; 'none'")
     parser.add_argument("--ops", default="", help="with --trace: only these")
+    parser.add_argument("--summary", type=Path, help="write the figures there, as JSON")
     return parser.parse_args()
 
 

@@ -31,7 +31,7 @@ async def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     async with running_api(tmp_path) as api:
         monkeypatch.setattr(Layout, "api_addresses", (api.node_address,))
         monkeypatch.setattr("cluster.commands.person.existing_layout", partial(Layout, tmp_path / "home", 20_000))
-        monkeypatch.setattr("cluster.commands.person.tls_paths", tls_paths)
+        monkeypatch.setattr("cluster.calls.tls_paths", tls_paths)
         monkeypatch.setattr(limits, "KEY_STALE_S", 0.0)
         yield api
 

@@ -70,7 +70,7 @@ def test_a_spreadsheet_of_several_pages(layout: Layout, tmp_path: Path, monkeypa
 def test_a_terminal_cuts_no_amount_and_obeys_no_name(
     layout: Layout, monkeypatch: pytest.MonkeyPatch, width: int
 ) -> None:
-    monkeypatch.setattr("cluster.commands.books._console", Console(width=width, color_system=None))
+    monkeypatch.setattr("cluster.output.console", lambda: Console(width=width, color_system=None))
     shown = " ".join(kibubu(layout, *STATEMENT, "--limit", 3).split())
     assert " 1,000.00 29.00 2,377.00 " in shown
     assert shown.endswith("Opening balance 3,563.00 In 0.00 Out 1,150.00 Fees 36.00 Closing balance 2,377.00")
@@ -82,7 +82,8 @@ def test_a_terminal_cuts_no_amount_and_obeys_no_name(
 def test_an_agent_reads_the_commission_and_the_operator_every_leg(layout: Layout) -> None:
     assert "Commission" in kibubu(layout, "statement", "agent:20001", "--for-customer")
     legs = kibubu(layout, "statement", "0712000001")
-    assert all(text in legs for text in ("KES/fees #2", "KES/excise #3", "reserved", "[/b]"))
+    assert all(text in legs for text in ("KES/fees", "excise duty", " payment ", "agent:20001", "reserved", "[/b]"))
+    assert "#" not in legs
 
 
 def test_paper_of_several_pages(layout: Layout, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

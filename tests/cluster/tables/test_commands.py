@@ -14,7 +14,6 @@ from prometheus_client import CollectorRegistry
 from cluster.calls import Caller
 from cluster.cli import main
 from cluster.commands import person
-from cluster.layout import layout_from_environment
 from cluster.operations import bulk_submit
 from cluster.setup.certificates import TlsPaths
 from node.payments.tariffs import load_tariffs
@@ -35,18 +34,17 @@ DAY_NS = 86_400 * 10**9
 
 @pytest.fixture
 async def books(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Books]:
+    def connect(name: str | None) -> Caller:
+        tls = made.authority.issue("operator", name or "operator")
+        return Caller([made.address], TlsPaths(tls.ca, tls.cert, tls.key), deadline_s=60)
+
     async with open_books(tmp_path) as made:
         node = made.node
         node.fund(made.people["paybill"], 10_000_000, made.people["issuance"])
         guard, tariffs = Guard(node, NodeMetrics(CollectorRegistry()), str), TariffsInForce(node.store, load_tariffs())
         documents = ConfigServicer(node.store, made.admission, ReadBarrier(node, str), guard, tariffs)
         config_pb2_grpc.add_ConfigServiceServicer_to_server(documents, RoleChecks(made.server))
-        monkeypatch.setattr(person, "existing_layout", layout_from_environment)
-        monkeypatch.setattr(person, "ensure_certificates", lambda *_: None)
-        monkeypatch.setattr(person, "tls_paths", lambda _, role, name: made.authority.issue(role, name))
-        monkeypatch.setattr(
-            person, "Caller", lambda _, tls: Caller([made.address], TlsPaths(tls.ca, tls.cert, tls.key), deadline_s=60)
-        )
+        monkeypatch.setattr(person, "_connect", connect)
         yield made
 
 

@@ -1,0 +1,80 @@
+"""`kibubu feed`: what was committed, an event a line."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+import click
+
+from cluster import output, progress
+from cluster.commands.person import usual_caller
+from cluster.json_fields import fields_of
+from cluster.layout import existing_layout
+from cluster.money import currency_of
+
+if TYPE_CHECKING:
+    from kibubu.feed.v1.feed_pb2 import Event
+
+NAMES_CACHED_MAX = 10_000
+_NameOf = Callable[[int], str] | None
+
+
+@click.command()
+@click.option("--from", "position", type=click.IntRange(min=1), default=1, show_default=True, help="First position.")
+@click.option("--follow", is_flag=True, help="Go on with what comes, until Ctrl-C.")
+@click.option("--payments/--transfers", "payments", default=True, show_default=True)
+@click.option(
+    "--names/--no-names", default=None, help="Add each transfer's kind and people; the default on a terminal."
+)
+def feed(position: int, *, follow: bool, payments: bool, names: bool | None) -> None:
+    """The change feed as JSON, a line for each event: what was committed, in order, once."""
+    import asyncio
+
+    from cluster.operations import naming
+    from kibubu_client import KibubuError
+
+    output.begin_stream()
+    if names is None:
+        names = sys.stdout.isatty() and not output.is_json()
+    with usual_caller(KibubuError) as caller, contextlib.suppress(KeyboardInterrupt):
+
+        @functools.lru_cache(NAMES_CACHED_MAX)
+        def name_of(number: int) -> str:
+            return naming.party_text(naming.accounts_numbered(caller, [number])[number])
+
+        with progress.paused() if follow else contextlib.nullcontext():
+            asyncio.run(_print_feed(position, name_of if names else None, follow=follow, payments=payments))
+
+
+async def _print_feed(position: int, name_of: _NameOf, *, follow: bool, payments: bool) -> None:
+    from google.protobuf.json_format import MessageToDict
+
+    from cluster.clients import operator_client
+
+    async with operator_client(existing_layout()) as client:
+        async for event in client.feed(position, payments=payments, transfers=not payments, only_stored=not follow):
+            names = _names(event, name_of)
+            if output.is_json():
+                output.event(**{name: one for name, one in fields_of(event).items() if one is not None}, **names)
+            else:
+                output.event(json.dumps(MessageToDict(event, preserving_proto_field_name=True) | names))
+
+
+def _names(event: Event, name_of: _NameOf) -> dict[str, str]:
+    """A payment's event has its names already."""
+    from cluster.operations import naming
+
+    if name_of is None or not event.HasField("transfer"):
+        return {}
+    transfer = event.transfer.transfer
+    return {
+        "kind": naming.kind_of(transfer.code),
+        "from": name_of(transfer.debit_account),
+        "to": name_of(transfer.credit_account),
+        "currency": currency_of(transfer.ledger).letters,
+    }

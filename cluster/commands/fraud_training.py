@@ -1,0 +1,149 @@
+"""`kibubu fraud simulate`, `train`, `evaluate`, `bands` and `trial`: making a model, and judging it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from cluster import output, progress
+from cluster.commands.fraud_models import print_tables
+from cluster.commands.person import caller_as
+from cluster.errors import expected
+from cluster.layout import OPERATOR, existing_layout
+
+if TYPE_CHECKING:
+    from fraud.commands import Search
+
+
+@click.command("evaluate")
+@click.option("--data", type=click.Path(path_type=Path), help="A history (Parquet); without it one is simulated.")
+@click.option("--customers", type=click.IntRange(200, 1_000_000), default=10_000, show_default=True, help="Simulated.")
+@click.option("--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="Simulated.")
+@click.option("--seed", type=int, default=11, show_default=True)
+@click.option("--leave-one-out/--no-leave-one-out", default=True, help="Train once more without each kind of fraud.")
+@click.option("--output", "target", type=click.Path(path_type=Path), default=Path("fraud-report"), show_default=True)
+def evaluate_model(
+    *, data: Path | None, customers: int, days: int, seed: int, leave_one_out: bool, target: Path
+) -> None:
+    """The model against rules alone, logistic regression and LightGBM, on the same days: a table and an HTML report."""
+    from fraud.commands import evaluate
+
+    with expected(ValueError, OSError):
+        rows = evaluate(data, customers, days, seed, target, click.echo, leave_one_out=leave_one_out)
+    print_tables([rows], 120)
+    output.result(folder=target, **json.loads((target / "report.json").read_bytes()))
+
+
+@click.command("bands")
+@click.option("--data", type=click.Path(path_type=Path), help="A history (Parquet); without it one is simulated.")
+@click.option("--customers", type=click.IntRange(200, 1_000_000), default=10_000, show_default=True, help="Simulated.")
+@click.option("--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="Simulated.")
+@click.option("--seed", type=int, default=11, show_default=True)
+@click.option("--model", type=click.Path(path_type=Path), help="A folder; without it the shipped model.")
+def choose_band(*, data: Path | None, customers: int, days: int, seed: int, model: Path | None) -> None:
+    """Whom questions would reach, and what they would save, by cost and least probability: * are the defaults."""
+    from fraud import commands
+
+    with expected(ValueError, OSError):
+        rows, bands = commands.decide(data, customers, days, seed, model or commands.SHIPPED_MODEL)
+    print_tables([rows], 140)
+    output.result(bands=bands)
+
+
+@click.command("trial")
+@click.option("--customers", type=click.IntRange(200, 200_000), default=30_000, show_default=True, help="Simulated.")
+@click.option("--seed", type=click.IntRange(0), default=1_007, show_default=True)
+@click.option("--model", type=click.Path(path_type=Path), help="A folder; without it the shipped model.")
+@click.option("--beside", type=click.Path(path_type=Path), help="Another one; without it that of release 0.1.0.")
+@click.option("--curve", is_flag=True, help="Also at other shares of fraud, and if people answered otherwise.")
+def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool) -> None:
+    """What thieves who know the rules get away with, and whom the check meets among honest people, in one town."""
+    from fraud.commands import try_models
+    from fraud.model import FIRST, SHIPPED
+
+    folders = [model or SHIPPED, beside or FIRST]
+    with expected(ValueError, OSError):
+        tables, figures = try_models(folders, customers, seed, with_curve=curve)
+    print_tables(tables, 160)
+    output.result(models=figures)
+
+
+@click.command("simulate")
+@click.option("--customers", type=click.IntRange(200, 5_000_000), default=20_000, show_default=True)
+@click.option("--days", type=click.IntRange(10, 3_650), default=60, show_default=True)
+@click.option("--seed", type=int, default=7, show_default=True)
+@click.option("--output", "target", type=click.Path(path_type=Path), default=Path("history.parquet"), show_default=True)
+def simulate_town(*, customers: int, days: int, seed: int, target: Path) -> None:
+    """A town of mobile-money users with thieves and swindlers in it, as Parquet for `train` and `evaluate`."""
+    from fraud.commands import simulate_to
+
+    with expected(ValueError, OSError), progress.bar("simulating") as bar:
+        payments = simulate_to(target, customers, days, seed, click.echo, bar.update)
+    output.result(file=target, payments=payments)
+
+
+@click.command("train")
+@click.option(
+    "--data", type=click.Path(path_type=Path),
+    help="A history to learn from, or `ledger`: the running cluster's own; without it one is simulated.",
+)  # fmt: skip
+@click.option("--format", "form", type=click.Choice(["kibubu", "paysim"]), default="kibubu", show_default=True)
+@click.option("--output", "target", type=click.Path(path_type=Path), default=Path("fraud-model"), show_default=True)
+@click.option("--seed", type=int, default=7, show_default=True)
+@click.option("--customers", type=click.IntRange(200, 1_000_000), default=40_000, show_default=True, help="Simulated.")
+@click.option("--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="Simulated.")
+@click.option("--trials", type=click.IntRange(0, 1_000), default=0, help="So many settings more, drawn by the seed.")
+@click.option("--tune-minutes", type=click.FloatRange(0, 10_000), default=0.0, help="Try settings for so long.")
+@click.option("--allow-leaky", is_flag=True, help="Train although one feature alone gives fraud away.")
+@click.option(
+    "--label-maturity-days", type=click.FloatRange(0, 3_650), default=30.0, show_default=True,
+    help="With --data ledger: younger payments count neither as fraud nor as honest.",
+)  # fmt: skip
+@click.option(
+    "--history", type=click.Path(path_type=Path), default=Path("fraud-history"), show_default=True,
+    help="With --data ledger: the folder of what was read; the next training goes on behind it.",
+)  # fmt: skip
+def train_model(
+    *,
+    data: Path | None,
+    form: str,
+    target: Path,
+    seed: int,
+    customers: int,
+    days: int,
+    trials: int,
+    tune_minutes: float,
+    allow_leaky: bool,
+    label_maturity_days: float,
+    history: Path,
+) -> None:
+    """Learn from the earlier time, report on the later, write the model with its card.
+
+    Without --data the history is simulated; the defaults make the shipped model again."""
+    from fraud.commands import Search, train_kibubu, train_paysim
+
+    search = Search(trials, tune_minutes)
+    with expected(ValueError, OSError):
+        if form == "paysim":
+            if data is None:
+                raise click.UsageError("--format paysim needs --data FILE")
+            train_paysim(data, target, seed, click.echo, search, allow_leaky=allow_leaky)
+        elif data == Path("ledger"):
+            _train_on_ledger(history, label_maturity_days, seed, target, search, allow_leaky=allow_leaky)
+        else:
+            train_kibubu(data, customers, days, seed, target, click.echo, search, allow_leaky=allow_leaky)
+    output.result(folder=target, card=json.loads((target / "card.json").read_bytes()))
+
+
+def _train_on_ledger(
+    folder: Path, maturity_days: float, seed: int, target: Path, search: Search, *, allow_leaky: bool
+) -> None:
+    from cluster.operations.fraud_history import ClusterLog
+    from fraud.commands import train_ledger
+
+    with caller_as(OPERATOR) as caller:
+        log = ClusterLog(caller, existing_layout().api_addresses)
+        train_ledger(log, folder, maturity_days, seed, target, click.echo, search, allow_leaky=allow_leaky)

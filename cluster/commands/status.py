@@ -1,0 +1,53 @@
+"""`kibubu status` and `verify`: whether a cluster is well, and whether its books are right."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from cluster import output
+from cluster.commands.person import usual_caller
+from cluster.layout import existing_layout
+
+_PASSES_S = 1.0  # `status` does not report trouble that ends within this time
+
+
+@click.command()
+@click.option("--check", is_flag=True, help="Exit with 1 unless all nodes are well and have the same settings.")
+def status(*, check: bool) -> None:
+    """Role, term, positions, lag, hash, transfers a second and storage of each node; which other processes run; whether
+    payments succeed."""
+    from cluster.operations import inspection, processes
+    from cluster.operations.same_settings import setting_lines
+    from cluster.operations.wellness import wait_well
+
+    with usual_caller() as caller:
+        layout = existing_layout()
+        found = inspection.node_statuses(layout, caller)
+        output.result(inspection.status_table(layout, found), nodes=found)
+        output.result(inspection.services_line(layout))
+        problems = [*map(str, wait_well(layout, caller, _PASSES_S)), *setting_lines(found)]
+    if layout.is_local:
+        output.result(running=[name for name in layout.services if processes.find_process(layout.pid_file(name))])
+    payments = inspection.payments_line(found)
+    output.result(
+        "\n".join([*problems, payments]), ok=not problems, problems=problems, payments=payments.partition(": ")[2]
+    )
+    if check and problems:
+        sys.exit(1)
+
+
+@click.command()
+def verify() -> None:
+    """Recompute every balance and the hash chain on every node, and compare the nodes."""
+    from cluster.operations import inspection
+
+    with usual_caller() as caller:
+        verdict = inspection.verify(existing_layout(), caller, click.echo)
+    output.result(ok=verdict.ok, problems=verdict.problems, nodes=verdict.answers)
+    for problem in verdict.problems:
+        click.echo(f"PROBLEM {problem}", err=True)
+    if not verdict.ok:
+        sys.exit(1)
+    output.result("the books are right")

@@ -1,0 +1,63 @@
+"""`kibubu transfer`: an operator moves money by hand."""
+
+from __future__ import annotations
+
+import click
+
+from cluster import output
+from cluster.commands.person import AS, ID, caller_as
+from cluster.confirmation import YES, confirm_at_terminal
+from cluster.errors import refused, repeatable_with
+from cluster.json_fields import fields_of
+from cluster.money import currency_of, money, parse_amount_minor
+from cluster.vocabulary import CODE_OPERATOR, STATUS_OK, STATUS_WAITS
+
+
+@click.command()
+@click.argument("debit")
+@click.argument("credit")
+@click.argument("amount_minor", metavar="AMOUNT")  # as typed, for its currency is that of DEBIT
+@click.option("--id", "transfer_id", type=ID, help="32 hex digits: send again what is unknown under the same id.")
+@AS
+@YES
+def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | None, person: str, *, yes: bool) -> None:
+    """Move AMOUNT from DEBIT to CREDIT (phone numbers, till:..., system:..., #number), in the currency of DEBIT."""
+    from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+
+    from cluster.ids import new_id
+    from cluster.operations import proposals
+    from cluster.operations.accounts import find_account
+    from cluster.operations.naming import party_text
+
+    raw_id = transfer_id or new_id()
+    with caller_as(person) as caller:
+        debit_account, credit_account = find_account(caller, debit), find_account(caller, credit)
+        currency = currency_of(debit_account.ledger)
+        moved_minor = parse_amount_minor(amount_minor, currency)
+        request = ledger_pb2.Transfer(
+            id=raw_id,
+            debit_account=debit_account.account_number,
+            credit_account=credit_account.account_number,
+            amount_minor=moved_minor,
+            ledger=debit_account.ledger,
+            code=CODE_OPERATOR,
+        )
+        parties = f"from {party_text(debit_account)} to {party_text(credit_account)}"
+        confirm_at_terminal(f"This moves {money(currency.letters, moved_minor)} {parties}.", yes=yes)
+        output.result(id=raw_id, amount_minor=moved_minor, currency=currency.letters)
+        with repeatable_with(raw_id.hex()):
+            answer = caller.leader(
+                lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers,
+                ledger_pb2.CreateTransfersRequest(transfers=[request]),
+            )
+    result = answer.results[0]
+    if result.status == STATUS_WAITS:
+        output.result(proposals.waits(money(currency.letters, moved_minor), answer.proposal_id))
+        return
+    if result.status != STATUS_OK:
+        raise refused(result.status_name)
+    output.result(
+        f"{currency.letters} {currency.text(moved_minor)} moved at position {result.position}; {debit} has "
+        f"{currency.text(result.debit_balance_minor)}, {credit} has {currency.text(result.credit_balance_minor)}",
+        **fields_of(result),
+    )
