@@ -72,7 +72,8 @@ def test_every_alert_fires_when_it_should_and_only_then(promtool: str, tmp_path:
 
 
 def written(folder: Path, rules: str, name: str = "alerts") -> Path:
-    """Tests beside the groups of rules that they are of."""
+    """Tests beside their groups of rules. A runbook line holds no value, so the tests do not repeat it."""
+    rules = re.sub(r"(?m)^ +runbook: .*\n", "", rules)
     head, *groups = re.split(r"(?m)^(?=  - name: )", rules)
     own = [group for group in groups if group.split(maxsplit=3)[2] in GROUPS[name]]
     (folder / f"{name}.rules.yml").write_text("".join([head, *own]), encoding="utf-8")

@@ -140,3 +140,20 @@ tests:
           - exp_labels: {severity: warning, job: review}
             exp_annotations:
               summary: "The analysts' page cannot read the labels: nothing is known of the fraud model's calibration"
+  - name: a take-over is quiet, no sender and two senders are not
+    interval: 10s
+    input_series:
+      - {series: 'kibubu_sms_sending_info{instance="a"}', values: "1 0x20 1x10"}
+      - {series: 'kibubu_sms_sending_info{instance="b"}', values: "0 0 0 1x8 0x9 1x10"}
+    alert_rule_test:
+      - {eval_time: 80s, alertname: KibubuSmsNotOneSender}
+      - eval_time: 200s
+        alertname: KibubuSmsNotOneSender
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "0 outboxes send instead of one: customers get no texts, or each of them twice"}
+      - eval_time: 300s
+        alertname: KibubuSmsNotOneSender
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "2 outboxes send instead of one: customers get no texts, or each of them twice"}
