@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from kibubu.feed.v1 import feed_pb2
+from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 
 from kibubu_client.books import LedgerCalls
 from kibubu_client.business import BusinessCalls
@@ -50,6 +50,13 @@ class Client(
     def pages(self, position: int = 1, offset: int = 0, **wanted: bool) -> Feed:
         """The feed as its pages, which say how far they go and how far the node is; `wanted` as Feed takes it."""
         return Feed(self._leader.channels, position, offset, **wanted)
+
+    async def hold_outbox_lease(
+        self, request: feed_pb2.HoldLeaseRequest, deadline_s: float
+    ) -> feed_pb2.HoldLeaseResponse:
+        stub = feed_pb2_grpc.OutboxServiceStub
+        response: feed_pb2.HoldLeaseResponse = await self._leader.call(stub, "HoldLease", request, deadline_s)
+        return response
 
     async def feed(self, from_position: int = 1, from_offset: int = 0, **wanted: bool) -> AsyncIterator[feed_pb2.Event]:
         """Every event from there on, once, in order, and for ever: resume behind the last one that was taken in."""

@@ -34,7 +34,7 @@ SERVICES = {
     }
     | {f"kibubu.business.v1.{name}Service" for name in ("Operations", "Credentials", "Keys", "Callbacks", "Courier")}
     | {"kibubu.business.v1.AccountsService", "kibubu.consents.v1.ConsentsService"}
-    | {"kibubu.payments.v1.PayRequestsService"},
+    | {"kibubu.payments.v1.PayRequestsService", "kibubu.feed.v1.OutboxService"},
     "fraud": {"kibubu.fraud.v1.FraudService"},
 }
 OF_GRPC = {"grpc.health.v1.Health", "grpc.reflection.v1alpha.ServerReflection"}

@@ -30,6 +30,7 @@ from node.service.calls.reads import ReadBarrier
 from node.service.calls.tls import load_server_credentials
 from node.service.documents.refused_certificates import RefusedCertificates
 from node.service.feed.events import FeedReader
+from node.service.feed.outbox_lease import OutboxServicer
 from node.service.feed.servicer import FeedServicer
 from node.service.metrics import NodeMetrics
 from node.service.payments.pipeline import PaymentPipeline
@@ -75,6 +76,9 @@ class Books:
         self.edges = EdgeWatch()
         checked: Any = RoleChecks(self.server, RefusedCertificates(node.store), self.edges)
         feed_pb2_grpc.add_FeedServiceServicer_to_server(self.feed, checked)
+        self.monotonic_s = 0.0
+        outbox = OutboxServicer(node.store, admission, barrier, guard, lambda: self.monotonic_s)
+        feed_pb2_grpc.add_OutboxServiceServicer_to_server(outbox, checked)
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
             PaymentsServicer(self.view, self.pipeline, barrier, guard, admission, PIN_KEY), checked
         )

@@ -19,9 +19,11 @@ from kibubu_process.settings import (
     CustomerCare,
     FilePath,
     Listen,
+    Log,
     Nodes,
     Text,
     TlsPaths,
+    Traces,
     Url,
     between,
     host_and_port,
@@ -73,6 +75,7 @@ class SmsFile(Table, frozen=True):
     tls: TlsPaths
     gateway: Annotated[FileGateway | AfricasTalkingGateway | SmppGateway, "how texts are sent"]
     start: Annotated[Any, Meta(title=_START_RULE), "where in the feed a new `book_file` begins"] = "now"
+    standby: Annotated[bool, "one of several outboxes, of which one sends at a time; set it on all of them"] = False
     senders: Annotated[int, between(1, SENDERS_MAX), "texts on their way at once"] = SENDERS_DEFAULT
     age_s_max: Annotated[
         int, between(60, 30 * 86_400), "older texts are not sent but kept a week; raise it and restart to send them"
@@ -87,6 +90,8 @@ class SmsFile(Table, frozen=True):
     service_code: Annotated[Text, "so that texts can say what to dial"] = ""
     customer_care: CustomerCare = ""
     grammar: Annotated[str, one_of(GRAMMARS), "of receipts: one SMS, or as bookkeeping programs read them"] = SHORT
+    log: Log = Log()
+    traces: Traces = Traces()
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +102,7 @@ class SmsConfig:
     book_file: Path
     settings: OutboxSettings
     make_gateway: _MakeGateway
+    standby: bool = False
 
 
 def load_config(path: Path, start: str = "") -> SmsConfig:
@@ -109,6 +115,7 @@ def load_config(path: Path, start: str = "") -> SmsConfig:
             book_file=file.book_file,
             settings=_settings(file, start or file.start),
             make_gateway=_gateway(file),
+            standby=file.standby,
         )
     if not file.customer_care:
         _log.warning("%s: customer_care is not set: texts send people to an agent and name no number to call", path)

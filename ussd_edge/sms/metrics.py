@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
+from ussd_edge.sms.attempts import Outcome
 from ussd_edge.sms.limits import WAITING_MAX
 
 
@@ -31,6 +32,9 @@ class Metrics:
             "kibubu_sms_queue_limit_entries", "With so many texts waiting the feed is not read further",
             registry=registry,
         ).set(WAITING_MAX)  # fmt: skip
+        self._sending = Gauge("kibubu_sms_sending_info", "1 = it sends, 0 = it stands by", registry=registry)
+        for outcome in Outcome:  # Prometheus sees no increase in a counter's first value
+            self.texts.labels(outcome.label)
         self.note_contact()
 
     def note_contact(self) -> None:
@@ -39,7 +43,13 @@ class Metrics:
     def count_report(self, state: str) -> None:
         self._reports.labels(state).inc()
 
-    def follow(self, waiting: Callable[[], int], oldest_s: Callable[[], float]) -> None:
-        """Both are called in another thread."""
+    def follow(self, waiting: Callable[[], int], oldest_s: Callable[[], float], is_sending: Callable[[], bool]) -> None:
+        """All are called in another thread."""
         self._waiting.set_function(waiting)
         self._oldest_s.set_function(oldest_s)
+        self._sending.set_function(is_sending)
+
+    def stand_by(self) -> None:
+        """What waits is another outbox's to report."""
+        self.follow(lambda: 0, lambda: 0.0, lambda: False)
+        self.lag.set(0)

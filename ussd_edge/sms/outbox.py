@@ -49,6 +49,12 @@ class OutboxSettings:
     senders: int = SENDERS_DEFAULT
 
 
+async def first_position(client: Client, settings: OutboxSettings) -> int:
+    if settings.from_ns:
+        return await place_at(client, settings.from_ns)
+    return 1 if settings.from_beginning else await end_of_the_log(client)
+
+
 class Outbox:
     def __init__(
         self,
@@ -61,8 +67,10 @@ class Outbox:
         *,
         clock_ns: Callable[[], int] = time.time_ns,
         monotonic: Callable[[], float] = time.monotonic,
+        may_send: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`clock_ns`: the machine's own clock, by which no text is judged."""
+        """`clock_ns`: the machine's own clock, by which no text is judged. `may_send` is asked before each text."""
+        self._may_send = may_send
         self._client, self._store, self._gateway = client, store, gateway
         self._words_of, self._settings, self._metrics = words_of, settings, metrics
         self._clock_ns, self._monotonic, self._nodes = clock_ns, monotonic, NodesTime(monotonic)
@@ -77,7 +85,7 @@ class Outbox:
         self._oldest_ns = 0
         self._brings_back = True  # as long as there may be texts that are not too old any more
         self._load()
-        metrics.follow(lambda: len(self._queue), self._oldest_s)
+        metrics.follow(lambda: len(self._queue), self._oldest_s, may_send)
 
     def _load(self) -> None:
         now_s, now_ms = self._monotonic(), self._clock_ns() // 1_000_000
@@ -100,6 +108,10 @@ class Outbox:
                 tasks.create_task(self._send_all(tasks))
         finally:
             self._settle()  # what was sent in the last moment
+
+    async def until_none_is_on_its_way(self) -> None:
+        while self._on_their_way:
+            await asyncio.sleep(SETTLE_S)
 
     # --- in -------------------------------------------------------------------------------------------------------
 
@@ -131,11 +143,7 @@ class Outbox:
             self._add([Waiting(sms) for sms in texts])
 
     async def _first_place(self) -> tuple[int, int]:
-        place = 1
-        if self._settings.from_ns:
-            place = await place_at(self._client, self._settings.from_ns)
-        elif not self._settings.from_beginning:
-            place = await end_of_the_log(self._client)
+        place = await first_position(self._client, self._settings)
         self._store.take_in(place, 0, [])
         return place, 0
 
@@ -171,7 +179,7 @@ class Outbox:
 
     def _begin_what_is_due(self, tasks: asyncio.TaskGroup) -> float:
         """Returns the seconds until more may be due."""
-        while self._can_judge() and self._on_their_way < self._settings.senders:
+        while self._may_send() and self._can_judge() and self._on_their_way < self._settings.senders:
             now_s = self._monotonic()
             one = self._queue.take(now_s) if now_s >= self._pace.next_s else None
             if one is None:

@@ -23,7 +23,10 @@ CREATE TABLE IF NOT EXISTS too_old (
 CREATE INDEX IF NOT EXISTS too_old_by_time ON too_old (made_ns);
 """
 # The file's user_version says how many of these it has had. Each only adds, so an older outbox still reads the file.
-_MIGRATIONS = ("ALTER TABLE waiting ADD COLUMN parts_taken INTEGER NOT NULL DEFAULT 0;",)
+_MIGRATIONS = (
+    "ALTER TABLE waiting ADD COLUMN parts_taken INTEGER NOT NULL DEFAULT 0;",
+    "CREATE TABLE one_of_several (only_row INTEGER PRIMARY KEY CHECK (only_row = 1));",
+)
 # An id is position.offset.side, and as a text "7.10" would come before "7.2".
 _AS_IN_THE_FEED = "made_ns, CAST(id AS INTEGER), CAST(substr(id, instr(id, '.') + 1) AS INTEGER), id"
 _TEXT = "id, msisdn, text, made_ns"
@@ -43,6 +46,7 @@ def _close_to_others(path: Path) -> None:
 
 class OutboxStore:
     def __init__(self, path: Path) -> None:
+        self.changes = 0  # rises whenever a text begins or ceases to wait
         try:
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             _close_to_others(path)
@@ -72,6 +76,7 @@ class OutboxStore:
     def take_in(self, position: int, offset: int, texts: Sequence[Sms]) -> None:
         """Stores new texts together with the cursor up to which the feed was read."""
         rows = [(sms.id, sms.msisdn, sms.text, sms.made_ns) for sms in texts]
+        self.changes += len(rows)
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             self._db.executemany("INSERT OR IGNORE INTO waiting (id, msisdn, text, made_ns) VALUES (?, ?, ?, ?)", rows)
@@ -84,6 +89,17 @@ class OutboxStore:
         )
         return [(Waiting(Sms(*row[:5]), row[5]), row[6]) for row in rows]
 
+    def waiting_ids(self) -> list[str]:
+        return [row[0] for row in self._db.execute("SELECT id FROM waiting")]
+
+    @property
+    def is_one_of_several(self) -> bool:
+        """Whether another outbox may have sent texts that this file does not know of."""
+        return self._db.execute("SELECT 1 FROM one_of_several").fetchone() is not None
+
+    def become_one_of_several(self) -> None:
+        self._db.execute("INSERT OR IGNORE INTO one_of_several VALUES (1)")
+
     def go_back(self, position: int) -> int:
         """After a restore: drops the texts from this position on, and returns how many of them were waiting."""
         with self._db:
@@ -91,6 +107,7 @@ class OutboxStore:
             gone = self._db.execute("DELETE FROM waiting WHERE CAST(id AS INTEGER) >= ?", (position,))
             self._db.execute("DELETE FROM too_old WHERE CAST(id AS INTEGER) >= ?", (position,))
             self._db.execute("INSERT OR REPLACE INTO cursor VALUES (1, ?, 0)", (position,))
+        self.changes += 1
         return gone.rowcount
 
     def settle(
@@ -101,6 +118,7 @@ class OutboxStore:
         parts_taken: Iterable[tuple[str, int]] = (),
     ) -> None:
         """`done` are deleted, `again` are retried at the given time, `too_old` are kept unsent."""
+        self.changes += len(done) + len(too_old)
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
             self._db.executemany(
@@ -126,6 +144,7 @@ class OutboxStore:
                 f"INSERT OR IGNORE INTO waiting ({_TEXT}) VALUES (?, ?, ?, ?)", [row[1:] for row in rows]
             )
             self._db.executemany("DELETE FROM too_old WHERE number = ?", [row[:1] for row in rows])
+        self.changes += len(rows)
         return [Waiting(Sms(*row[1:])) for row in rows]
 
     def forget_too_old(self, before_ns: int) -> None:

@@ -39,6 +39,7 @@ _ALLOWED: Mapping[str, frozenset[str]] = {
     "kibubu.business.v1.CallbacksService": frozenset({"operator", "api"}),
     "kibubu.business.v1.CourierService": frozenset({"api"}),
     "kibubu.feed.v1.FeedService": frozenset({"operator", "auditor", "outbox"}),
+    "kibubu.feed.v1.OutboxService": frozenset({"outbox"}),
     "kibubu.admin.v1.AdminService": frozenset({"operator"}),
     "grpc.health.v1.Health": frozenset({"operator", "edge", "api", "node", "prometheus"}),
     "grpc.reflection.v1alpha.ServerReflection": frozenset({"operator"}),

@@ -27,31 +27,39 @@ from kibubu.ledger.v1 import ledger_pb2 as kibubu_dot_ledger_dot_v1_dot_ledger__
 from kibubu.payments.v1 import payments_pb2 as kibubu_dot_payments_dot_v1_dot_payments__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19kibubu/feed/v1/feed.proto\x12\x0ekibubu.feed.v1\x1a!kibubu/consents/v1/consents.proto\x1a\x1dkibubu/ledger/v1/ledger.proto\x1a!kibubu/payments/v1/payments.proto\"\x86\x01\n\rFollowRequest\x12\x15\n\rfrom_position\x18\x01 \x01(\x04\x12\x13\n\x0b\x66rom_offset\x18\x02 \x01(\r\x12\x10\n\x08payments\x18\x03 \x01(\x08\x12\x11\n\ttransfers\x18\x04 \x01(\x08\x12\x0f\n\x07notices\x18\x06 \x01(\x08\x12\x13\n\x0bonly_stored\x18\x05 \x01(\x08\"\x9b\x01\n\x0e\x46ollowResponse\x12%\n\x06\x65vents\x18\x01 \x03(\x0b\x32\x15.kibubu.feed.v1.Event\x12\x15\n\rnext_position\x18\x02 \x01(\x04\x12\x13\n\x0bnext_offset\x18\x03 \x01(\r\x12\x18\n\x10\x61pplied_position\x18\x04 \x01(\x04\x12\x1c\n\x14\x61pplied_timestamp_ns\x18\x05 \x01(\x03\"\xab\x03\n\x05\x45vent\x12\x10\n\x08position\x18\x01 \x01(\x04\x12\x0e\n\x06offset\x18\x02 \x01(\r\x12\x14\n\x0ctimestamp_ns\x18\x03 \x01(\x03\x12/\n\x07payment\x18\x04 \x01(\x0b\x32\x1c.kibubu.feed.v1.PaymentEventH\x00\x12\x34\n\x08transfer\x18\x05 \x01(\x0b\x32 .kibubu.ledger.v1.StoredTransferH\x00\x12\x36\n\x0bpay_request\x18\x06 \x01(\x0b\x32\x1f.kibubu.feed.v1.PayRequestEventH\x00\x12/\n\x07\x61\x63\x63ount\x18\x07 \x01(\x0b\x32\x1c.kibubu.feed.v1.AccountEventH\x00\x12\x30\n\x08\x63ustomer\x18\n \x01(\x0b\x32\x1c.kibubu.feed.v1.AccountEventH\x00\x12/\n\x07\x64ispute\x18\x14 \x01(\x0b\x32\x1c.kibubu.feed.v1.PaymentEventH\x00\x12/\n\x07\x63onsent\x18\x1e \x01(\x0b\x32\x1c.kibubu.feed.v1.ConsentEventH\x00\x42\x06\n\x04what\"\x9e\x01\n\x0c\x41\x63\x63ountEvent\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12-\n\x06\x63hange\x18\x02 \x01(\x0e\x32\x1d.kibubu.feed.v1.AccountChange\x12\x0e\n\x06msisdn\x18\x03 \x01(\t\x12\x10\n\x08language\x18\x04 \x01(\t\x12\x13\n\x0b\x64ue_time_ns\x18\n \x01(\x03\x12\x10\n\x08\x63urrency\x18\x0b \x01(\t\"c\n\x0c\x43onsentEvent\x12\x31\n\x07\x63onsent\x18\x01 \x01(\x0b\x32 .kibubu.consents.v1.PhoneConsent\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08language\x18\x03 \x01(\t\"Z\n\x0fPayRequestEvent\x12/\n\x07request\x18\x01 \x01(\x0b\x32\x1e.kibubu.payments.v1.PayRequest\x12\x16\n\x0epayer_language\x18\x02 \x01(\t\"\xc8\x04\n\x0cPaymentEvent\x12+\n\x05state\x18\x01 \x01(\x0e\x32\x1c.kibubu.feed.v1.PaymentState\x12,\n\x07payment\x18\x02 \x01(\x0b\x32\x1b.kibubu.payments.v1.Payment\x12,\n\x07outcome\x18\x03 \x01(\x0b\x32\x1b.kibubu.payments.v1.Outcome\x12\x15\n\rpayer_account\x18\x04 \x01(\x04\x12\x15\n\rpayee_account\x18\x05 \x01(\x04\x12\x12\n\npayer_name\x18\x06 \x01(\t\x12\x16\n\x0epayer_language\x18\x07 \x01(\t\x12\x14\n\x0cpayee_msisdn\x18\x08 \x01(\t\x12\x16\n\x0epayee_language\x18\t \x01(\t\x12\x1d\n\x15payer_available_minor\x18\n \x01(\x03\x12\x1b\n\x13payee_balance_minor\x18\x0b \x01(\x03\x12\x1d\n\x15payee_available_minor\x18\x0c \x01(\x03\x12\x1a\n\x12payee_amount_minor\x18\r \x01(\x03\x12\x16\n\x0epayee_currency\x18\x0e \x01(\t\x12\x15\n\rreturn_number\x18\x33 \x01(\r\x12\x1e\n\x16payer_left_today_minor\x18\x32 \x01(\x03\x12\x19\n\x11\x64\x65\x63ide_by_time_ns\x18\x34 \x01(\x03\x12\'\n\x1apayer_can_send_today_minor\x18\x35 \x01(\x03H\x00\x88\x01\x01\x42\x1d\n\x1b_payer_can_send_today_minor*\x8f\x02\n\rAccountChange\x12\x1e\n\x1a\x41\x43\x43OUNT_CHANGE_UNSPECIFIED\x10\x00\x12\x1e\n\x1a\x41\x43\x43OUNT_CHANGE_PIN_CHANGED\x10\x01\x12\x1c\n\x18\x41\x43\x43OUNT_CHANGE_PIN_RESET\x10\x02\x12\x1a\n\x16\x41\x43\x43OUNT_CHANGE_BLOCKED\x10\x03\x12\x1d\n\x19\x41\x43\x43OUNT_CHANGE_REGISTERED\x10\n\x12\x19\n\x15\x41\x43\x43OUNT_CHANGE_OPENED\x10\x0b\x12\"\n\x1e\x41\x43\x43OUNT_CHANGE_PIN_RESET_ASKED\x10\x0c\x12&\n\"ACCOUNT_CHANGE_PIN_RESET_CANCELLED\x10\r*\x85\x02\n\x0cPaymentState\x12\x1d\n\x19PAYMENT_STATE_UNSPECIFIED\x10\x00\x12\x16\n\x12PAYMENT_STATE_DONE\x10\x01\x12\x19\n\x15PAYMENT_STATE_REFUSED\x10\x02\x12\x16\n\x12PAYMENT_STATE_HELD\x10\x03\x12\x1a\n\x16PAYMENT_STATE_RELEASED\x10\x04\x12\x1b\n\x17PAYMENT_STATE_CANCELLED\x10\x05\x12\x19\n\x15PAYMENT_STATE_EXPIRED\x10\x06\x12\x19\n\x15PAYMENT_STATE_DECIDED\x10\x07\x12\x1c\n\x18PAYMENT_STATE_CHALLENGED\x10<2X\n\x0b\x46\x65\x65\x64Service\x12I\n\x06\x46ollow\x12\x1d.kibubu.feed.v1.FollowRequest\x1a\x1e.kibubu.feed.v1.FollowResponse0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19kibubu/feed/v1/feed.proto\x12\x0ekibubu.feed.v1\x1a!kibubu/consents/v1/consents.proto\x1a\x1dkibubu/ledger/v1/ledger.proto\x1a!kibubu/payments/v1/payments.proto\"\x9d\x01\n\x10HoldLeaseRequest\x12\x11\n\tholder_id\x18\x01 \x01(\x0c\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\r\n\x05takes\x18\x03 \x01(\x08\x12\x11\n\thas_begun\x18\x04 \x01(\x08\x12\x30\n\x08progress\x18\x05 \x01(\x0b\x32\x1e.kibubu.feed.v1.OutboxProgress\x12\x10\n\x08gives_up\x18\x06 \x01(\x08\"l\n\x11HoldLeaseResponse\x12\x10\n\x08lease_ms\x18\x01 \x01(\r\x12\x13\n\x0bholder_name\x18\x02 \x01(\t\x12\x30\n\x08progress\x18\x03 \x01(\x0b\x32\x1e.kibubu.feed.v1.OutboxProgress\"Q\n\x0eOutboxProgress\x12\x15\n\rnext_position\x18\x01 \x01(\x04\x12\x13\n\x0bnext_offset\x18\x02 \x01(\r\x12\x13\n\x0bwaiting_ids\x18\x03 \x03(\t\"\x86\x01\n\rFollowRequest\x12\x15\n\rfrom_position\x18\x01 \x01(\x04\x12\x13\n\x0b\x66rom_offset\x18\x02 \x01(\r\x12\x10\n\x08payments\x18\x03 \x01(\x08\x12\x11\n\ttransfers\x18\x04 \x01(\x08\x12\x0f\n\x07notices\x18\x06 \x01(\x08\x12\x13\n\x0bonly_stored\x18\x05 \x01(\x08\"\x9b\x01\n\x0e\x46ollowResponse\x12%\n\x06\x65vents\x18\x01 \x03(\x0b\x32\x15.kibubu.feed.v1.Event\x12\x15\n\rnext_position\x18\x02 \x01(\x04\x12\x13\n\x0bnext_offset\x18\x03 \x01(\r\x12\x18\n\x10\x61pplied_position\x18\x04 \x01(\x04\x12\x1c\n\x14\x61pplied_timestamp_ns\x18\x05 \x01(\x03\"\xab\x03\n\x05\x45vent\x12\x10\n\x08position\x18\x01 \x01(\x04\x12\x0e\n\x06offset\x18\x02 \x01(\r\x12\x14\n\x0ctimestamp_ns\x18\x03 \x01(\x03\x12/\n\x07payment\x18\x04 \x01(\x0b\x32\x1c.kibubu.feed.v1.PaymentEventH\x00\x12\x34\n\x08transfer\x18\x05 \x01(\x0b\x32 .kibubu.ledger.v1.StoredTransferH\x00\x12\x36\n\x0bpay_request\x18\x06 \x01(\x0b\x32\x1f.kibubu.feed.v1.PayRequestEventH\x00\x12/\n\x07\x61\x63\x63ount\x18\x07 \x01(\x0b\x32\x1c.kibubu.feed.v1.AccountEventH\x00\x12\x30\n\x08\x63ustomer\x18\n \x01(\x0b\x32\x1c.kibubu.feed.v1.AccountEventH\x00\x12/\n\x07\x64ispute\x18\x14 \x01(\x0b\x32\x1c.kibubu.feed.v1.PaymentEventH\x00\x12/\n\x07\x63onsent\x18\x1e \x01(\x0b\x32\x1c.kibubu.feed.v1.ConsentEventH\x00\x42\x06\n\x04what\"\x9e\x01\n\x0c\x41\x63\x63ountEvent\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\x12-\n\x06\x63hange\x18\x02 \x01(\x0e\x32\x1d.kibubu.feed.v1.AccountChange\x12\x0e\n\x06msisdn\x18\x03 \x01(\t\x12\x10\n\x08language\x18\x04 \x01(\t\x12\x13\n\x0b\x64ue_time_ns\x18\n \x01(\x03\x12\x10\n\x08\x63urrency\x18\x0b \x01(\t\"c\n\x0c\x43onsentEvent\x12\x31\n\x07\x63onsent\x18\x01 \x01(\x0b\x32 .kibubu.consents.v1.PhoneConsent\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08language\x18\x03 \x01(\t\"Z\n\x0fPayRequestEvent\x12/\n\x07request\x18\x01 \x01(\x0b\x32\x1e.kibubu.payments.v1.PayRequest\x12\x16\n\x0epayer_language\x18\x02 \x01(\t\"\xc8\x04\n\x0cPaymentEvent\x12+\n\x05state\x18\x01 \x01(\x0e\x32\x1c.kibubu.feed.v1.PaymentState\x12,\n\x07payment\x18\x02 \x01(\x0b\x32\x1b.kibubu.payments.v1.Payment\x12,\n\x07outcome\x18\x03 \x01(\x0b\x32\x1b.kibubu.payments.v1.Outcome\x12\x15\n\rpayer_account\x18\x04 \x01(\x04\x12\x15\n\rpayee_account\x18\x05 \x01(\x04\x12\x12\n\npayer_name\x18\x06 \x01(\t\x12\x16\n\x0epayer_language\x18\x07 \x01(\t\x12\x14\n\x0cpayee_msisdn\x18\x08 \x01(\t\x12\x16\n\x0epayee_language\x18\t \x01(\t\x12\x1d\n\x15payer_available_minor\x18\n \x01(\x03\x12\x1b\n\x13payee_balance_minor\x18\x0b \x01(\x03\x12\x1d\n\x15payee_available_minor\x18\x0c \x01(\x03\x12\x1a\n\x12payee_amount_minor\x18\r \x01(\x03\x12\x16\n\x0epayee_currency\x18\x0e \x01(\t\x12\x15\n\rreturn_number\x18\x33 \x01(\r\x12\x1e\n\x16payer_left_today_minor\x18\x32 \x01(\x03\x12\x19\n\x11\x64\x65\x63ide_by_time_ns\x18\x34 \x01(\x03\x12\'\n\x1apayer_can_send_today_minor\x18\x35 \x01(\x03H\x00\x88\x01\x01\x42\x1d\n\x1b_payer_can_send_today_minor*\x8f\x02\n\rAccountChange\x12\x1e\n\x1a\x41\x43\x43OUNT_CHANGE_UNSPECIFIED\x10\x00\x12\x1e\n\x1a\x41\x43\x43OUNT_CHANGE_PIN_CHANGED\x10\x01\x12\x1c\n\x18\x41\x43\x43OUNT_CHANGE_PIN_RESET\x10\x02\x12\x1a\n\x16\x41\x43\x43OUNT_CHANGE_BLOCKED\x10\x03\x12\x1d\n\x19\x41\x43\x43OUNT_CHANGE_REGISTERED\x10\n\x12\x19\n\x15\x41\x43\x43OUNT_CHANGE_OPENED\x10\x0b\x12\"\n\x1e\x41\x43\x43OUNT_CHANGE_PIN_RESET_ASKED\x10\x0c\x12&\n\"ACCOUNT_CHANGE_PIN_RESET_CANCELLED\x10\r*\x85\x02\n\x0cPaymentState\x12\x1d\n\x19PAYMENT_STATE_UNSPECIFIED\x10\x00\x12\x16\n\x12PAYMENT_STATE_DONE\x10\x01\x12\x19\n\x15PAYMENT_STATE_REFUSED\x10\x02\x12\x16\n\x12PAYMENT_STATE_HELD\x10\x03\x12\x1a\n\x16PAYMENT_STATE_RELEASED\x10\x04\x12\x1b\n\x17PAYMENT_STATE_CANCELLED\x10\x05\x12\x19\n\x15PAYMENT_STATE_EXPIRED\x10\x06\x12\x19\n\x15PAYMENT_STATE_DECIDED\x10\x07\x12\x1c\n\x18PAYMENT_STATE_CHALLENGED\x10<2X\n\x0b\x46\x65\x65\x64Service\x12I\n\x06\x46ollow\x12\x1d.kibubu.feed.v1.FollowRequest\x1a\x1e.kibubu.feed.v1.FollowResponse0\x01\x32\x61\n\rOutboxService\x12P\n\tHoldLease\x12 .kibubu.feed.v1.HoldLeaseRequest\x1a!.kibubu.feed.v1.HoldLeaseResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.feed.v1.feed_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ACCOUNTCHANGE']._serialized_start=1813
-  _globals['_ACCOUNTCHANGE']._serialized_end=2084
-  _globals['_PAYMENTSTATE']._serialized_start=2087
-  _globals['_PAYMENTSTATE']._serialized_end=2348
-  _globals['_FOLLOWREQUEST']._serialized_start=147
-  _globals['_FOLLOWREQUEST']._serialized_end=281
-  _globals['_FOLLOWRESPONSE']._serialized_start=284
-  _globals['_FOLLOWRESPONSE']._serialized_end=439
-  _globals['_EVENT']._serialized_start=442
-  _globals['_EVENT']._serialized_end=869
-  _globals['_ACCOUNTEVENT']._serialized_start=872
-  _globals['_ACCOUNTEVENT']._serialized_end=1030
-  _globals['_CONSENTEVENT']._serialized_start=1032
-  _globals['_CONSENTEVENT']._serialized_end=1131
-  _globals['_PAYREQUESTEVENT']._serialized_start=1133
-  _globals['_PAYREQUESTEVENT']._serialized_end=1223
-  _globals['_PAYMENTEVENT']._serialized_start=1226
-  _globals['_PAYMENTEVENT']._serialized_end=1810
-  _globals['_FEEDSERVICE']._serialized_start=2350
-  _globals['_FEEDSERVICE']._serialized_end=2438
+  _globals['_ACCOUNTCHANGE']._serialized_start=2166
+  _globals['_ACCOUNTCHANGE']._serialized_end=2437
+  _globals['_PAYMENTSTATE']._serialized_start=2440
+  _globals['_PAYMENTSTATE']._serialized_end=2701
+  _globals['_HOLDLEASEREQUEST']._serialized_start=147
+  _globals['_HOLDLEASEREQUEST']._serialized_end=304
+  _globals['_HOLDLEASERESPONSE']._serialized_start=306
+  _globals['_HOLDLEASERESPONSE']._serialized_end=414
+  _globals['_OUTBOXPROGRESS']._serialized_start=416
+  _globals['_OUTBOXPROGRESS']._serialized_end=497
+  _globals['_FOLLOWREQUEST']._serialized_start=500
+  _globals['_FOLLOWREQUEST']._serialized_end=634
+  _globals['_FOLLOWRESPONSE']._serialized_start=637
+  _globals['_FOLLOWRESPONSE']._serialized_end=792
+  _globals['_EVENT']._serialized_start=795
+  _globals['_EVENT']._serialized_end=1222
+  _globals['_ACCOUNTEVENT']._serialized_start=1225
+  _globals['_ACCOUNTEVENT']._serialized_end=1383
+  _globals['_CONSENTEVENT']._serialized_start=1385
+  _globals['_CONSENTEVENT']._serialized_end=1484
+  _globals['_PAYREQUESTEVENT']._serialized_start=1486
+  _globals['_PAYREQUESTEVENT']._serialized_end=1576
+  _globals['_PAYMENTEVENT']._serialized_start=1579
+  _globals['_PAYMENTEVENT']._serialized_end=2163
+  _globals['_FEEDSERVICE']._serialized_start=2703
+  _globals['_FEEDSERVICE']._serialized_end=2791
+  _globals['_OUTBOXSERVICE']._serialized_start=2793
+  _globals['_OUTBOXSERVICE']._serialized_end=2890
 # @@protoc_insertion_point(module_scope)

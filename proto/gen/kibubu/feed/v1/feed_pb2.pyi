@@ -95,6 +95,107 @@ PAYMENT_STATE_CHALLENGED: PaymentState.ValueType  # 60
 Global___PaymentState: _TypeAlias = PaymentState  # noqa: Y015
 
 @_typing.final
+class HoldLeaseRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    HOLDER_ID_FIELD_NUMBER: _builtins.int
+    SEQUENCE_FIELD_NUMBER: _builtins.int
+    TAKES_FIELD_NUMBER: _builtins.int
+    HAS_BEGUN_FIELD_NUMBER: _builtins.int
+    PROGRESS_FIELD_NUMBER: _builtins.int
+    GIVES_UP_FIELD_NUMBER: _builtins.int
+    holder_id: _builtins.bytes
+    """16 random bytes, new with each start of an outbox"""
+    sequence: _builtins.int
+    """counts its calls, so that one that arrives late changes nothing"""
+    takes: _builtins.bool
+    """it wants the lease and the progress; otherwise it only renews what it holds"""
+    has_begun: _builtins.bool
+    """it has sent texts before, so it gets a cluster's first lease ahead of a new outbox"""
+    gives_up: _builtins.bool
+    @_builtins.property
+    def progress(self) -> Global___OutboxProgress:
+        """of the holder, where there is news"""
+
+    def __init__(
+        self,
+        *,
+        holder_id: _builtins.bytes = ...,
+        sequence: _builtins.int = ...,
+        takes: _builtins.bool = ...,
+        has_begun: _builtins.bool = ...,
+        progress: Global___OutboxProgress | None = ...,
+        gives_up: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gives_up", b"gives_up", "has_begun", b"has_begun", "holder_id", b"holder_id", "progress", b"progress", "sequence", b"sequence", "takes", b"takes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HoldLeaseRequest: _TypeAlias = HoldLeaseRequest  # noqa: Y015
+
+@_typing.final
+class HoldLeaseResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LEASE_MS_FIELD_NUMBER: _builtins.int
+    HOLDER_NAME_FIELD_NUMBER: _builtins.int
+    PROGRESS_FIELD_NUMBER: _builtins.int
+    lease_ms: _builtins.int
+    """no other outbox gets it for so long after the call began; 0 = the caller does not hold it"""
+    holder_name: _builtins.str
+    """in the holder's certificate"""
+    @_builtins.property
+    def progress(self) -> Global___OutboxProgress:
+        """for who takes it, unless none was ever reported"""
+
+    def __init__(
+        self,
+        *,
+        lease_ms: _builtins.int = ...,
+        holder_name: _builtins.str = ...,
+        progress: Global___OutboxProgress | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["holder_name", b"holder_name", "lease_ms", b"lease_ms", "progress", b"progress"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___HoldLeaseResponse: _TypeAlias = HoldLeaseResponse  # noqa: Y015
+
+@_typing.final
+class OutboxProgress(_message.Message):
+    """All texts of the events before this place have ended, but for those that wait."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NEXT_POSITION_FIELD_NUMBER: _builtins.int
+    NEXT_OFFSET_FIELD_NUMBER: _builtins.int
+    WAITING_IDS_FIELD_NUMBER: _builtins.int
+    next_position: _builtins.int
+    next_offset: _builtins.int
+    @_builtins.property
+    def waiting_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """position.offset.party"""
+
+    def __init__(
+        self,
+        *,
+        next_position: _builtins.int = ...,
+        next_offset: _builtins.int = ...,
+        waiting_ids: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["next_offset", b"next_offset", "next_position", b"next_position", "waiting_ids", b"waiting_ids"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OutboxProgress: _TypeAlias = OutboxProgress  # noqa: Y015
+
+@_typing.final
 class FollowRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

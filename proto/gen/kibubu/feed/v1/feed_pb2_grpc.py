@@ -105,3 +105,79 @@ class FeedService:
             timeout,
             metadata,
             _registered_method=True)
+
+
+class OutboxServiceStub:
+    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader.
+    """
+
+    def __init__(self, channel):
+        """Constructor.
+
+        Args:
+            channel: A grpc.Channel.
+        """
+        self.HoldLease = channel.unary_unary(
+                '/kibubu.feed.v1.OutboxService/HoldLease',
+                request_serializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseRequest.SerializeToString,
+                response_deserializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseResponse.FromString,
+                _registered_method=True)
+
+
+class OutboxServiceServicer:
+    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader.
+    """
+
+    def HoldLease(self, request, context):
+        """Takes, renews or gives up the lease. Asking again is always safe.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+
+def add_OutboxServiceServicer_to_server(servicer, server):
+    rpc_method_handlers = {
+            'HoldLease': grpc.unary_unary_rpc_method_handler(
+                    servicer.HoldLease,
+                    request_deserializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseRequest.FromString,
+                    response_serializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseResponse.SerializeToString,
+            ),
+    }
+    generic_handler = grpc.method_handlers_generic_handler(
+            'kibubu.feed.v1.OutboxService', rpc_method_handlers)
+    server.add_generic_rpc_handlers((generic_handler,))
+    server.add_registered_method_handlers('kibubu.feed.v1.OutboxService', rpc_method_handlers)
+
+
+ # This class is part of an EXPERIMENTAL API.
+class OutboxService:
+    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader.
+    """
+
+    @staticmethod
+    def HoldLease(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.feed.v1.OutboxService/HoldLease',
+            kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseRequest.SerializeToString,
+            kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)

@@ -74,3 +74,34 @@ class FeedServiceServicer(metaclass=_abc_1.ABCMeta):
         """
 
 def add_FeedServiceServicer_to_server(servicer: FeedServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
+
+class OutboxServiceStub:
+    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader."""
+
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> OutboxServiceAsyncStub: ...
+    HoldLease: _grpc.UnaryUnaryMultiCallable[_feed_pb2.HoldLeaseRequest, _feed_pb2.HoldLeaseResponse]
+    """Takes, renews or gives up the lease. Asking again is always safe."""
+
+@_typing.type_check_only
+class OutboxServiceAsyncStub(OutboxServiceStub):
+    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader."""
+
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    HoldLease: _aio.UnaryUnaryMultiCallable[_feed_pb2.HoldLeaseRequest, _feed_pb2.HoldLeaseResponse]  # type: ignore[assignment]
+    """Takes, renews or gives up the lease. Asking again is always safe."""
+
+class OutboxServiceServicer(metaclass=_abc_1.ABCMeta):
+    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader."""
+
+    @_abc_1.abstractmethod
+    def HoldLease(
+        self,
+        request: _feed_pb2.HoldLeaseRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_feed_pb2.HoldLeaseResponse, _abc.Awaitable[_feed_pb2.HoldLeaseResponse]]:
+        """Takes, renews or gives up the lease. Asking again is always safe."""
+
+def add_OutboxServiceServicer_to_server(servicer: OutboxServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -1,0 +1,53 @@
+"""An outbox's side of the lease (node/service/feed/outbox_lease.py): its calls, and until when it may send."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import os
+import time
+from collections.abc import Callable
+
+import grpc
+from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse
+
+from kibubu_client import Client, NotAppliedError, UnknownOutcomeError
+from ussd_edge.sms.limits import LEASE_CALL_S, LEASE_USED_SHARE, WITHOUT_LEASES_S
+
+
+def uptime_s() -> float:
+    """Unlike Linux's monotonic clock, this one goes on while the machine is suspended."""
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+
+class Lease:
+    def __init__(self, client: Client, clock_s: Callable[[], float] = uptime_s) -> None:
+        client.skip_older_nodes()
+        self._client, self._clock_s = client, clock_s
+        self._holder_id, self._sequence = os.urandom(16), itertools.count(1)
+        self._ends_s = -math.inf
+        self.is_unknown_to_nodes = False  # by the last call: the leader runs release 0.1.0
+
+    def is_valid(self) -> bool:
+        return self._clock_s() < self._ends_s
+
+    def end(self) -> None:
+        self._ends_s = -math.inf
+
+    async def ask(self, request: HoldLeaseRequest, *, was_alone: bool = False) -> HoldLeaseResponse | None:
+        """None = no answer. The time counts from before the call, as this process may be frozen during it.
+
+        A leader that knows no leases gives none to anybody else, so under it an outbox that was sending goes on."""
+        request.holder_id, request.sequence = self._holder_id, next(self._sequence)
+        began_s, self.is_unknown_to_nodes = self._clock_s(), False
+        try:
+            response = await self._client.hold_outbox_lease(request, LEASE_CALL_S)
+        except (NotAppliedError, UnknownOutcomeError) as error:
+            cause = error.__cause__  # the error's own type says "unknown" as soon as one node is down
+            if isinstance(cause, grpc.aio.AioRpcError) and cause.code() is grpc.StatusCode.UNIMPLEMENTED:
+                self.is_unknown_to_nodes = True
+                if was_alone or self.is_valid():
+                    self._ends_s = began_s + WITHOUT_LEASES_S
+            return None
+        self._ends_s = began_s + LEASE_USED_SHARE * response.lease_ms / 1_000
+        return response
