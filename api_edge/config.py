@@ -20,7 +20,7 @@ from kibubu_client.phones import currency_of_phone
 from kibubu_process.addresses import is_loopback
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.https import Https, ServerContext, server_context
-from kibubu_process.settings import Address, Listen, Networks, Nodes, Text, TlsPaths, host_and_port
+from kibubu_process.settings import Address, Listen, Log, Networks, Nodes, Text, TlsPaths, Traces, host_and_port
 
 _Prefix = Annotated[str, Meta(pattern=r"\A(/[0-9A-Za-z_.-]+)+\Z", title="a path such as /v1.2/mm")]
 
@@ -61,6 +61,8 @@ class ApiFile(Table, frozen=True, forbid_unknown_fields=True):
     callbacks: Callbacks = Callbacks()
     development: Annotated[Development, "never where the money is real"] = Development()
     sandbox: Annotated[SandboxTable | None, "phones that answer by themselves; needs `development.sandbox`"] = None
+    log: Log = Log()
+    traces: Traces = Traces()
 
 
 @dataclass(frozen=True, slots=True)

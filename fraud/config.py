@@ -11,7 +11,9 @@ from kibubu_process.settings import (
     Address,
     FilePath,
     Listen,
+    Log,
     TlsPaths,
+    Traces,
 )
 
 
@@ -23,6 +25,8 @@ class FraudFile(Table, frozen=True):
     model_dir: Annotated[FilePath, "the folder of the model and its card"]
     listen: FraudListen
     tls: TlsPaths
+    log: Log = Log()
+    traces: Traces = Traces()
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,14 +27,18 @@ from fraud.config import FraudConfig, load_config
 from fraud.model import FIRST, Model, ModelError, Scored, load_model
 from fraud.reading_apart import load_apart
 from fraud.slots import Slots, disagreements
+from fraud.steps import note_scores
 from kibubu_client.channels import server_credentials
 from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
+from kibubu_process.logs import log_refusal
 from kibubu_process.reloading import Reloader, survive_sighup
 from kibubu_process.settings import host_and_port
 from kibubu_process.small_calls import read_calls_where_they_are_taken, rest_collector
 from kibubu_process.start import serve_metrics
+from kibubu_process.trail import TRAIL
+from kibubu_process.watching import begin_watching
 from node.ledger import features
 from node.ledger.fraud_costs import Costs, CostsError, costs_from, hold_probability
 from node.ledger.statuses import FraudDecision
@@ -171,6 +175,8 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
         if not request.is_trial:
             self._metrics.note(scored, time.perf_counter() - started_at)
             asyncio.get_running_loop().call_soon(self._note, rows, scored, costs)  # when the answer is on its way
+        if TRAIL.is_on:
+            asyncio.get_running_loop().call_soon(note_scores, request, scored.decisions.tobytes(), version, started_at)
         return fraud_pb2.ScoreResponse(
             probabilities=scored.probabilities.astype("<f4", copy=False).tobytes(),
             reasons=scored.reasons.tobytes(),
@@ -295,13 +301,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m fraud.serve", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the sidecar's TOML file")
     arguments = parser.parse_args()
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s %(message)s", stream=sys.stderr)
     read_calls_where_they_are_taken()
     try:
+        begin_watching("fraud", arguments.config)
         config = load_config(arguments.config)
         uvloop.run(serve(config, load_model(config.model_dir)))
     except (ConfigError, ModelError, OSError) as error:
-        print(f"kibubu fraud: {error}", file=sys.stderr)  # noqa: T201
+        log_refusal("fraud", error)
         return 2
     return 0
 

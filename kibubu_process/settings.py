@@ -14,6 +14,7 @@ from msgspec import Meta
 from kibubu_process.config import ConfigError, Table
 
 PORT_MAX = 65_535
+TRACED_ONE_IN_MAX = 1_000_000
 
 
 def between(low: int, high: int) -> Meta:
@@ -77,3 +78,17 @@ class TlsPaths(Table, frozen=True):
     ca: Annotated[FilePath, "the certificate of the cluster's authority"]
     cert: Annotated[FilePath, "this process's certificate, which names its role"]
     key: Annotated[FilePath, "its private key"]
+
+
+class Log(Table, frozen=True, forbid_unknown_fields=True):
+    format: Annotated[str, one_of(("text", "json")), "of the lines on stderr"] = "text"
+    payments: Annotated[bool, "edges, nodes and sidecars write a line for each payment, with its id"] = False
+
+
+class Traces(Table, frozen=True, forbid_unknown_fields=True):
+    url: Annotated[
+        str,
+        Meta(pattern=r"\Ahttps?://[^\s/]\S*\Z", title="an http or https URL", extra={"secret": True}),
+        "of a collector of OTLP over HTTP, to which edges, nodes and sidecars send traces",
+    ] = ""
+    one_in: Annotated[int, between(1, TRACED_ONE_IN_MAX), "of so many payments is traced; the same everywhere"] = 100

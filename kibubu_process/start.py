@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import logging
 import os
 import signal
 import sys
@@ -20,7 +19,9 @@ from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTO
 from kibubu_process.certificates import TlsSource, note_certificate
 from kibubu_process.config import ConfigError
 from kibubu_process.https import ServerContext
+from kibubu_process.logs import log_refusal
 from kibubu_process.reloading import Reloader, survive_sighup
+from kibubu_process.watching import begin_watching
 
 REFUSED = 2  # the exit code of a process that cannot begin
 METRICS_CALL_S_MAX = 5.0  # for a scraper's request to arrive
@@ -53,12 +54,11 @@ def begin(
     for argument, (flag, help_text) in options.items():
         parser.add_argument(flag, dest=argument, help=help_text)
     given = {argument: value for argument, value in vars(parser.parse_args()).items() if value is not None}
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s %(message)s", stream=sys.stderr)
-    logging.getLogger("httpx").setLevel(logging.WARNING)  # it would log every request
     registry = CollectorRegistry()
     for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
         registry.register(collector)
     try:
+        begin_watching(name, given["config"])
         config = load(given.pop("config"), **given)
         _follow_files(certificate(config) if certificate else None, https(config), registry)
         serve_metrics(config.metrics_address, registry)
@@ -87,7 +87,7 @@ def serve_metrics(
 
 def refuse(name: str, error: BaseException) -> NoReturn:
     """Prints the reason and exits."""
-    print(f"kibubu {name}: {error}", file=sys.stderr)  # noqa: T201
+    log_refusal(name, error)
     sys.exit(REFUSED)
 
 

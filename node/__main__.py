@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import argparse
-import logging
 import sys
 from pathlib import Path
 
 from kibubu_process.config import ConfigError
+from kibubu_process.logs import log_refusal
 from kibubu_process.memory import keep_memory
 from kibubu_process.open_files import allow_files
 from kibubu_process.reloading import survive_sighup
 from kibubu_process.small_calls import collect_seldom, read_calls_where_they_are_taken
+from kibubu_process.watching import begin_watching
 
 
 def main() -> int:
@@ -22,14 +23,14 @@ def main() -> int:
     keep_memory()
     allow_files()
     read_calls_where_they_are_taken()
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(name)s %(message)s", stream=sys.stderr)
     collect_seldom()
     from node.service.config import load_config
 
     try:
+        begin_watching("node", arguments.config)
         config = load_config(arguments.config)
     except ConfigError as error:
-        print(f"kibubu node: {error}", file=sys.stderr)  # noqa: T201
+        log_refusal("node", error)
         return 2
     # Imported late: a wrong configuration is said at once, not after the kernels are loaded.
     from kibubu_process.kernel_cache import also_keep_in

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import sys
 import time
@@ -21,6 +22,8 @@ from node.storage.data_folder import DataFolder
 from node.storage.disk.damage import DAMAGE, mark_damaged
 from node.storage.disk.kept_away import keep_away
 from node.storage.disk.room import Room
+
+_log = logging.getLogger("kibubu.node")
 
 
 class TimedStore:
@@ -54,8 +57,7 @@ class TimedStore:
 
 def start_anew(reason: str) -> None:
     """The same process from its beginning. Nothing more is said to anybody."""
-    sys.stderr.write(f"{reason}; this node starts anew\n")
-    sys.stderr.flush()
+    _log.warning(f"{reason}; this node starts anew")
     os.execv(sys.executable, sys.orig_argv)
 
 

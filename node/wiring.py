@@ -29,6 +29,7 @@ from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTO
 from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
+from kibubu_process.logs import log_refusal
 from kibubu_process.reloading import Reloader
 from kibubu_process.settings import host_and_port
 from kibubu_process.small_calls import rest_collector
@@ -62,6 +63,7 @@ from node.service.documents.same_settings import PIN_KEY, SettingsCollector, set
 from node.service.documents.servicer import ConfigServicer
 from node.service.documents.tariffs import TariffsInForce
 from node.service.feed.events import FeedReader
+from node.service.feed.outbox_lease import OutboxServicer
 from node.service.feed.servicer import FeedServicer
 from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
@@ -258,6 +260,8 @@ class Node:
         reader = FeedReader(self._store, LedgerView(self._store, self._tariffs, self._pin_key, time_ns))
         self._feed = FeedServicer(self._store, reader, self._applied, self._engine, guard)
         feed_pb2_grpc.add_FeedServiceServicer_to_server(self._feed, services)
+        outbox = OutboxServicer(self._store, admission, barrier, guard)
+        feed_pb2_grpc.add_OutboxServiceServicer_to_server(outbox, services)
         self._collect(admission, transfers, pipeline)
         look = PaymentsLook(guard.is_ready, self._room, pipeline, self._tariffs, fraud, time_ns)
         self._add_operations(services, guard, admission, look)
@@ -390,7 +394,7 @@ def run(config: NodeConfig) -> int:
         UnknownRulesError,
         OSError,
     ) as error:
-        print(f"kibubu node: {error}", file=sys.stderr)  # noqa: T201
+        log_refusal("node", error)
         return 2
 
 

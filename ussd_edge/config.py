@@ -20,11 +20,13 @@ from kibubu_process.settings import (
     CustomerCare,
     FilePath,
     Listen,
+    Log,
     Networks,
     Nodes,
     OptionalPath,
     Text,
     TlsPaths,
+    Traces,
     host_and_port,
     one_of,
 )
@@ -88,6 +90,8 @@ class EdgeFile(Table, frozen=True):
     handset_steps_per_minute_max: Annotated[Rate, "of one phone"] = HANDSET_STEPS_PER_MINUTE_MAX
     https: Annotated[Https, "with it, `listen.http` speaks TLS itself"] = Https()
     development: Annotated[Development, "for an edge that serves its own machine"] = Development()
+    log: Log = Log()
+    traces: Traces = Traces()
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ import json
 from cluster.layout import API, Layout
 from cluster.setup import sandbox
 from cluster.setup.certificates import ensure_certificates, tls_paths
-from cluster.setup.config_files import OPERATOR, tls_table
+from cluster.setup.config_files import OPERATOR, tls_table, watching_tables
 from cluster.setup.demo import DEMO_PIN
 
 _OWN, _OF_SANDBOX = ("api", API), (OPERATOR, "sandbox")
@@ -25,7 +25,7 @@ def certified(layout: Layout) -> list[tuple[str, str]]:
 def prepare(layout: Layout, *, with_sandbox: bool) -> bool:
     """Returns whether the configuration has changed. Raises CertificateError."""
     ensure_certificates(layout.certificates, [_OWN, _OF_SANDBOX] if with_sandbox else [_OWN])
-    text = _config(layout) + (_sandbox_tables(layout) if with_sandbox else "")
+    text = _config(layout) + (_sandbox_tables(layout) if with_sandbox else "") + watching_tables(layout)
     if text == _written(layout):
         return False
     layout.config_file(API).write_text(text, encoding="utf-8")

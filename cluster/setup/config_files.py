@@ -10,6 +10,7 @@ from cluster.layout import CURRENCY as CURRENCY
 from cluster.layout import OPERATOR as OPERATOR
 from cluster.setup.certificates import ensure_certificates, ensure_session_key, tls_paths
 from cluster.setup.pin_key import bring_pin_key
+from kibubu_process.saved_text import text_of
 from kibubu_process.settings import host_and_port
 
 FRAUD_DEADLINE_MS = 250  # ample: all processes of a local cluster, and what else runs there, share one machine
@@ -26,6 +27,7 @@ CERTIFIED = [
     ("prometheus", PROMETHEUS), ("outbox", SMS), ("review", REVIEW),
 ]  # fmt: skip
 NEW_CLUSTER = "new-cluster"  # as node/storage/data_folder.py looks for it
+WATCHING_FILE = "watching.toml"
 PROMETHEUS_SOURCES = Path(__file__).resolve().parents[1] / "prometheus"
 
 
@@ -38,11 +40,11 @@ def prepare(layout: Layout) -> None:
     ensure_session_key(layout.session_key_file)
     _mark_new_cluster(layout)
     for node_id in NODE_IDS:
-        _write(layout.config_file(node_id), node_config(layout, node_id))
+        _write(layout.config_file(node_id), node_config(layout, node_id) + watching_tables(layout))
     write_fraud_config(layout)
-    _write(layout.config_file(EDGE), edge_config(layout))
-    _write(layout.config_file(SMS), sms_config(layout))
-    _write(layout.config_file(REVIEW), review_config(layout))
+    _write(layout.config_file(EDGE), edge_config(layout) + watching_tables(layout))
+    _write(layout.config_file(SMS), sms_config(layout) + watching_tables(layout))
+    _write(layout.config_file(REVIEW), review_config(layout) + watching_tables(layout))
     _write(layout.config_file(PROMETHEUS), prometheus_config(layout))
 
 
@@ -62,6 +64,12 @@ def _mark_new_cluster(layout: Layout) -> None:
 def _write(path: Path, text: str) -> None:
     if not path.exists() or path.read_text(encoding="utf-8") != text:
         path.write_text(text, encoding="utf-8")
+
+
+def watching_tables(layout: Layout) -> str:
+    """[log] and [traces] for all processes, from the one file of a home that `kibubu up` does not write anew."""
+    file = layout.home / WATCHING_FILE
+    return f"\n{text_of(file.read_bytes())}\n" if file.exists() else ""
 
 
 def _quoted(value: str | Path) -> str:
@@ -106,7 +114,7 @@ checkpoint_interval_s = {_CHECKPOINT_INTERVAL_S}
 
 
 def write_fraud_config(layout: Layout) -> None:
-    _write(layout.config_file(FRAUD), fraud_config(layout))
+    _write(layout.config_file(FRAUD), fraud_config(layout) + watching_tables(layout))
 
 
 def fraud_config(layout: Layout) -> str:

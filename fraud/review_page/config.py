@@ -15,8 +15,10 @@ from kibubu_process.settings import (
     Address,
     FilePath,
     Listen,
+    Log,
     Nodes,
     TlsPaths,
+    Traces,
     host_and_port,
 )
 
@@ -32,6 +34,8 @@ class PageFile(Table, frozen=True):
     tls: TlsPaths
     behind_tls: Annotated[bool, "a TLS proxy stands before the page; cookies are then sent over TLS alone"] = False
     host_names: Annotated[tuple[str, ...], Meta(title="a list of texts"), "as browsers call the proxy"] = ()
+    log: Log = Log()
+    traces: Traces = Traces()
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ either may be wrong: both nodes report it and go on.
 
 from __future__ import annotations
 
-import sys
+import logging
 from collections import Counter, deque
 from collections.abc import Callable
 
@@ -20,6 +20,7 @@ KEPT_MAX = 4  # hashes of each peer
 DISPUTED_MAX = 16
 
 KeptHash = Callable[[int], tuple[int, bytes]]
+_log = logging.getLogger("kibubu.consensus")
 
 
 class StateComparison:
@@ -92,8 +93,8 @@ class StateComparison:
                 self.differing = {other: at for other, at in self.differing.items() if other != peer}
             return
         if peer not in self.differing:
-            sys.stderr.write(
+            _log.error(
                 f"{peer} has another ledger at position {position} than this node: one of the two is wrong, so have "
-                "somebody look\n"
+                "somebody look"
             )
         self.differing = {**self.differing, peer: position}

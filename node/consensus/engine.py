@@ -11,9 +11,9 @@ log_bytes_max (the state falls behind: its checkpoints fail), proposals are REFU
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import random
-import sys
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -54,13 +54,13 @@ ROUND_BYTES_MAX = 16 * MEBIBYTE  # of proposals appended in one round
 IDLE_S = 0.1
 EXIT_FATAL = 70
 _ROOM_NAMES = {room: room.name.lower() for room in Room}
+_log = logging.getLogger("kibubu.consensus")
 
 
 def exit_at_once(reason: str) -> None:
     """No clean-up: a broken node must not send anything more."""
     with contextlib.suppress(Exception):
-        sys.stderr.write(f"fatal: {reason}\n")
-        sys.stderr.flush()
+        _log.critical(f"fatal: {reason}")
     os._exit(EXIT_FATAL)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import sys
+import logging
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -39,6 +39,7 @@ SERVER_OPTIONS = (
 
 RULES_KEY = "kibubu-rules"  # in the metadata of both directions: the newest version of the ledger's rules that is known
 RULES_KNOWN = ((RULES_KEY, str(ruleset.NEWEST)),)
+_log = logging.getLogger("kibubu.consensus")
 
 
 def rules_known(metadata: Iterable[tuple[str, str | bytes]] | None) -> int:
@@ -204,4 +205,4 @@ class LinkServer(grpc.GenericRpcHandler):
         """Once per reason: a misconfigured peer calls again and again."""
         if line not in self._logged and len(self._logged) < 100:
             self._logged.add(line)
-            sys.stderr.write(line + "\n")
+            _log.warning(line)

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 from msgspec import Meta, field
 
 from kibubu_process.config import Table
-from kibubu_process.settings import FilePath, TlsPaths, between, host_and_port, one_of
+from kibubu_process.settings import FilePath, Log, TlsPaths, Traces, between, host_and_port, one_of
 from node.consensus.seams import ConsensusConfig
 from node.ledger.scoring import SCORED_CODES_MAX
 from node.ledger.statuses import TransferCode
@@ -150,3 +150,5 @@ class NodeFile(Table, frozen=True):
     storage: Storage = Storage()
     edge_limits: Annotated[EdgeAllowance, "what one edge's certificate may do in a window of time"] = EdgeAllowance()
     raft: Annotated[Raft, "times and sizes of the agreement; the defaults fit machines in one country"] = Raft()
+    log: Log = Log()
+    traces: Traces = Traces()

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
 import shutil
-import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -41,6 +41,7 @@ UNUSED_S_MAX = 600.0  # then a state that nobody reads is given up
 AGAIN_S = 30.0  # after one that failed
 ROOM_SHARE = 1.2  # of a snapshot's size that must be free before it is received
 _READ_AT_ONCE = 1 << 20
+_log = logging.getLogger("kibubu.storage")
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,9 +105,9 @@ class SnapshotFiles:
         elif grown > min(left, self._host.free_bytes(self._folder)):
             self._give_up()
             self._again_at = self._host.monotonic() + AGAIN_S
-            sys.stderr.write(
+            _log.warning(
                 f"a snapshot is given up before another node has all of it: meanwhile the ledger has grown by "
-                f"{grown >> 20} MiB, and less than that is free\n"
+                f"{grown >> 20} MiB, and less than that is free"
             )
 
     def close(self) -> None:
@@ -155,7 +156,7 @@ class SnapshotFiles:
             if isinstance(error, DAMAGE):
                 self._damage = error
             self._again_at = self._host.monotonic() + AGAIN_S
-            sys.stderr.write(f"no snapshot was made: {type(error).__name__}: {error}\n")
+            _log.warning(f"no snapshot was made: {type(error).__name__}: {error}")
 
     def _digest_of(self, state: State) -> bytes:
         digest = hashlib.blake2b(digest_size=32)
@@ -186,7 +187,7 @@ class SnapshotFiles:
         except SnapshotError as error:
             if info != self._too_large:
                 self._too_large = info
-                sys.stderr.write(f"this node cannot catch up: {error}; {self._what_would_help()}\n")
+                _log.warning(f"this node cannot catch up: {error}; {self._what_would_help()}")
             return False
         return True
 

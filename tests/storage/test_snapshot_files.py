@@ -267,7 +267,7 @@ def test_a_full_disk_sends_its_ledger(leader: OneNode, tmp_path: Path) -> None:
 
 
 def test_state_that_would_fill_the_disk_is_given_up(
-    leader: OneNode, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    leader: OneNode, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """As long as another node reads it, nothing that is freed is used again."""
     free = [1 << 30]
@@ -282,7 +282,7 @@ def test_state_that_would_fill_the_disk_is_given_up(
     free[0] = 4_096
     files.tidy()
     assert files.newest() is None
-    assert "given up" in capfd.readouterr().err
+    assert "given up" in caplog.text
     files.prepare()
     assert files.newest() is None  # not at once again
 
@@ -320,19 +320,19 @@ def test_missing_room_is_told_exactly(tmp_path: Path) -> None:
 
 
 def test_a_copy_that_does_not_fit_is_not_begun(
-    files: SnapshotFiles, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+    files: SnapshotFiles, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     info = made(files)
     assert files.fits(info)
     for _ in range(3):
         assert not files.fits(replace(info, size=1 << 60))
-    assert capfd.readouterr().err.count("this node cannot catch up") == 1
+    assert caplog.text.count("this node cannot catch up") == 1
     (tmp_path / SET_ASIDE).mkdir()
     assert not files.fits(replace(info, size=1 << 61))
-    assert f"move {tmp_path / SET_ASIDE} to another disk" in capfd.readouterr().err
+    assert f"move {tmp_path / SET_ASIDE} to another disk" in caplog.text
 
 
-def test_failed_copy_costs_nothing(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_failed_copy_costs_nothing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     def fail() -> tuple[int, State]:
         raise OSError("no space left")
 
@@ -344,7 +344,8 @@ def test_failed_copy_costs_nothing(tmp_path: Path, capfd: pytest.CaptureFixture[
         assert files._making is not None
         files._making.join()
         assert files.newest() is None
-        assert capfd.readouterr().err.count("no snapshot was made: OSError: no space left") == told
+        assert caplog.text.count("no snapshot was made: OSError: no space left") == told
+        caplog.clear()
 
 
 # New or lost

@@ -49,9 +49,9 @@ def any_pin_is_answered() -> Iterator[None]:
     """Whoever knows the id of a payment is told what its payer was told, whatever PIN comes with it."""
     decide, told = PaymentPipeline.decide, dict[int, payments_pb2.Outcome]()
 
-    async def answer(pipeline: PaymentPipeline, order: Order, pin: str) -> payments_pb2.Outcome:
+    async def answer(pipeline: PaymentPipeline, order: Order, pin: str, origins: None = None) -> payments_pb2.Outcome:
         if order.payment_id not in told:
-            told[order.payment_id] = await decide(pipeline, order, pin)
+            told[order.payment_id] = await decide(pipeline, order, pin, origins)
         return told[order.payment_id]
 
     with mock.patch.object(PaymentPipeline, "decide", answer):

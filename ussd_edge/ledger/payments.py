@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from kibubu.payments.v1 import payments_pb2
 
+from kibubu_process.trail import ERROR, TRAIL
 from ussd_edge.ledger.holder import Holder
 from ussd_edge.menu.answers import NOT_MADE, SESSION_LOST, STOPPABLE, UNKNOWN, WAS_STOPPED, Answer, Waiting
 from ussd_edge.menu.asks import (
@@ -149,7 +150,7 @@ class PaymentAnswers:
     async def _outcome(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
         """The payment's outcome, even if the step's quote was lost or replaced, so that the node sees a different
         request under the same id. The node's first decision stands; without one the outcome is unknown."""
-        outcome = await self._client.pay(request)
+        outcome = await (self._pay_with_trail(request) if TRAIL.is_on else self._client.pay(request))
         if not request.payment.payee_currency or outcome.status_name != "payment_id_used_for_another_payment":
             return outcome
         found = await self._client.lookup_payment(request.payment.payment_id, self._msisdn)
@@ -157,6 +158,17 @@ class PaymentAnswers:
             return payments_pb2.Outcome(status_name=UNKNOWN)
         found.outcome.duplicate = True
         return found.outcome
+
+    async def _pay_with_trail(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
+        step = TRAIL.begin(request.payment.payment_id)
+        request.parent_span_id = step.span_id
+        try:
+            outcome = await self._client.pay(request)
+        except BaseException as error:
+            TRAIL.end("pay", step, {ERROR: type(error).__name__})
+            raise
+        TRAIL.end("pay", step, {"status": outcome.status_name, "duplicate": outcome.duplicate})
+        return outcome
 
     async def _payment_id(self, order: Order, step: int) -> bytes:
         """The id under which this step's payment was made."""

@@ -12,8 +12,10 @@ from kibubu_process.config import Table, reading
 from kibubu_process.settings import (
     Address,
     Listen,
+    Log,
     OptionalPath,
     Text,
+    Traces,
     between,
     host_and_port,
     one_of,
@@ -47,6 +49,8 @@ class BridgeFile(Table, frozen=True):
     listen: Listen
     edge: Edge
     centre: Centre
+    log: Log = Log()
+    traces: Traces = Traces()
 
 
 @dataclass(frozen=True, slots=True)

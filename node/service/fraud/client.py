@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ import numpy.typing as npt
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
 from kibubu_client.channels import KEEPALIVE_S, TO_SIDECAR, Shown, TlsFiles
+from kibubu_process.trail import Step
 from node.ledger import features
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.score_stream import ScoreStream
@@ -35,6 +37,8 @@ PROBE_EVERY_S = KEEPALIVE_S / 2  # so that a sidecar always has answered somethi
 OUTDATED_CHECK_S = 0.25  # between checks whether the node has taken up another certificate
 REPLACED_OPEN_S = 1.0  # for the questions that a replaced connection still has
 _DECISIONS = bytes(range(FraudDecision.ALLOW, FraudDecision.REFUSE + 1))  # that a sidecar may give
+SCORED_STEPS: ContextVar[Sequence[Step]] = ContextVar("scored_steps", default=())
+"""The payments whose rows the present task has scored, for the sidecar's log and traces."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +183,9 @@ class FraudClient:
             return None
         packed = rows[:, : features.COUNTS_BY_SCHEMA[self._schema]].astype("<f4", copy=False).tobytes()
         request = fraud_pb2.ScoreRequest(feature_schema=self._schema, rows=len(rows), features=packed)
+        if steps := SCORED_STEPS.get():
+            request.payment_ids.extend([step.payment_id for step in steps])
+            request.parent_span_ids.extend([step.span_id for step in steps])
         thresholds = self._thresholds()
         if thresholds.version:
             request.costs.CopyFrom(fraud_pb2.Costs(**asdict(thresholds.costs)))

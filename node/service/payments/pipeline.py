@@ -18,6 +18,7 @@ from dataclasses import dataclass
 
 from kibubu.payments.v1 import payments_pb2
 
+from kibubu_process.trail import TRAIL
 from node.ledger.statuses import PaymentStatus
 from node.service.calls.admission import Admission
 from node.service.calls.errors import ServiceError, UnknownOutcomeError
@@ -41,6 +42,7 @@ from node.service.payments.rounds import Rounds
 from node.service.payments.stages.clearance import dry_run
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.risk import RiskCheck
+from node.service.payments.steps import Origins
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.storage.disk.damage import STORAGE_FAILURES
@@ -119,15 +121,26 @@ class PaymentPipeline:
         """Payments and balance checks that were taken in and have no outcome yet."""
         return len(self._by_id)
 
-    async def decide(self, order: Order, pin: str) -> payments_pb2.Outcome:
+    async def decide(self, order: Order, pin: str, origins: Origins | None = None) -> payments_pb2.Outcome:
         """The outcome of one payment or balance check. Raises a ServiceError where there is none."""
-        (result,) = await self.decide_all([(order, pin)])
+        (result,) = await self.decide_all([(order, pin)], origins)
         if isinstance(result, ServiceError):
             raise result
         return result
 
-    async def decide_all(self, signed: Sequence[tuple[Order, str]]) -> list[Result]:
+    async def decide_all(self, signed: Sequence[tuple[Order, str]], origins: Origins | None = None) -> list[Result]:
         """For each order, which comes with its PIN: its outcome, or the error that says why it has none."""
+        if not TRAIL.is_on:
+            return await self._decide_all(signed)
+        begun = self.rounds.steps.begin((order for order, _ in signed), origins or {})
+        results: list[Result] = [UnknownOutcomeError("the caller has given up")] * len(signed)
+        try:
+            results = await self._decide_all(signed)
+        finally:
+            self.rounds.steps.end(begun, results)
+        return results
+
+    async def _decide_all(self, signed: Sequence[tuple[Order, str]]) -> list[Result]:
         call = _Call([None] * len(signed), len(signed), self._loop.create_future())
         self._term = self._admission.ready_term
         known = self._stored.known(order for order, _ in signed)

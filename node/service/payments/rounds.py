@@ -3,6 +3,7 @@ entry for all of them."""
 
 from __future__ import annotations
 
+import time
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from itertools import compress
@@ -10,10 +11,12 @@ from itertools import compress
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
 
+from kibubu_process.trail import TRAIL
 from node.ledger.records import TRANSFER
 from node.ledger.statuses import PaymentStatus, PinVerdict
 from node.service.business.bills.keys import BillNotes
 from node.service.calls.admission import Admission
+from node.service.fraud.client import SCORED_STEPS
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
 from node.service.metrics import NodeMetrics
@@ -23,6 +26,7 @@ from node.service.payments.stages.legs import NOT_LOGGED, Chain, chain_of, comma
 from node.service.payments.stages.outcome import Legs, outcome_of, refusal
 from node.service.payments.stages.price import price_all
 from node.service.payments.stages.risk import NOT_SCORED, Risk, RiskCheck, as_payments
+from node.service.payments.steps import Steps
 from node.service.payments.stored import StoredPayments
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
@@ -45,6 +49,7 @@ class Rounds:
         self._metrics = metrics
         self._stored = StoredPayments(view)
         self._bill_notes = BillNotes(view.store)
+        self.steps = Steps()
         self.last_pins: deque[PinVerdict] = deque(maxlen=PINS_LOOKED_AT)
         self.pin_was_right = False  # since the node started: its key fits the ledger
 
@@ -74,6 +79,8 @@ class Rounds:
         before, payments = self._in_flight.rows(), as_payments(scored)
         flight = self._in_flight.add(payments)
         rounds, self._scored_rounds = self._scored_rounds, self._scored_rounds + bool(scored)
+        if TRAIL.is_on:
+            SCORED_STEPS.set(self.steps.of(scored))
         try:
             assessed = await self._risk.assess(scored, before, rounds, payments, now_ns, make_chains)
             make_chains()
@@ -83,6 +90,7 @@ class Rounds:
                     chains[at] = chain_of(view.parties, clearances[at], risk)
             logged = await self._propose(clearances, risks, chains, term)
         finally:
+            SCORED_STEPS.set(())  # tasks that this one starts would inherit them
             self._in_flight.remove(flight)
             self._scored_rounds -= bool(scored)
         outcomes = [logged.get(one.order.payment_id) or refusal(one.refusal) for one in clearances]
@@ -112,11 +120,14 @@ class Rounds:
             logged.append((clearance, risk, chain, part))
         if not logged:
             return {}
+        started_ns = time.time_ns() if TRAIL.is_on else 0
         # No time limit: an account stays busy until its verdict is applied or surely lost, so that no further PIN is
         # compared against a count that is still on its way.
         applied = await self._admission.submit(
             commands=commands, payments=records, transfers=bytes(transfers), wait_s=None, term=term
         )
+        if started_ns:
+            self.steps.note_commit((clearance.order for clearance, *_ in logged), started_ns)
         store, outcomes = self._view.store, {}
         legs = Legs.of(applied.replies, np.frombuffer(transfers, TRANSFER), self._view.past)
         for number, (clearance, risk, chain, part) in enumerate(logged):

@@ -10,6 +10,7 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.phones import normalised
+from kibubu_process.trail import TRAIL
 from node.ledger.columns import Column
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments import pin as pin_rules
@@ -34,6 +35,7 @@ from node.service.payments.recent import recent_payments
 from node.service.payments.retries import Result
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.who import order_of
+from node.service.payments.steps import origins_of
 from node.service.payments.stops import PaymentStops
 from node.service.payments.view import LedgerView
 
@@ -104,7 +106,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         await self._find_originals(payments)
         orders = [self._order(request, payment) for request, payment in zip(requests, payments, strict=True)]
         signed = [(one, request.pin) for one, request in zip(orders, requests, strict=True) if isinstance(one, Order)]
-        decided = iter(await self._pipeline.decide_all(signed))
+        decided = iter(await self._pipeline.decide_all(signed, origins_of(requests, orders) if TRAIL.is_on else None))
         results = [next(decided) if isinstance(one, Order) else one for one in orders]
         self._guard.count_answers(results)
         return results

@@ -12,6 +12,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_READ
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
 from msgspec.structs import replace
 
+from kibubu_process.trail import TRAIL, submission_span_id
 from node.ledger.records import reference_of
 from node.ledger.statuses import PaymentStatus
 from node.service.business import parties, stored
@@ -23,6 +24,7 @@ from node.service.keys.keys import Keys
 from node.service.payments.kinds.operations import content_hash_of, order_of
 from node.service.payments.order import OK, Order, Signing
 from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.steps import Origins
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
@@ -37,6 +39,10 @@ def valid_order(view: LedgerView, operation: Operation) -> Order:
     if order.refusal:
         raise refused_by(order.refusal)
     return order
+
+
+def _origins(operation_id: bytes) -> Origins:
+    return {stored.number_of(operation_id): (operation_id, submission_span_id(operation_id))}
 
 
 class Paying:
@@ -87,7 +93,8 @@ class Paying:
             if isinstance(order, Order):
                 last_look = partial(self._last_look, operation, check)
                 signing = Signing(is_authorised=True, alone_on=number, last_look=last_look, on_validation=turn.close)
-                await self._pipeline.decide(replace(order, signer_account=turn_account, signing=signing), "")
+                origins = _origins(operation.operation_id) if TRAIL.is_on else None
+                await self._pipeline.decide(replace(order, signer_account=turn_account, signing=signing), "", origins)
 
     def _last_look(self, operation: Operation, check: Check) -> PaymentStatus:
         """While the payment waited here, another leader may have ended it, or its key may have been withdrawn."""

@@ -27,6 +27,8 @@ class ScoreRequest(_message.Message):
     FEATURES_FIELD_NUMBER: _builtins.int
     COSTS_FIELD_NUMBER: _builtins.int
     IS_TRIAL_FIELD_NUMBER: _builtins.int
+    PAYMENT_IDS_FIELD_NUMBER: _builtins.int
+    PARENT_SPAN_IDS_FIELD_NUMBER: _builtins.int
     feature_schema: _builtins.int
     """hash of the feature names and their order; another schema is refused"""
     rows: _builtins.int
@@ -38,6 +40,14 @@ class ScoreRequest(_message.Message):
     def costs(self) -> Global___Costs:
         """what a decision costs, as the ledger has it in force; without it the model's card decides"""
 
+    @_builtins.property
+    def payment_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """For the sidecar's log and traces: one of each a row, or none."""
+
+    @_builtins.property
+    def parent_span_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """0 = not traced"""
+
     def __init__(
         self,
         *,
@@ -46,10 +56,12 @@ class ScoreRequest(_message.Message):
         features: _builtins.bytes = ...,
         costs: Global___Costs | None = ...,
         is_trial: _builtins.bool = ...,
+        payment_ids: _abc.Iterable[_builtins.bytes] | None = ...,
+        parent_span_ids: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs", "feature_schema", b"feature_schema", "features", b"features", "is_trial", b"is_trial", "rows", b"rows"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs", "feature_schema", b"feature_schema", "features", b"features", "is_trial", b"is_trial", "parent_span_ids", b"parent_span_ids", "payment_ids", b"payment_ids", "rows", b"rows"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -660,11 +660,14 @@ class MakePaymentRequest(_message.Message):
     PIN_FIELD_NUMBER: _builtins.int
     SECRET_FIELD_NUMBER: _builtins.int
     ANSWER_FIELD_NUMBER: _builtins.int
+    PARENT_SPAN_ID_FIELD_NUMBER: _builtins.int
     pin: _builtins.str
     secret: _builtins.str
     """of the voucher that is redeemed"""
     answer: _builtins.str
     """to the question about this very payment; then the PIN is not needed again"""
+    parent_span_id: _builtins.int
+    """the caller's span, in the trace whose id is the payment's; 0 = none"""
     @_builtins.property
     def payment(self) -> Global___Payment: ...
     def __init__(
@@ -674,10 +677,11 @@ class MakePaymentRequest(_message.Message):
         pin: _builtins.str = ...,
         secret: _builtins.str = ...,
         answer: _builtins.str = ...,
+        parent_span_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["payment", b"payment"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "payment", b"payment", "pin", b"pin", "secret", b"secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "parent_span_id", b"parent_span_id", "payment", b"payment", "pin", b"pin", "secret", b"secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

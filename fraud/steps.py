@@ -1,0 +1,23 @@
+"""The sidecar's part of a payment's trail (kibubu_process/trail.py)."""
+
+from __future__ import annotations
+
+import time
+
+from kibubu.fraud.v1 import fraud_pb2
+
+from kibubu_process.trail import TRAIL
+from node.ledger.statuses import FraudDecision
+
+_ID_BYTES = 16
+_NAMES = {int(decision): decision.name.lower() for decision in FraudDecision}
+
+
+def note_scores(request: fraud_pb2.ScoreRequest, decisions: bytes, model_version: int, started_at: float) -> None:
+    """`started_at`: by `time.perf_counter`. A node whose own trail is off names no payments."""
+    started_ns = time.time_ns() - int((time.perf_counter() - started_at) * 1e9)
+    model = f"{model_version:08x}"
+    for payment_id, parent, decision in zip(request.payment_ids, request.parent_span_ids, decisions, strict=False):
+        if len(payment_id) == _ID_BYTES:
+            step = TRAIL.begin(payment_id, parent, started_ns=started_ns)
+            TRAIL.end("score", step, {"decision": _NAMES[decision], "model": model, "batch_rows": len(decisions)})

@@ -1,0 +1,106 @@
+"""A process's log: one line for each event on stderr, as text or as JSON.
+
+Of an exception it gives the type and the places, but not the message, which may quote a request with its PIN."""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import sys
+import threading
+import traceback
+from datetime import UTC, datetime
+from typing import Any
+
+FIELDS = "fields"  # `extra={FIELDS: {...}}` adds named values to a line
+CAUSES_MAX = 8  # exceptions of one chain or group that a line describes
+_QUOTE_NO_REQUEST = (OSError, ImportError, MemoryError)
+_CALLBACK_ARGUMENTS = re.compile(r"(?<=\w)\(.*")
+_log = logging.getLogger("kibubu.process")
+
+
+class TextLines(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        fields = "".join([f" {name}={value}" for name, value in _fields(record).items()])
+        return one_line(f"{self.formatTime(record)} {record.levelname} {record.name} {_message(record)}{fields}")
+
+
+class JsonLines(logging.Formatter):
+    def __init__(self, service: str) -> None:
+        super().__init__()
+        self._service = service
+
+    def format(self, record: logging.LogRecord) -> str:
+        line = {
+            "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
+            "level": record.levelname.lower(),
+            "service": self._service,
+            "logger": record.name,
+            "message": _message(record),
+        }
+        return json.dumps(line | _fields(record))
+
+
+class _Stderr(logging.StreamHandler):  # type: ignore[type-arg]
+    def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802
+        """The usual report takes many lines, and quotes the record's arguments."""
+        if record.name != _log.name:
+            _log.error("the event of %s:%d could not be written", record.pathname, record.lineno)
+
+
+def begin_log(service: str, *, as_json: bool) -> None:
+    """Warnings and uncaught exceptions become events too."""
+    handler = _Stderr()
+    handler.setFormatter(JsonLines(service) if as_json else TextLines())
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
+    logging.getLogger("httpx").setLevel(logging.WARNING)  # it would log every request
+    logging.captureWarnings(True)
+    sys.excepthook = lambda _, error, __: _log.critical("the process ends by an error", exc_info=error)
+    threading.excepthook = lambda ended: _log.error("a thread ends by an error", exc_info=ended.exc_value)
+    sys.unraisablehook = lambda ignored: _log.warning("an error is ignored", exc_info=ignored.exc_value)
+
+
+def log_refusal(service: str, error: BaseException) -> None:
+    """Why a process cannot begin or go on. As text it is a bare line, for the person who has just started it."""
+    if any(isinstance(handler.formatter, JsonLines) for handler in logging.root.handlers):
+        _log.critical("%s", error)
+    else:
+        sys.stderr.write(one_line(f"kibubu {service}: {error}") + "\n")
+
+
+def one_line(text: str) -> str:
+    """Escapes whatever would begin a new line or steer a terminal."""
+    return text if text.isprintable() else "".join([one if one.isprintable() else ascii(one)[1:-1] for one in text])
+
+
+def _message(record: logging.LogRecord) -> str:
+    """Two libraries put values into their own messages: of a task or a callback, and of a servicer's exception."""
+    message = record.getMessage().rstrip()
+    if record.name == "asyncio":
+        return _CALLBACK_ARGUMENTS.sub("", message.partition("\n")[0])
+    if record.exc_info and record.name.startswith("grpc"):
+        return message.partition(": ")[0]
+    return message
+
+
+def _fields(record: logging.LogRecord) -> dict[str, Any]:
+    fields: dict[str, Any] = getattr(record, FIELDS, {})
+    error = record.exc_info[1] if record.exc_info else None
+    return fields if error is None else fields | {"error": "; from ".join(map(_described, _with_causes(error)))}
+
+
+def _with_causes(error: BaseException) -> list[BaseException]:
+    errors = [error]
+    for one in errors:
+        causes = one.exceptions if isinstance(one, BaseExceptionGroup) else [one.__cause__ or one.__context__]
+        errors += [cause for cause in causes if cause is not None][: CAUSES_MAX - len(errors)]
+    return errors
+
+
+def _described(error: BaseException) -> str:
+    """The innermost place comes first."""
+    frames = traceback.walk_tb(error.__traceback__)
+    places = [f" < {frame.f_code.co_filename}:{line} {frame.f_code.co_name}" for frame, line in frames]
+    message = f": {error}" if isinstance(error, _QUOTE_NO_REQUEST) else ""
+    return type(error).__name__ + message + "".join(reversed(places))

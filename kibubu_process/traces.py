@@ -1,0 +1,78 @@
+"""Hands steps to OpenTelemetry's SDK, whose own thread sends them. Imported only where a collector is configured."""
+
+from __future__ import annotations
+
+import logging
+import socket
+from collections.abc import Sequence
+
+from opentelemetry import trace
+from opentelemetry.context import Context
+from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.sdk.resources import Resource
+from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
+from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExportResult
+from opentelemetry.sdk.trace.id_generator import IdGenerator
+from opentelemetry.sdk.trace.sampling import ALWAYS_ON
+
+from kibubu_process.trail import ERROR, Fields, Step
+
+QUEUED_SPANS_MAX = 4_096  # further ones are dropped
+SEND_EVERY_MS = 1_000
+_PATH = "/v1/traces"
+_SAMPLED = trace.TraceFlags(trace.TraceFlags.SAMPLED)
+_log = logging.getLogger("kibubu.traces")
+
+
+class _IdsOfStep(IdGenerator):
+    """A span is made when its step has ended, and other processes have its id by then."""
+
+    step: Step
+
+    def generate_span_id(self) -> int:
+        return self.step.span_id
+
+    def generate_trace_id(self) -> int:
+        return int.from_bytes(self.step.payment_id, "big")
+
+
+class _Exporter(OTLPSpanExporter):
+    """Logs an outage once. The SDK would log every attempt, with an address that may hold a password."""
+
+    _last_result = SpanExportResult.SUCCESS
+
+    def export(self, spans: Sequence[ReadableSpan]) -> SpanExportResult:
+        result = super().export(spans)
+        if result is not self._last_result:
+            self._last_result = result
+            if result is SpanExportResult.SUCCESS:
+                _log.info("the collector takes traces again")
+            else:
+                _log.warning("the collector at traces.url takes no traces: they are dropped until it does")
+        return result
+
+
+class Spans:
+    """For one thread, the event loop's."""
+
+    def __init__(self, service: str, url: str) -> None:
+        for library in ("opentelemetry", "urllib3"):
+            logging.getLogger(library).setLevel(logging.CRITICAL)
+        self._ids = _IdsOfStep()
+        resource = Resource.create({"service.name": f"kibubu-{service}", "host.name": socket.gethostname()})
+        # A process that stops does not wait for its collector.
+        self.provider = TracerProvider(ALWAYS_ON, resource, shutdown_on_exit=False, id_generator=self._ids)
+        exporter = _Exporter(url.rstrip("/").removesuffix(_PATH) + _PATH)
+        self.provider.add_span_processor(BatchSpanProcessor(exporter, QUEUED_SPANS_MAX, SEND_EVERY_MS))
+        self._tracer = self.provider.get_tracer("kibubu")
+
+    def export(self, name: str, step: Step, ended_ns: int, fields: Fields) -> None:
+        self._ids.step, context = step, Context()
+        if step.parent_span_id:
+            parent = trace.SpanContext(self._ids.generate_trace_id(), step.parent_span_id, True, _SAMPLED)
+            context = trace.set_span_in_context(trace.NonRecordingSpan(parent), context)
+        attributes = {f"kibubu.{key}": value for key, value in fields.items()}
+        span = self._tracer.start_span(name, context, attributes=attributes, start_time=step.started_ns)
+        if ERROR in fields:
+            span.set_status(trace.StatusCode.ERROR)
+        span.end(ended_ns)

@@ -1,0 +1,29 @@
+"""Begins a process's log and traces, before the rest of its file is read: that may already log a warning."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from kibubu_process.config import Table, reading
+from kibubu_process.logs import begin_log
+from kibubu_process.settings import Log, Traces
+from kibubu_process.trail import TRAIL
+
+_ON_A_PAYMENTS_WAY = ("edge", "api", "node", "fraud")
+
+
+class _Watching(Table, frozen=True):
+    log: Log = Log()
+    traces: Traces = Traces()
+
+
+def begin_watching(service: str, config_file: Path) -> None:
+    """Raises ConfigError."""
+    with reading(config_file, _Watching) as file:
+        begin_log(service, as_json=file.log.format == "json")
+    export = None
+    if file.traces.url and service in _ON_A_PAYMENTS_WAY:
+        from kibubu_process.traces import Spans
+
+        export = Spans(service, file.traces.url).export
+    TRAIL.configure(lines=file.log.payments, export=export, one_in=file.traces.one_in)
