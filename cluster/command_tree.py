@@ -38,7 +38,7 @@ class Root(click.Group):
         self.commands = _LazyCommands(places)
         self.params += _common_options(self)
 
-    def main(self, args: Sequence[str] | None = None, *more: Any, **settings: Any) -> NoReturn:  # type: ignore[override]
+    def main(self, args: Sequence[str] | None = None, *more: Any, **settings: Any) -> NoReturn:
         words = list(sys.argv[1:] if args is None else args)
         settings |= {"standalone_mode": False, "obj": words}
         with _variables_restored(), output.of_one_command():

@@ -68,8 +68,8 @@ def of_one_command() -> Iterator[None]:
 def result(text: Report | RenderableType | None = None, /, **fields: Any) -> None:
     """Prints the text or table; in JSON mode adds the fields to the document, which is printed after an error too."""
     if isinstance(text, Report):
-        text, fields = text.text, text.fields | fields
-    if _document is not None:
+        result(text.text, **text.fields | fields)
+    elif _document is not None:
         _document.fields |= fields
     elif isinstance(text, str):
         click.echo(text)

@@ -66,7 +66,7 @@ def show(business: str, number: int, currency: str, person: str) -> None:
         found = call(pb.GetDeliveryRequest(number=number))
     output.result(
         _line(found.delivery, currency),
-        **_fields(found.delivery),
+        delivery=_fields(found.delivery),
         attempts=[_attempt_fields(one) for one in found.attempts],
     )
     if found.delivery.due_time_ns:

@@ -41,8 +41,8 @@ def payment_of(
     """Raises CallError and AccountNameError."""
     handle = handle_of(payer, currency)
     payment = _P.Payment(
-        payment_id=payment_id, kind=PAYMENT_KINDS[kind], payee=payee, amount_minor=amount_minor, currency=currency,
-        reference=reference, payee_currency=to,
+        payment_id=payment_id, kind=_P.PaymentKind.Value(PAYMENT_KINDS[kind]), payee=payee, amount_minor=amount_minor,
+        currency=currency, reference=reference, payee_currency=to,
     )  # fmt: skip
     if handle.key == "msisdn":
         payment.payer_msisdn = handle.value

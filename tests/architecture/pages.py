@@ -23,7 +23,8 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 
 def commands() -> str:
     """Every command, from the program's own help."""
-    lines = ["# Commands", "", "Made from `kibubu --help`. Every command has `--help`.", ""]
+    lines = ["# Commands", "", "Made from `kibubu --help`. Every command has `--help`."]
+    lines += ["[Scripting](scripting.md) explains `--output json`, `--home`, `--cluster` and the exit codes.", ""]
     for name, command in sorted(main.commands.items()):
         lines += [f"## kibubu {name}", "", *_described(f"kibubu {name}", command)]
     return "\n".join(lines).rstrip() + "\n"
