@@ -23,6 +23,9 @@ from node.service.calls.errors import NOT_APPLIED_KEY
 SPIFFE_PREFIX = "spiffe://kibubu/"
 MESSAGE_BYTES_MAX = BATCH_TRANSFERS_MAX * TRANSFER.itemsize + 64 * 1_024
 STREAMS_PER_CONNECTION_MAX = 1_024
+# Calls of all connections that have arrived and wait for a busy loop; gRPC cancels further ones. Left to itself it
+# begins to do so at random from 1,000 on, fewer than one connection may send.
+CALLS_ARRIVED_MAX = 3 * STREAMS_PER_CONNECTION_MAX
 _ALLOWED: Mapping[str, frozenset[str]] = {
     "kibubu.ledger.v1.LedgerService": frozenset({"operator"}),
     "kibubu.payments.v1.PaymentsService": frozenset({"operator", "edge"}),
@@ -66,6 +69,8 @@ def server_options() -> list[tuple[str, int]]:
         ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
         ("grpc.max_send_message_length", 4 * MESSAGE_BYTES_MAX),
         ("grpc.max_concurrent_streams", STREAMS_PER_CONNECTION_MAX),
+        ("grpc.server.max_pending_requests", CALLS_ARRIVED_MAX),
+        ("grpc.server.max_pending_requests_hard_limit", CALLS_ARRIVED_MAX),
         ("grpc.max_metadata_size", 16 * 1_024),
         ("grpc.so_reuseport", 0),
         ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
