@@ -56,7 +56,7 @@ from node.service.calls.reports import ReportThreads
 from node.service.calls.tls import load_server_credentials
 from node.service.config import NodeConfig
 from node.service.customers.servicer import CustomersServicer
-from node.service.documents.pin_key import KeyFileError, PinKeyRunner, PinKeyWatch, read_key
+from node.service.documents.pin_key import KeyFile, KeyFileError, PinKeyRunner, PinKeyWatch
 from node.service.documents.rate_ages import RateAges
 from node.service.documents.refused_certificates import RefusedCertificates
 from node.service.documents.same_settings import PIN_KEY, SettingsCollector, settings_of
@@ -128,7 +128,7 @@ class Node:
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
-        self._pin_key = read_key(config.pin_key_file)
+        self._pin_key = KeyFile(config.pin_key_file, self._announce_key)
         files = load_tariffs(config.tariff_path)
         store_config = StoreConfig(
             cluster_id=config.cluster_id,
@@ -177,7 +177,7 @@ class Node:
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopping.set)
-        Reloader(tls=self._tls).start(self._registry)
+        Reloader(tls=self._tls, pin=self._pin_key).start(self._registry)
         server, fraud = self._build_server()
         self._engine.start()
         await server.start()
@@ -302,9 +302,13 @@ class Node:
         business.add_to(services)
         self._runners += business.runners()
 
-    def _all_have_the_key(self) -> bool:
+    def _announce_key(self) -> None:
+        self._settings.own[PIN_KEY] = self._key_watch.own
+
+    def _all_have_the_key(self, fingerprint: str) -> bool:
         peers = [peer.node_id for peer in self._config.peers]
-        return self._engine.rules_known() > 0 and self._settings.all_have(PIN_KEY, peers)
+        is_announced = self._settings.own[PIN_KEY] == fingerprint
+        return is_announced and self._engine.rules_known() > 0 and self._settings.all_have(PIN_KEY, peers)
 
     def _collect(self, admission: Admission, transfers: TransferPipeline, pipeline: PaymentPipeline) -> None:
         """What is counted elsewhere, and read when Prometheus asks."""
@@ -321,6 +325,7 @@ class Node:
             return self._store.count_held((TransferCode.PRINCIPAL,), ending_by_ns)
 
         self._registry.register(StorageCollector(self._room, lambda: last_backup_s(self._config.data_dir)))
+        self._registry.register(self._key_watch)
         self._registry.register(SettingsCollector(self._settings))
         self._registry.register(RateAges(self._store, self._engine.time_ns))
         self._registry.register(

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
@@ -15,6 +13,7 @@ from kibubu.business.v1.operations_pb2 import Answer, DecideOperationRequest, De
 from node.service.business import approvals, parties, stored
 from node.service.business import operation_limits as limits
 from node.service.business.consents.book import shown_to
+from node.service.business.content_hashes import content_hash_of, is_repeat
 from node.service.business.life import Life, Round
 from node.service.business.refusals import RefusedError
 from node.service.business.rounds import Rounds
@@ -22,7 +21,6 @@ from node.service.business.seam import OrderKind
 from node.service.calls.admission import Admission
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
-from node.service.documents.pin_key import fingerprint_of
 from node.service.keys.keys import Keys
 from node.service.payments.claims import Claims
 from node.service.payments.view import LedgerView
@@ -45,9 +43,7 @@ class Operations:
         self._life = Life(self.kinds)
         self.rounds = Rounds(view, self._life, claims, admission, barrier, guard)
         self._store, self._keys = view.store, keys
-        # The hash has a key, because an order may hold a code that is short enough to be guessed from it.
-        self._hash_key = hmac.digest(view.pin_key, b"kibubu operations", "sha256")
-        self._hash_key_id = bytes.fromhex(fingerprint_of(self._hash_key))  # each hash ends with it
+        self._key_ring = view.key_ring
         claims.on_decided = lambda number: self.wake(number.to_bytes(stored.ID_BYTES, "big"))
 
     def wake(self, operation_id: bytes) -> None:
@@ -79,7 +75,7 @@ class Operations:
                 key = parties.key_of(self._keys, submission.credential)
                 answer = self._new(key, submission)
                 await self._prepare(key, answer.operation)
-                changes.append(partial(self._submit, key, answer, submission.keeps_refusals))
+                changes.append(partial(self._submit, key, answer, submission))
             except RefusedError as error:
                 changes.append(partial(_refuse, error))
         return [self._answer(result) for result in await self.rounds.write_all(changes)]
@@ -93,12 +89,10 @@ class Operations:
             raise RefusedError(common.REASON_MISSING, "idempotency_key", "it is needed")
         if order.WhichOneof("kind") not in self.kinds:
             raise RefusedError(common.REASON_MISSING, "order", "it is of no kind that this node knows")
-        content = b"" if submission.is_content_whole else order.SerializeToString(deterministic=True)
-        content = b"%d:%b%b" % (len(content), content, submission.content)
         answer = Answer()
         new = answer.operation
         new.operation_id = stored.operation_id_of(key.business, dialect, idempotency_key)
-        new.content_hash = hashlib.blake2b(content, digest_size=16, key=self._hash_key).digest() + self._hash_key_id
+        new.content_hash = content_hash_of(submission, self._key_ring.current)
         new.business, new.key_id, new.maker, new.format = key.business, key.key_id, key.holder, stored.FORMAT
         new.dialect, new.idempotency_key = dialect, idempotency_key
         new.callback_url, new.context = submission.callback_url, submission.context
@@ -114,10 +108,10 @@ class Operations:
             except RefusedError as error:
                 new.order.refused.CopyFrom(error.refusal)
 
-    def _submit(self, key: Key, answer: Answer, keeps_refusals: bool, draft: Round) -> tuple[Key, Answer]:
+    def _submit(self, key: Key, answer: Answer, submission: Submission, draft: Round) -> tuple[Key, Answer]:
         new = answer.operation
         if (first := draft.operation(new.operation_id)) is not None:
-            if not self._is_repeat(first, new) or not parties.concerns(key, first):
+            if not is_repeat(self._key_ring, first, submission) or not parties.concerns(key, first):
                 raise RefusedError(common.REASON_DUPLICATE, "idempotency_key", "it was used for another request")
             return key, Answer(operation=first, duplicate=True)
         if new.ByteSize() > limits.OPERATION_BYTES_MAX:
@@ -125,14 +119,8 @@ class Operations:
         if self.rounds.agenda.backlog.get(key.business, 0) >= limits.BACKLOG_MAX:
             sentence = "too many payments of this business wait for their turn"
             raise RefusedError(common.REASON_RATE_LIMITED, "order", sentence, retry_after_s=1)
-        self._life.create(draft, key, new, keeps_refusals=keeps_refusals)
+        self._life.create(draft, key, new, keeps_refusals=submission.keeps_refusals)
         return key, answer
-
-    def _is_repeat(self, first: Operation, new: Operation) -> bool:
-        """A hash from before a lost PIN key was replaced cannot be made again, so there the orders are compared."""
-        if first.content_hash.endswith(self._hash_key_id):
-            return first.content_hash == new.content_hash
-        return first.order == new.order
 
     async def decide(self, request: DecideOperationRequest, operator: str = "") -> Answer:
         """`operator`: the name in an operator's certificate, which stands for the credential."""

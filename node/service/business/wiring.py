@@ -39,7 +39,7 @@ class Business:
     def __init__(
         self, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier, guard: Guard
     ) -> None:
-        self.keys = Keys(view.store, view.pin_key, view.time_ns)
+        self.keys = Keys(view.store, view.key_ring.source, view.time_ns)
         self.operations = Operations(view, self.keys, pipeline.claims, admission, barrier, guard)
         paying, reading = Paying(view, pipeline, self.keys), Reading(view)
         standings, decisions = Standings(view), DecisionLog(view, admission, guard)

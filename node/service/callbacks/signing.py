@@ -1,4 +1,7 @@
-"""A business's signing secrets. They are derived from the nodes' PIN key, so neither the log nor a backup holds one."""
+"""A business's signing secrets. They are derived from the nodes' PIN key, so neither the log nor a backup holds one.
+
+A secret follows from the key that was in force when its salt was written: a successor changes none of them.
+"""
 
 from __future__ import annotations
 
@@ -6,22 +9,49 @@ import hmac
 from base64 import b64encode
 
 from kibubu.business.v1 import callbacks_pb2
+from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.tiers import NS
 from node.service.callbacks.records import SALTS
+from node.service.customers.records import decoded
+from node.service.documents.key_ring import KeyRing
+from node.service.keys.limits import KEYS_PAGE
+from node.service.keys.records import BusinessAccount, StoredKey
 from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import LedgerStore
 
 _PURPOSE = b"kibubu: signs callbacks\0"  # nothing else that is made with the key begins so
 
 
 def signing_keys(view: LedgerView, business: str) -> dict[bytes, int]:
     """The keys that sign now, each with its end. The current one is first, and ends at 0."""
-    salts = SALTS.read(view.store, business)
-    ends_ns = {salts.current: 0}
-    if view.time_ns() < salts.previous_expire_time_ns:
-        ends_ns[salts.previous] = salts.previous_expire_time_ns
+    versions = view.store.document_versions(SALTS.name, business, limit=2)
+    salts = SALTS.decoded(versions[0].body) if versions else callbacks_pb2.SigningSalts()
+    current_ns, previous_ns, *_ = *(one.timestamp_ns for one in versions), 0, 0
     start = _PURPOSE + business.encode() + b"\0"
-    return {hmac.digest(view.pin_key, start + salt, "sha256"): end_ns for salt, end_ns in ends_ns.items()}
+    ends_ns = {hmac.digest(view.key_ring.at(current_ns), start + salts.current, "sha256"): 0}
+    if view.time_ns() < (end_ns := salts.previous_expire_time_ns):
+        ends_ns[hmac.digest(view.key_ring.at(previous_ns), start + salts.previous, "sha256")] = end_ns
+    return ends_ns
+
+
+def first_salts(store: LedgerStore, ring: KeyRing, business: str) -> list[raft_pb2.Command]:
+    """What to write before a business is first named. Without salts its secret would follow from the first PIN key,
+    which may have been replaced because it was stolen."""
+    if ring.current == ring.all[0] or store.document(SALTS.name, business) is not None or _is_known(store, business):
+        return []
+    return [SALTS.put(business, callbacks_pb2.SigningSalts())]
+
+
+def _is_known(store: LedgerStore, business: str) -> bool:
+    kinds: tuple[type[BusinessAccount | StoredKey], ...] = (BusinessAccount, StoredKey)
+    for kind in kinds:
+        after = ""
+        while page := store.documents(kind.KIND, after, KEYS_PAGE):
+            if any(decoded(one.body, kind).business == business for one in page):
+                return True
+            after = page[-1].key
+    return False
 
 
 def signing_secrets(view: LedgerView, business: str) -> list[callbacks_pb2.SigningSecret]:

@@ -8,6 +8,7 @@ PIN never overtakes a block.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
@@ -38,6 +39,12 @@ class Fingerprint(Struct, frozen=True):
 
     key: bytes  # of its call and its id
     content: bytes  # of all that a retry must repeat
+    request: tuple[bytes, ...]  # call, id and content, to make it under another PIN key; never stored
+
+
+def fingerprint_under(request: tuple[bytes, ...], pin_key: bytes) -> Fingerprint:
+    key = keyed_hash(pin_key, *request[:2])
+    return Fingerprint(key, keyed_hash(pin_key, key, *request[2:]), request)
 
 
 def refused(status: int) -> Decision:
@@ -57,8 +64,8 @@ class DecisionLog:
         """Raises InvalidRequestError."""
         if not id_from_bytes(request_id, "request_id"):
             raise InvalidRequestError("request_id: must not be zero")
-        key = keyed_hash(self._view.pin_key, call.encode(), request_id)
-        return Fingerprint(key, keyed_hash(self._view.pin_key, key, *(part.encode() for part in content)))
+        request = (call.encode(), request_id, *(part.encode() for part in content))
+        return self._view.key_ring.as_before(partial(fingerprint_under, request), self.first_answer)
 
     def first_answer(self, fingerprint: Fingerprint) -> Answer | None:
         first = read(self._view.store, Answer, fingerprint.key.hex())

@@ -72,5 +72,5 @@ def finish(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Deci
 
 def _permitted(standings: Standings, phone: Phone, permit: Permit) -> Registration | None:
     waiting = standings.registration(phone)
-    is_meant = waiting is not None and permit.rests_on(standings.view.pin_key, waiting.customer.registration_id)
+    is_meant = waiting is not None and permit.rests_on(standings.view.key_ring, waiting.customer.registration_id)
     return waiting if is_meant else None

@@ -57,7 +57,7 @@ def cancel(standings: Standings, phone: Phone) -> Decision:
 
 def finish(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Decision:
     reset = standings.reset(phone.account) if _who_may_reset(standings, phone) else None
-    if reset is None or not permit.rests_on(standings.view.pin_key, _basis(reset)):
+    if reset is None or not permit.rests_on(standings.view.key_ring, _basis(reset)):
         return refused(CustomerStatus.PERMIT_NOT_VALID)
     ended = (phone.account, replace(reset, ready_time_ns=0))
     return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), [ended], [setting(standings, phone, pin)])

@@ -28,13 +28,13 @@ def refusal_of(standings: Standings, phone: Phone, permit: Permit, pin: str) -> 
     """The same before and after the permit is used. Who has forgotten the old PIN is not told that this is it."""
     if not pin_rules.is_well_formed(pin):
         return PaymentStatus.PIN_MALFORMED
-    key, waiting = standings.view.pin_key, standings.registration(phone)
+    ring, waiting = standings.view.key_ring, standings.registration(phone)
     customer = waiting.customer if waiting is not None else standings.customer(phone.account)
-    if customer is not None and permit.purpose is Purpose.FIRST and not permit.rests_on(key, customer.registration_id):
+    if customer is not None and permit.purpose is Purpose.FIRST and not permit.rests_on(ring, customer.registration_id):
         customer = None  # somebody else was registered on this number since
     if is_too_easy(pin, customer):
         return PaymentStatus.NEW_PIN_TOO_EASY
-    is_old = permit.rests_on(key, pin_rules.verifier(key, phone.account, pin))
+    is_old = any(permit.rests_on(ring, pin_rules.verifier(key, phone.account, pin)) for key in ring.all)
     return PaymentStatus.NEW_PIN_IS_THE_OLD_ONE if is_old else OK
 
 
@@ -42,7 +42,7 @@ def change(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Deci
     """By a permit that the old PIN gave. A new PIN unlocks, so a block since then ends the permit."""
     row = standings.store.columns[phone.account].tolist()
     if (
-        not permit.rests_on(standings.view.pin_key, pin_rules.stored_verifier(row))
+        not permit.rests_on(standings.view.key_ring, pin_rules.stored_verifier(row))
         or row[Column.PIN_SET_NS] > permit.issue_time_ns
         or row[Column.FLAGS] & (AccountFlag.PIN_LOCKED | AccountFlag.CLOSED)
     ):

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 from node.ledger.tiers import NS
+from node.service.documents.key_ring import KeyRing
 from node.service.limits import PERMIT_S
 
 _TAG_BYTES, _SIGNATURE_BYTES = 6, 10  # short, since a session carries it; it can be guessed only by calls
@@ -27,8 +28,8 @@ class Permit:
     issue_time_ns: int
     tag: bytes
 
-    def rests_on(self, key: bytes, basis: bytes) -> bool:
-        return hmac.compare_digest(self.tag, _tag(key, basis, self.issue_time_ns))
+    def rests_on(self, ring: KeyRing, basis: bytes) -> bool:
+        return any(hmac.compare_digest(self.tag, _tag(key, basis, self.issue_time_ns)) for key in ring.all)
 
 
 def keyed_hash(key: bytes, *parts: bytes) -> bytes:
@@ -44,13 +45,14 @@ def signed(key: bytes, grant: bytes, phone: str) -> str:
     return (grant + keyed_hash(key, b"permit", grant, phone.encode())[:_SIGNATURE_BYTES]).hex()
 
 
-def permit_in(key: bytes, text: str, phone: str, now_ns: int) -> Permit | None:
+def permit_in(ring: KeyRing, text: str, phone: str, now_ns: int) -> Permit | None:
     """None = it was not given to this phone, or has expired."""
     try:
         grant = bytes.fromhex(text[: 2 * _GRANT.size])
     except ValueError:
         return None
-    if not hmac.compare_digest(signed(key, grant, phone).encode(), text.encode()):
+    keys = ring.accepted(PERMIT_S, now_ns)
+    if not any(hmac.compare_digest(signed(key, grant, phone).encode(), text.encode()) for key in keys):
         return None
     purpose, issue_time_ns, tag = _GRANT.unpack(grant)
     return Permit(Purpose(purpose), issue_time_ns, tag) if now_ns <= issue_time_ns + PERMIT_S * NS else None

@@ -4,6 +4,7 @@ waiting."""
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
@@ -20,7 +21,15 @@ from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.customers import blocks, first_pin, forgotten_pin, new_pin
 from node.service.customers.back_office import BackOffice
-from node.service.customers.decisions import AUTHOR, ID_USED, Decision, DecisionLog, Fingerprint, refused
+from node.service.customers.decisions import (
+    AUTHOR,
+    ID_USED,
+    Decision,
+    DecisionLog,
+    Fingerprint,
+    fingerprint_under,
+    refused,
+)
 from node.service.customers.identity import read_id_number
 from node.service.customers.permits import Permit, Purpose, grant_of, keyed_hash, permit_in, signed
 from node.service.customers.records import Answer
@@ -79,18 +88,19 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
 
     async def _judge_pin(self, fingerprint: Fingerprint, phone: Phone, pin: str, terms: KindTerms) -> Answer:
         """Compared, counted and logged like a payment's. The same PIN again is the same try, another one a new try."""
-        account, key = phone.account, self._view.pin_key
+        account, ring = phone.account, self._view.key_ring
         if not account:
             return Answer(PaymentStatus.PAYER_NOT_FOUND)
-        verifier = pin_rules.verifier(key, account, pin)
-        try_id = int.from_bytes(keyed_hash(key, fingerprint.content, verifier), "big")
+        try_id = ring.try_id(partial(_try_id, fingerprint, account, pin))
         order = Order(try_id, terms, CURRENCIES[phone.currency].number, 0, account, account)
         outcome = await self._pipeline.decide(order, pin)
         if outcome.status:
             return Answer(outcome.status, outcome.pin_tries_left if outcome.status == PaymentStatus.PIN_WRONG else 0)
         if blocks.is_locked(self._view.store, account):  # guesses cost nothing now, so no retry may confirm one
             return Answer(PaymentStatus.PIN_LOCKED)
-        return Answer(OK, grant=grant_of(key, Purpose.CHANGE, verifier, outcome.timestamp_ns))
+        stored = pin_rules.stored_verifier(self._view.store.columns[account].tolist())
+        verifier = ring.as_before(lambda key: pin_rules.verifier(key, account, pin), lambda one: one == stored)
+        return Answer(OK, grant=grant_of(ring.current, Purpose.CHANGE, verifier, outcome.timestamp_ns))
 
     async def CheckIdNumber(  # noqa: N802
         self, request: customers_pb2.CheckIdNumberRequest, context: Any
@@ -115,7 +125,7 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
     async def SetPin(self, request: customers_pb2.SetPinRequest, context: Any) -> CustomerResponse:  # noqa: N802
         async with self._guard.call("SetPin", context, leader_only=True):
             phone, pin = await self._phone(request.currency, request.msisdn), request.new_pin
-            permit = permit_in(self._view.pin_key, request.permit, phone.key, self._view.time_ns())
+            permit = permit_in(self._view.key_ring, request.permit, phone.key, self._view.time_ns())
             status: int = CustomerStatus.PERMIT_NOT_VALID
             if permit is not None:
                 status = new_pin.refusal_of(self._standings, phone, permit, pin)
@@ -181,6 +191,11 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
             age_years_min=answer.age_years_min,
             proposal_id=answer.proposal_id,
         )
+
+
+def _try_id(fingerprint: Fingerprint, account: int, pin: str, key: bytes) -> int:
+    content = fingerprint_under(fingerprint.request, key).content
+    return int.from_bytes(keyed_hash(key, content, pin_rules.verifier(key, account, pin)), "big")
 
 
 def _parts(identity: customers_pb2.Identity) -> tuple[str, str, str]:

@@ -18,6 +18,8 @@ from kibubu.business.v1.keys_pb2 import Key, Right
 from node.ledger.currencies import CURRENCIES
 from node.ledger.history import Document
 from node.service.customers.records import decoded, read
+from node.service.documents.key_ring import KIND as PIN_KEY_KIND
+from node.service.documents.key_ring import KeyRing, KeySource
 from node.service.keys.limits import CREDENTIALS_REMEMBERED_MAX, KEY_ID_FORM, TOKEN_LIFETIME_S
 from node.service.keys.records import BusinessAccount, SecretOwner, StoredKey, hash_of
 from node.storage.books.ledger_store import LedgerStore
@@ -36,9 +38,9 @@ class _Proof:
 class Keys:
     """The keys that it returns are shared: nobody changes them."""
 
-    def __init__(self, store: LedgerStore, pin_key: bytes, time_ns: Callable[[], int]) -> None:
+    def __init__(self, store: LedgerStore, pin_key: KeySource | bytes, time_ns: Callable[[], int]) -> None:
         self._store, self._time_ns = store, time_ns
-        self._token_key = hmac.digest(pin_key, b"kibubu api tokens", "sha256")
+        self.key_ring = KeyRing(store, pin_key)
         self._proofs: dict[tuple[str, str, str], _Proof] = {}
         self._keys: dict[str, Key] = {}
         self._versions = (-1, -1)  # both are remembered for as long as no key, account or handle has changed
@@ -77,7 +79,7 @@ class Keys:
 
     def new_token(self, key_id: str, secret: str) -> str:
         """For a secret that `check` has accepted."""
-        return self._token(key_id, self._time_ns() // _NS + TOKEN_LIFETIME_S, hash_of(secret))
+        return _token(self.key_ring.current, key_id, self._time_ns() // _NS + TOKEN_LIFETIME_S, hash_of(secret))
 
     def document(self, key_id: str) -> Document | None:
         return self._store.document(StoredKey.KIND, key_id) if KEY_ID_FORM.fullmatch(key_id) else None
@@ -100,7 +102,10 @@ class Keys:
 
     def _forget_if_stale(self) -> None:
         of_kind = self._store.kind_version
-        versions = (of_kind(StoredKey.KIND) + of_kind(BusinessAccount.KIND), self._store.handles_version)
+        versions = (
+            of_kind(StoredKey.KIND) + of_kind(BusinessAccount.KIND) + of_kind(PIN_KEY_KIND),
+            self._store.handles_version,
+        )
         if versions != self._versions or len(self._proofs) + len(self._keys) >= CREDENTIALS_REMEMBERED_MAX:
             self._versions, self._proofs, self._keys = versions, {}, {}
 
@@ -117,8 +122,9 @@ class Keys:
             return None
         end_s = int(parts[2])
         for secret_hash, end_ns in self._secret_ends_ns(key.key_id).items():
-            if hmac.compare_digest(token, self._token(key.key_id, end_s, secret_hash)):
-                return _Proof(key, min(end_ns, end_s * _NS))
+            for pin_key, key_end_ns in self.key_ring.ends_ns(TOKEN_LIFETIME_S).items():
+                if hmac.compare_digest(token, _token(pin_key, key.key_id, end_s, secret_hash)):
+                    return _Proof(key, min(end_ns, end_s * _NS, key_end_ns))
         return None
 
     def _secret_ends_ns(self, key_id: str) -> dict[str, int]:
@@ -132,6 +138,8 @@ class Keys:
             ends_ns[stored.former_secret_hash] = rotation.timestamp_ns + stored.former_secret_lifetime_s * _NS
         return ends_ns
 
-    def _token(self, key_id: str, end_s: int, secret_hash: str) -> str:
-        signature = hmac.digest(self._token_key, f"{key_id}.{end_s}.{secret_hash}".encode(), "sha256")
-        return f"{key_id}.{end_s}.{signature[:20].hex()}"
+
+def _token(pin_key: bytes, key_id: str, end_s: int, secret_hash: str) -> str:
+    token_key = hmac.digest(pin_key, b"kibubu api tokens", "sha256")
+    signature = hmac.digest(token_key, f"{key_id}.{end_s}.{secret_hash}".encode(), "sha256")
+    return f"{key_id}.{end_s}.{signature[:20].hex()}"

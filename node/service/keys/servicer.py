@@ -9,6 +9,7 @@ from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.statuses import CommandStatus
+from node.service.callbacks.signing import first_salts
 from node.service.calls.admission import Admission
 from node.service.calls.auth import person_of
 from node.service.calls.errors import InvalidRequestError
@@ -65,7 +66,8 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                 if request.key.version != version:
                     raise InvalidRequestError(_CHANGED_MEANWHILE if request.key.version else "key_id: it exists")
                 if not after.withdrawn:
-                    await self._write(list(self._claims(key_id, after, author)))
+                    salts = [] if before else first_salts(self._store, self._keys.key_ring, after.business)
+                    await self._write([*salts, *self._claims(key_id, after, author)])
                 command = putting(key_id, after, author, version)
                 proposal_id = await self._write_or_propose(command, widens=changes.widens_key(before, after))
             return keys_pb2.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
@@ -98,6 +100,8 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             before, version = (decoded(document.body, BusinessAccount), document.version) if document else (None, 0)
             after, proposal_id = changes.account_after(account, request, before), ""
             if after != before:
+                if before is None or before.business != after.business:
+                    await self._write(first_salts(self._store, self._keys.key_ring, after.business))
                 command = putting(account.account_number, after, person_of(context.auth_context()), version)
                 proposal_id = await self._write_or_propose(command, widens=changes.widens_account(before, after))
             return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)

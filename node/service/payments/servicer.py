@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
@@ -13,7 +14,6 @@ from kibubu_client.phones import normalised
 from kibubu_process.trail import TRAIL
 from node.ledger.columns import Column
 from node.ledger.statuses import CommandStatus, PaymentStatus
-from node.payments import pin as pin_rules
 from node.payments.receipts import place_of
 from node.service.calls.admission import Admission
 from node.service.calls.auth import role_of
@@ -24,6 +24,7 @@ from node.service.calls.reads import ReadBarrier
 from node.service.customers import blocks
 from node.service.customers.new_pin import is_too_easy
 from node.service.customers.records import Customer, read
+from node.service.documents.key_ring import KeyRing, KeySource
 from node.service.limits import RECENT_PAYMENTS_MAX
 from node.service.payments.first_quotes import FirstQuotes
 from node.service.payments.habits.servicer import HabitsServicer, check_count
@@ -48,10 +49,10 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         barrier: ReadBarrier,
         guard: Guard,
         admission: Admission,
-        pin_key: bytes,
+        pin_key: KeySource | bytes,
     ) -> None:
         super().__init__(view, pipeline, barrier, guard, admission)
-        self._pin_key = pin_key
+        self._key_ring = KeyRing(view.store, pin_key)
         self._stops = PaymentStops(view)
         self._first_quotes = FirstQuotes(view.time_ns)
 
@@ -235,13 +236,14 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
     ) -> payments_pb2.OwnAccountResponse:
         async with self._guard.call("ChangePin", context, leader_only=True):
             account = self._view.parties.customer(request.currency, request.msisdn)
-            change = raft_pb2.SetPinVerifier(pin_verifier=pin_rules.verifier(self._pin_key, account, request.new_pin))
+            id_from_bytes(request.request_id, "request_id")
+            change = self._key_ring.command(partial(own_account.pin_change, request, account))
             problem = PaymentStatus.OK
             if is_too_easy(request.new_pin, read(self._view.store, Customer, account)):
                 problem = PaymentStatus.NEW_PIN_TOO_EASY
             elif request.new_pin == request.pin:
                 problem = PaymentStatus.NEW_PIN_IS_THE_OLD_ONE
-            return await self._own_account(request, raft_pb2.Command(set_pin_verifier=change), problem)
+            return await self._own_account(request, change, problem)
 
     async def BlockAccount(  # noqa: N802
         self, request: payments_pb2.BlockAccountRequest, context: Any

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 
 from node.payments.tariffs import Tariffs
+from node.service.documents.key_ring import KeyRing, KeySource
 from node.service.payments.parties import PaymentParties
 from node.service.payments.past import PaymentPast
 from node.service.payments.repeats import Repeats
@@ -16,14 +17,19 @@ class LedgerView:
     """`airtime_waits`: a purchase of airtime is reserved until its provider answers (runners/airtime.py)."""
 
     def __init__(
-        self, store: LedgerStore, tariffs: Tariffs, pin_key: bytes, time_ns: Callable[[], int] = time.time_ns, *,
-        airtime_waits: bool = False,
+        self, store: LedgerStore, tariffs: Tariffs, pin_key: KeySource | bytes,
+        time_ns: Callable[[], int] = time.time_ns, *, airtime_waits: bool = False,
     ) -> None:  # fmt: skip
         self.store = store
         self.tariffs = tariffs
-        self.pin_key = pin_key
+        self.key_ring = KeyRing(store, pin_key)
         self.time_ns = time_ns
         self.airtime_waits = airtime_waits
         self.parties = PaymentParties(store, tariffs)
         self.past = PaymentPast(store)
         self.repeats = Repeats(store, self.past)
+
+    @property
+    def pin_key(self) -> bytes:
+        """For what is made now. What was made earlier is checked by the ring."""
+        return self.key_ring.current

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 import numpy as np
@@ -31,6 +32,7 @@ from node.service.calls.reads import ReadBarrier
 from node.service.calls.reports import IsOver, ReportThreads
 from node.service.customers.blocks import marks_for
 from node.service.customers.suspensions import takeovers
+from node.service.documents.key_ring import KeyRing, KeySource
 from node.service.documents.proposals import Proposals
 from node.service.documents.two_persons import TwoPersonRules
 from node.service.limits import (
@@ -61,7 +63,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         admission: Admission,
         barrier: ReadBarrier,
         guard: Guard,
-        pin_key: bytes,
+        pin_key: KeySource | bytes,
         pipeline: TransferPipeline,
         time_ns: Callable[[], int] = time.time_ns,
         reports: ReportThreads | None = None,
@@ -71,7 +73,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         self._admission = admission
         self._barrier = barrier
         self._guard = guard
-        self._pin_key = pin_key
+        self._key_ring = KeyRing(store, pin_key)
         self._pipeline = pipeline
         self._two_persons = TwoPersonRules(store)
         self._proposals = Proposals(store, admission, time_ns)
@@ -157,7 +159,9 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         async with self._guard.call("UpdateAccounts", context, leader_only=True):
             _check_count("updates", len(request.updates), COMMANDS_IN_CALL_MAX)
             commands = [
-                self._known_to_all(changing(update, f"updates[{i}]", self._pin_key), update.account_number)
+                self._known_to_all(
+                    self._key_ring.command(partial(changing, update, f"updates[{i}]")), update.account_number
+                )
                 for i, update in enumerate(request.updates)
             ]
             if not commands:
@@ -182,7 +186,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
 
     async def _set_pins(self, wanted: Any) -> None:
         """In a second entry, before the reply."""
-        commands = [pin_setting(request_id, number, pin, self._pin_key) for request_id, number, pin in wanted]
+        commands = [self._key_ring.command(partial(pin_setting, *one)) for one in wanted]
         if commands:
             try:
                 await self._admission.submit(commands=commands)

@@ -7,6 +7,7 @@ A code follows from the consent's id and the PIN key, and is found by a keyed ha
 from __future__ import annotations
 
 from datetime import date
+from functools import partial
 
 from kibubu.business.v1.accounts_pb2 import Consent, StoredConsent, StoredPhoneConsents
 from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND
@@ -70,7 +71,8 @@ class ConsentBook:
         return records.read(self.draft, StoredConsent, key) if key else None
 
     def by_code(self, code: str) -> StoredConsent | None:
-        return self._through(_BY_CODE, self._code_key(code))
+        entry = self._view.key_ring.as_before(partial(_code_key, code), partial(self.draft.read, _BY_CODE))
+        return self._through(_BY_CODE, entry)
 
     def by_number(self, account: int, number: int) -> StoredConsent | None:
         return self._through(_BY_NUMBER, f"{account}/{number}")
@@ -163,12 +165,11 @@ class ConsentBook:
         """Empty for a mandate or link. It never begins with a zero, which a program might drop."""
         if stored.consent.kind != pb.CONSENT_KIND_CODE:
             return ""
-        digest = keyed_hash(self._view.pin_key, b"code", stored.consent.consent_id.encode(), b"%d" % stored.code_salt)
-        least = 10 ** (CODE_DIGITS - 1)
-        return str(least + int.from_bytes(digest, "big") % (9 * least))
+        return self._view.key_ring.as_before(partial(_code, stored), partial(self._is_code_of, stored))
 
-    def _code_key(self, code: str) -> str:
-        return keyed_hash(self._view.pin_key, b"by code", code.encode()).hex()
+    def _is_code_of(self, stored: StoredConsent, code: str) -> bool:
+        owner = self.by_code(code)
+        return owner is not None and owner.consent.consent_id == stored.consent.consent_id
 
     # --- in a round -------------------------------------------------------------------------------------------------
 
@@ -179,7 +180,7 @@ class ConsentBook:
         if consent.kind == pb.CONSENT_KIND_CODE:
             while self.by_code(self.code_of(new)) is not None:
                 new.code_salt += 1
-            self.draft.put(_BY_CODE, self._code_key(self.code_of(new)), consent_id)
+            self.draft.put(_BY_CODE, _code_key(self.code_of(new), self._view.pin_key), consent_id)
 
     def list_on_phone(self, stored: StoredConsent) -> None:
         """Gives a new request its number, and drops from the list what has ended."""
@@ -219,3 +220,13 @@ class ConsentBook:
             stored.notice.CopyFrom(notice)
         stored.consent.update_time_ns = self.draft.now_ns
         records.write(self.draft, stored.consent.consent_id, stored)
+
+
+def _code(stored: StoredConsent, pin_key: bytes) -> str:
+    digest = keyed_hash(pin_key, b"code", stored.consent.consent_id.encode(), b"%d" % stored.code_salt)
+    least = 10 ** (CODE_DIGITS - 1)
+    return str(least + int.from_bytes(digest, "big") % (9 * least))
+
+
+def _code_key(code: str, pin_key: bytes) -> str:
+    return keyed_hash(pin_key, b"by code", code.encode()).hex()

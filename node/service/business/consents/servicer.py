@@ -57,9 +57,10 @@ class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):
 
     def _pin_try(self, account: int, request: pb.ApproveConsentRequest) -> Order:
         """The same PIN again is the same try, another one a new try."""
-        key = self._view.pin_key
-        parts = (b"consent %d" % request.number, request.request_id, pin_rules.verifier(key, account, request.pin))
-        try_id = int.from_bytes(keyed_hash(key, *parts), "big")
+        parts = (b"consent %d" % request.number, request.request_id)
+        try_id = self._view.key_ring.try_id(
+            lambda key: int.from_bytes(keyed_hash(key, *parts, pin_rules.verifier(key, account, request.pin)), "big")
+        )
         return Order(try_id, PIN_ALONE, self._view.tariffs.ledger_of(request.currency), 0, account, account)
 
     def _approve(self, account: int, number: int, draft: Draft) -> PhoneConsentResponse:

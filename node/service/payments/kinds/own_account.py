@@ -39,7 +39,9 @@ def pin_of_retry(view: LedgerView, order: Order, pin: str) -> Order:
     """The PIN that came with a payment which was decided before. The id follows from both, so the same PIN again is
     the same try."""
     signer = order.signer_account
-    number = derived_id(order.payment_id, f"again {pin_rules.verifier(view.pin_key, signer, pin).hex()}")
+    number = view.key_ring.try_id(
+        lambda key: derived_id(order.payment_id, f"again {pin_rules.verifier(key, signer, pin).hex()}")
+    )
     return Order(number, PIN_ALONE, order.ledger, order.content_hash, signer, signer)
 
 
@@ -54,6 +56,12 @@ def pin_of_merchant(view: LedgerView, request: payments_pb2.PayRequest) -> Order
         request.reference,
     )  # fmt: skip
     return Order(number, PIN_ALONE, view.tariffs.ledger_of(request.currency), content, account, account)
+
+
+def pin_change(request: payments_pb2.ChangePinRequest, account: int, key: bytes) -> raft_pb2.Command:
+    verifier = pin_rules.verifier(key, account, request.new_pin)
+    action = raft_pb2.SetPinVerifier(account_number=account, pin_verifier=verifier)
+    return raft_pb2.Command(request_id=request.request_id, set_pin_verifier=action)
 
 
 def change(

@@ -23,6 +23,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.ledger.tiers import NS
 from node.payments.kinds import VOUCHER_TO_ACCOUNT, KindTerms
 from node.payments.plan import Leg, content_hash, derived_id
+from node.service.documents.key_ring import ON_ITS_WAY_S
 from node.service.limits import VOUCHERS_SHOWN_MAX
 from node.service.payments.habits.numbers import is_abroad
 from node.service.payments.kinds import plain
@@ -43,6 +44,15 @@ def secret_of(key: bytes, voucher_id: int) -> str:
     return f"{number % 10**SECRET_DIGITS:0{SECRET_DIGITS}}"
 
 
+def _secrets(view: LedgerView, voucher_id: int) -> list[str]:
+    """Under the key of its time, and under the one before if it may have been on its way when that was replaced."""
+    ring = view.key_ring
+    stored = view.store.lookup_payment(voucher_id) if len(ring.all) > 1 else None
+    if stored is None:
+        return [secret_of(ring.current, voucher_id)]
+    return [secret_of(ring.at(stored.timestamp_ns - ago_s * NS), voucher_id) for ago_s in (0, ON_ITS_WAY_S)]
+
+
 def issue(view: LedgerView, request: Request) -> Order | PaymentStatus:
     order = plain.pay(view, request)
     if isinstance(order, PaymentStatus):
@@ -53,7 +63,7 @@ def issue(view: LedgerView, request: Request) -> Order | PaymentStatus:
         order = order.refused(PaymentStatus.PAYEE_IS_ABROAD)
     if order.payee_name and order.refusal is PaymentStatus.PAYEE_NOT_FOUND:
         order = replace(order, refusal=PaymentStatus.OPERATOR_ACCOUNT_MISSING)
-    promise = Promise(voucher_secret=secret_of(view.pin_key, order.payment_id))
+    promise = Promise(voucher_secret=_secrets(view, order.payment_id)[0])
     return replace(order, promise=promise, posting=Posting(waits_s=VOUCHER_S, waits_as=PaymentStatus.VOUCHER_WAITS))
 
 
@@ -66,7 +76,7 @@ def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
             receipt=receipt_text(stored),
             payee_msisdn=reference_text(stored),
             amount_minor=int(stored.record["amount_minor"]),
-            secret=secret_of(view.pin_key, id_of(stored)),
+            secret=_secrets(view, id_of(stored))[0],
             expire_time_ns=stored.timestamp_ns + VOUCHER_S * NS,
         )
         for stored in payments
@@ -139,7 +149,7 @@ def _with_secret(view: LedgerView, order: Order, voucher_id: int, secret: str) -
     tries = _tries(view, voucher_id)
     if tries >= SECRET_TRIES_MAX:
         return order.refused(PaymentStatus.VOUCHER_LOCKED)
-    if hmac.compare_digest(secret_of(view.pin_key, voucher_id).encode(), secret.encode()):
+    if any(hmac.compare_digest(one.encode(), secret.encode()) for one in _secrets(view, voucher_id)):
         return order
     note = raft_pb2.NoteWrongSecret(payment_id=voucher_id.to_bytes(16, "big"), number=tries)
     command = raft_pb2.Command(request_id=_try_id(voucher_id, tries), note_wrong_secret=note)

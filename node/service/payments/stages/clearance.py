@@ -18,6 +18,7 @@ from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import available_minor, limit_broken
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.service.customers import blocks
+from node.service.documents.key_ring import KeyRing
 from node.service.payments.order import OK, Order, first_broken
 from node.service.payments.stages.price import Price, price_all
 from node.service.payments.view import LedgerView
@@ -60,7 +61,7 @@ def clear_all(
         elif refusal is OK and terms.signer is not _NOBODY:
             is_payer = order.signer_account == order.payer_account
             signer = payer if is_payer else columns[order.signer_account, :_NEEDED].tolist()
-            refusal, verdict = _of_pin(view.pin_key, order, signer, pin)
+            refusal, verdict = _of_pin(view.key_ring, order, signer, pin)
         if refusal is OK and terms.moves_money:
             refusal = first_broken(_of_funds(order, price, payer), _of_limits(columns, tiers, order, now_ns))
             is_checked = order.refuses_repeat or payer[_KIND] != _CUSTOMER
@@ -120,7 +121,7 @@ def _is_barred(view: LedgerView, order: Order) -> bool:
     return view.parties.kind_of(account) == _CUSTOMER or blocks.is_blocked(view.store, account)
 
 
-def _of_pin(key: bytes, order: Order, signer: list[int], pin: str) -> tuple[PaymentStatus, PinVerdict]:
+def _of_pin(ring: KeyRing, order: Order, signer: list[int], pin: str) -> tuple[PaymentStatus, PinVerdict]:
     signing, flags = order.signing, signer[_FLAGS]
     if signing.answer:  # the PIN was right when the question was asked; a lock since then counts
         return PaymentStatus.PIN_LOCKED if flags & _LOCKED else signing.refusal, _NOT_CHECKED
@@ -131,7 +132,7 @@ def _of_pin(key: bytes, order: Order, signer: list[int], pin: str) -> tuple[Paym
         return PaymentStatus.PIN_MALFORMED, _NOT_CHECKED
     if flags & _LOCKED:
         return PaymentStatus.PIN_LOCKED, _NOT_CHECKED
-    if pin_rules.is_right(key, order.signer_account, pin, stored):
+    if ring.is_right(order.signer_account, pin, stored):
         must_change = flags & _TEMPORARY and not order.terms.takes_temporary_pin
         return PaymentStatus.PIN_IS_TEMPORARY if must_change else signing.refusal, _RIGHT
     if signing.if_wrong is not None:  # counted apart from the account's own tries

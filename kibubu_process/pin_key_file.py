@@ -1,0 +1,51 @@
+"""The form of the PIN key's file, which commands write and nodes read.
+
+A first key is the file's bytes. Once it has a successor the file is text: a heading with the version, each key in
+hexadecimal, the oldest first, and a checksum, so that a file which broke off never passes for a shorter one.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from collections.abc import Sequence
+
+KEY_BYTES_MIN = 32
+KEYS_MAX = 32  # a wrong PIN is compared under each
+PIN_KEY_METRIC = "kibubu_pin_key_info"
+_NAME, _VERSION = b"kibubu pin keys ", b"1"
+# Nothing else that is made with the key begins so. Four bytes tell keys apart, and nobody finds 32 by them.
+_TEXT, _FINGERPRINT_BYTES = b"kibubu: fingerprint of the key", 4
+
+
+def fingerprint_of(key: bytes) -> str:
+    return hmac.digest(key, _TEXT, "sha256")[:_FINGERPRINT_BYTES].hex()
+
+
+def content_of(keys: Sequence[bytes]) -> bytes:
+    """Raises ValueError."""
+    if len(keys) > KEYS_MAX:
+        raise ValueError(f"holds at most {KEYS_MAX} keys")
+    lines = b"\n".join([_NAME + _VERSION, *(key.hex().encode() for key in keys)])
+    return b"%b\nsha256 %b\n" % (lines, hashlib.sha256(lines).hexdigest().encode())
+
+
+def keys_in(content: bytes) -> tuple[bytes, ...]:
+    """The oldest first. Raises ValueError, which shows no key."""
+    keys = _listed(content) if content.startswith(_NAME) else (content,)
+    if (shortest := min(map(len, keys), default=0)) < KEY_BYTES_MIN:
+        raise ValueError(f"has {shortest} bytes, at least {KEY_BYTES_MIN} are needed")
+    return keys
+
+
+def _listed(content: bytes) -> tuple[bytes, ...]:
+    heading, *lines = content.splitlines()
+    if heading != _NAME + _VERSION:
+        raise ValueError("is of a version that this release does not know")
+    try:
+        keys = tuple(bytes.fromhex(line.decode()) for line in lines[:-1])
+    except ValueError:
+        keys = ()
+    if content_of(keys).splitlines()[1:] != lines:
+        raise ValueError("is damaged, or not whole")
+    return keys
