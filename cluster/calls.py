@@ -30,6 +30,7 @@ from kibubu_client.channels import COMMAND_TO_NODE, Callee, Shown
 DEADLINE_S = 10.0
 REPORT_TIMEOUT_S = 60.0  # a node ends a page after half a second, but one of release 0.1.0 may take much longer
 _PAUSE_S, _REPORT_PAUSE_S = 0.05, 0.5
+_FAR = {"grpc.min_reconnect_backoff_ms": 2_000}  # bounds the handshake, which takes three round trips
 _ASK_ANOTHER = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNIMPLEMENTED)
 _READINGS = ("Export", "Get", "List", "Lookup", "Quote", "Verify")  # prefixes of requests that only read
 
@@ -50,7 +51,11 @@ class UnknownOutcomeError(CallError):
 
 
 class Caller:
-    def __init__(self, addresses: Sequence[str], tls: TlsPaths, *, deadline_s: float = DEADLINE_S) -> None:
+    def __init__(
+        self, addresses: Sequence[str], tls: TlsPaths, *, deadline_s: float = DEADLINE_S, is_far: bool = False
+    ) -> None:
+        """`is_far`: the servers are on other machines."""
+        self._options = _FAR if is_far else {}
         self._addresses = tuple(addresses)
         self._shown = Shown(tls)
         self._deadline_s = deadline_s
@@ -71,6 +76,7 @@ class Caller:
 
     def channel(self, address: str, callee: Callee = COMMAND_TO_NODE) -> grpc.Channel:
         if address not in self._channels:
+            callee = Callee(callee.role, {**callee.options, **self._options})
             credentials, options = self._shown.channel_credentials(), self._shown.options(callee)
             self._channels[address] = grpc.secure_channel(address, credentials, options=options)
         return self._channels[address]
@@ -161,5 +167,5 @@ def operator_tls(layout: Layout, person: str = OPERATOR) -> TlsPaths:
     return paths
 
 
-def operator_caller(layout: Layout, *, deadline_s: float = DEADLINE_S) -> Caller:
-    return Caller(layout.api_addresses, operator_tls(layout), deadline_s=deadline_s)
+def operator_caller(layout: Layout, person: str = OPERATOR, *, deadline_s: float = DEADLINE_S) -> Caller:
+    return Caller(layout.api_addresses, operator_tls(layout, person), deadline_s=deadline_s, is_far=not layout.is_local)

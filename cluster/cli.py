@@ -25,6 +25,7 @@ COMMANDS = {
     "down": "local:down",
     "feed": "feed:feed",
     "fraud": "fraud:fraud",
+    "host": "host:host",
     "kill": "local:kill",
     "pause": "local:pause",
     "pay": "pay:pay",

@@ -24,7 +24,7 @@ from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
-from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry
+from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, Gauge
 
 from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
@@ -148,6 +148,8 @@ class Node:
         self._tls = source_of(config.tls)
         note_certificate(self._tls, self._registry)
         self._metrics = NodeMetrics(self._registry)
+        rules = Gauge("kibubu_rules_version", "Of the ledger's rules that are in force", registry=self._registry)
+        rules.set_function(lambda: self._store.rules)
         self._reports = ReportThreads(self._metrics.queue_full)
         self._applied = AppliedSignal(lambda: self._store.applied_position)
         self._room = RoomWatch(
@@ -158,7 +160,10 @@ class Node:
         if data.installed is not None:
             _log.info("installed a snapshot of position %d", data.installed.position)
         if not data.log.member.voter:
-            _log.warning("this node joins: it votes only once it has caught up with the others")
+            _log.warning(
+                "this node joins: it votes only once it has caught up with the others; "
+                "if the cluster is new, `kibubu host begin` begins it"
+            )
         self._rate = RateMeter(lambda: self._store.transfers_total)
         self._health = health.aio.HealthServicer()
         self._stopping = asyncio.Event()

@@ -9,6 +9,7 @@ import click
 
 from cluster import output
 from cluster.commands.imports import import_accounts
+from cluster.commands.outlets import open_outlet
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
 from cluster.commands.secret import HOW, SECRET
 from cluster.confirmation import YES, confirm_at_terminal
@@ -284,4 +285,5 @@ def _send(caller: Caller, found: ledger_pb2.Account, name: str, **change: Any) -
     )
 
 
+account.add_command(open_outlet)
 account.add_command(import_accounts)

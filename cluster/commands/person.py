@@ -96,10 +96,10 @@ def usual_caller(*more: type[Exception]) -> Iterator[Caller]:
 
 
 def _connect(person: str | None) -> Caller:
-    from cluster.calls import Caller, operator_tls
+    from cluster.calls import operator_caller
     from cluster.setup.certificates import ensure_certificates
 
     layout = existing_layout()
     if person and layout.is_local:
         ensure_certificates(layout.certificates, [(OPERATOR, person)])
-    return Caller(layout.api_addresses, operator_tls(layout, person or OPERATOR))
+    return operator_caller(layout, person or OPERATOR)

@@ -8,7 +8,7 @@ from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
-from cluster.ids import fixed_id
+from cluster.ids import fixed_id, new_id
 from cluster.json_fields import fields_of
 from cluster.operations.accounts import AccountNameError, find_account, handle_of
 from cluster.output import Report
@@ -34,6 +34,20 @@ def open_account(caller: Caller, msisdn: str, name: str, tier: int, currency: st
         if not result.status or not _is_outdated(caller, result, handle):
             return result
         purpose += " again"
+
+
+def open_outlet(
+    caller: Caller, kind: str, number: str, name: str, phone: str, pin: str, currency: str
+) -> ledger_pb2.CommandResult:
+    """`kind`: agent, till or paybill. The ledger gives a number one account, whatever the request's id."""
+    handles = [ledger_pb2.Handle(key=kind, value=number)]
+    handles += [handle_of(f"msisdn:{phone}", currency)] if phone else []
+    new = ledger_pb2.NewAccount(
+        request_id=new_id(), ledger=CURRENCIES[currency].number, kind=int(AccountKind[kind.upper()]),
+        flags=DEBITS_MUST_NOT_EXCEED_CREDITS, name=name, handles=handles, pin=pin,
+    )  # fmt: skip
+    request = ledger_pb2.CreateAccountsRequest(accounts=[new])
+    return caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts, request).results[0]
 
 
 def _is_outdated(caller: Caller, result: ledger_pb2.CommandResult, handle: ledger_pb2.Handle) -> bool:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.calls import Caller
 from cluster.ids import fixed_id
+from cluster.layout import CURRENCY
 from cluster.setup.first_accounts import ISSUANCE, LEDGER_UGX, FirstAccount, create_accounts, look_up
 from cluster.vocabulary import AccountKind
+from node.ledger.currencies import CURRENCIES
 
 TIERS_FILE = Path(__file__).resolve().parents[1] / "samples" / "tiers.toml"
 SYSTEM_ACCOUNTS = (
@@ -28,15 +31,24 @@ LIQUIDITY = (
 )
 
 
-def are_there(caller: Caller) -> bool:
+def are_there(caller: Caller, currency: str = CURRENCY) -> bool:
     """False = the ledger is new."""
-    return look_up(caller, [("system", ISSUANCE)])[0].account_number != 0
+    return look_up(caller, [("system", f"{currency}/issuance")])[0].account_number != 0
 
 
 def seed(caller: Caller) -> None:
     """No customer, and no money."""
     put_tiers(caller)
     create_accounts(caller, [*SYSTEM_ACCOUNTS, *LIQUIDITY])
+
+
+def seed_currency(caller: Caller, currency: str) -> None:
+    """The same accounts for an operator in any country, and none of the samples."""
+    accounts = [
+        replace(one, value=one.value.replace(CURRENCY, currency), ledger=CURRENCIES[currency].number)
+        for one in (*SYSTEM_ACCOUNTS, LIQUIDITY[0])
+    ]
+    create_accounts(caller, accounts)
 
 
 def put_tiers(caller: Caller) -> None:

@@ -144,6 +144,9 @@ class RaftEngine:
         """See Handovers.start; the callback runs on the engine's thread."""
         self._deliver(lambda: self.core.handovers.start(target, callback))
 
+    def begin(self) -> None:
+        self._deliver(self.core.follower.begin)
+
     def status(self) -> EngineStatus:
         """As of the last round. If a round hangs (on the disk), another node may lead by now, so the role is STUCK. In
         a cluster of one nobody else can lead, so callers keep waiting."""

@@ -51,9 +51,16 @@ class Follower:
 
     def on_promote(self, peer: str, position: int) -> None:
         if peer == self._raft.leader_id() and not self._raft.is_voter() and self._log.last_index >= position:
-            self._log.set_member(self._log.member.promoted(position))
-            self._promises.flush(self._raft.term())
-            self._on_promoted()
+            self._take_vote(position)
+
+    def begin(self) -> None:
+        if not self._raft.is_voter():
+            self._take_vote(0)
+
+    def _take_vote(self, position: int) -> None:
+        self._log.set_member(self._log.member.promoted(position))
+        self._promises.flush(self._raft.term())
+        self._on_promoted()
 
     def on_snapshot_offer(self, peer: str, offer: SnapshotOffer) -> None:
         self._follow(peer, offer.term)

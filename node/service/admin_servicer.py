@@ -12,6 +12,7 @@ from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from node.consensus.contract import Consensus
 from node.ledger.history import AppliedBatch
 from node.ledger.state import CHAIN_START
+from node.service.beginning import Beginning
 from node.service.calls.errors import InvalidRequestError, NotAppliedError
 from node.service.calls.guard import Guard
 from node.service.calls.leadership import transfer_leadership
@@ -55,6 +56,8 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         self._started_at = time.monotonic()
         self._reports = reports or ReportThreads(guard.queue_full)
         self._proof = OneAtATime(self._verify, "kibubu-verify")
+        node_ids = [config.node_id, *(peer.node_id for peer in config.peers)]
+        self._beginning = Beginning(node_ids, consensus, lambda: store.applied_position)
 
     def close(self) -> None:
         """Before the store is closed."""
@@ -96,6 +99,13 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
                 payments=self._payments(),
                 storage_free_bytes=self._free_bytes(),
             )
+
+    async def Begin(self, request: admin_pb2.BeginRequest, context: Any) -> admin_pb2.BeginResponse:  # noqa: N802
+        async with self._guard.call("Begin", context):
+            if not request.ticket:
+                return admin_pb2.BeginResponse(ticket=self._beginning.ticket(request.node_ids))
+            await self._beginning.take_vote(request.ticket)
+            return admin_pb2.BeginResponse()
 
     async def GetStateHash(  # noqa: N802
         self, request: admin_pb2.GetStateHashRequest, context: Any

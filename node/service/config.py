@@ -44,8 +44,9 @@ class NodeConfig:
     raft: dict[str, Any] = field(default_factory=dict)
 
     def api_address_of(self, node_id: str) -> str:
+        """Empty where it is not known: a node that listens on all addresses cannot tell by which it is reached."""
         if node_id == self.node_id:
-            return self.api_address
+            return "" if self.api_address.startswith(("0.0.0.0:", "[::]:")) else self.api_address
         return next((peer.api_address for peer in self.peers if peer.node_id == node_id), "")
 
 

@@ -12,7 +12,7 @@ from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus, PaymentStatus, Status
 from node.payments.gsma import GSMA
 from node.service.customers.statuses import CustomerStatus
-from tests.architecture.settings_tables import with_fresh_tables
+from tests.architecture.settings_tables import for_hosts, with_fresh_tables
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.refusals import REFUSED, refused
@@ -89,7 +89,7 @@ def configuration() -> str:
 
 
 WHOLLY_MADE = {"commands.md": commands, "outcomes.md": outcomes}
-PAGES = {**WHOLLY_MADE, "configuration.md": configuration}
+PAGES = {**WHOLLY_MADE, "configuration.md": configuration, "../cluster/host/settings.json": for_hosts}
 
 if __name__ == "__main__":
     for name, make in PAGES.items():

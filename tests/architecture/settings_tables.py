@@ -11,6 +11,7 @@ from msgspec import NODEFAULT
 from msgspec.structs import FieldInfo, fields
 
 from api_edge.config import ApiFile
+from cluster.host.services import SERVICES
 from fraud.config import FraudFile
 from fraud.review_page.config import PageFile
 from kibubu_process.config import Declaration, Table
@@ -41,6 +42,12 @@ class Row(NamedTuple):
 def with_fresh_tables(page: str) -> str:
     """Below each example, the table of the process that its first line names."""
     return _EXAMPLE_AND_TABLE.sub(lambda found: f"{found[1]}\n{_table(DECLARED[found[2]])}", page)
+
+
+def for_hosts() -> str:
+    """The same rows as JSON, one a line, for the files that `kibubu host make` writes."""
+    files = {name: DECLARED[service.module.removesuffix(".serve")] for name, service in SERVICES.items()}
+    return "[\n" + ",\n".join(json.dumps([name, *row]) for name in files for row in rows_of(files[name])) + "\n]\n"
 
 
 def _table(file: type[Table]) -> str:

@@ -31,6 +31,7 @@ WITHOUT_A_RULE = {
     "kibubu_raft_commit_position", "kibubu_raft_durable_position", "kibubu_raft_lag_entries",
     "kibubu_raft_peers_connected", "kibubu_fraud_refused_calls",
     # for who compares models, counts work or asks why
+    "kibubu_rules_version",
     "kibubu_fraud_answers", "kibubu_fraud_decisions", "kibubu_fraud_missing_share", "kibubu_fraud_watched",
     "kibubu_fraud_model_info", "kibubu_fraud_shadow", "kibubu_review_answers", "kibubu_review_verdicts",
     "kibubu_smpp_steps", "kibubu_sms_delivery_reports", "kibubu_ussd_sessions_ended",

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bkibubu/admin/v1/admin.proto\x12\x0fkibubu.admin.v1\"\x12\n\x10GetStatusRequest\"\xc9\x05\n\x11GetStatusResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x0c\n\x04role\x18\x03 \x01(\t\x12\x0c\n\x04term\x18\x04 \x01(\x04\x12\x11\n\tleader_id\x18\x05 \x01(\t\x12\x16\n\x0eleader_address\x18\x06 \x01(\t\x12\x12\n\nlast_index\x18\x07 \x01(\x04\x12\x17\n\x0f\x63ommit_position\x18\x08 \x01(\x04\x12\x18\n\x10\x61pplied_position\x18\t \x01(\x04\x12\x18\n\x10\x64urable_position\x18\n \x01(\x04\x12\x12\n\nchain_hash\x18\x0b \x01(\x0c\x12\x17\n\x0ftransfers_total\x18\x0c \x01(\x04\x12\x16\n\x0e\x61\x63\x63ounts_total\x18\r \x01(\x04\x12\x1c\n\x14transfers_per_second\x18\x0e \x01(\x01\x12\x14\n\x0cqueue_length\x18\x0f \x01(\x04\x12\x17\n\x0fpeers_connected\x18\x10 \x01(\r\x12\x11\n\tuptime_ms\x18\x11 \x01(\x03\x12\r\n\x05voter\x18\x12 \x01(\x08\x12\x0f\n\x07storage\x18\x13 \x01(\t\x12\x17\n\x0flog_first_index\x18\x14 \x01(\x04\x12\x11\n\tlog_bytes\x18\x15 \x01(\x04\x12\x1f\n\x17snapshot_bytes_received\x18\x16 \x01(\x04\x12\x1c\n\x14snapshot_bytes_total\x18\x17 \x01(\x04\x12\x14\n\x0cscrub_passes\x18\x18 \x01(\x04\x12\x42\n\x08settings\x18< \x03(\x0b\x32\x30.kibubu.admin.v1.GetStatusResponse.SettingsEntry\x12\x10\n\x08payments\x18\x46 \x01(\t\x12\x1a\n\x12storage_free_bytes\x18G \x01(\x04\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\'\n\x13GetStateHashRequest\x12\x10\n\x08position\x18\x01 \x01(\x04\"|\n\x14GetStateHashResponse\x12\x10\n\x08position\x18\x01 \x01(\x04\x12\x12\n\nchain_hash\x18\x02 \x01(\x0c\x12\r\n\x05\x66ound\x18\x03 \x01(\x08\x12\x12\n\nstate_hash\x18\x04 \x01(\x0c\x12\x1b\n\x13state_hash_position\x18\x05 \x01(\x04\">\n\x10\x45xportLogRequest\x12\x15\n\rfrom_position\x18\x01 \x01(\x04\x12\x13\n\x0bto_position\x18\x02 \x01(\x04\"a\n\x11\x45xportLogResponse\x12\x1b\n\x13previous_chain_hash\x18\x01 \x01(\x0c\x12/\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\x1e.kibubu.admin.v1.ExportedEntry\"}\n\rExportedEntry\x12\x10\n\x08position\x18\x01 \x01(\x04\x12\x14\n\x0ctimestamp_ns\x18\x02 \x01(\x03\x12\r\n\x05\x65ntry\x18\x03 \x01(\x0c\x12\x10\n\x08outcomes\x18\x04 \x01(\x0c\x12\x0f\n\x07\x65xpired\x18\x05 \x03(\x04\x12\x12\n\nchain_hash\x18\x06 \x01(\x0c\"3\n\x19TransferLeadershipRequest\x12\x16\n\x0etarget_node_id\x18\x01 \x01(\t\"D\n\x1aTransferLeadershipResponse\x12\x13\n\x0btransferred\x18\x01 \x01(\x08\x12\x11\n\tleader_id\x18\x02 \x01(\t\"\x0f\n\rVerifyRequest\"\x9e\x01\n\x0eVerifyResponse\x12\n\n\x02ok\x18\x01 \x01(\x08\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x0f\n\x07\x62\x61tches\x18\x03 \x01(\x04\x12\x11\n\ttransfers\x18\x04 \x01(\x04\x12\x10\n\x08\x61\x63\x63ounts\x18\x05 \x01(\x04\x12\x10\n\x08problems\x18\x06 \x03(\t\x12\x12\n\nchain_hash\x18\x07 \x01(\x0c\x12\x12\n\nstate_hash\x18\x08 \x01(\x0c\x32\xcf\x03\n\x0c\x41\x64minService\x12R\n\tGetStatus\x12!.kibubu.admin.v1.GetStatusRequest\x1a\".kibubu.admin.v1.GetStatusResponse\x12[\n\x0cGetStateHash\x12$.kibubu.admin.v1.GetStateHashRequest\x1a%.kibubu.admin.v1.GetStateHashResponse\x12I\n\x06Verify\x12\x1e.kibubu.admin.v1.VerifyRequest\x1a\x1f.kibubu.admin.v1.VerifyResponse\x12T\n\tExportLog\x12!.kibubu.admin.v1.ExportLogRequest\x1a\".kibubu.admin.v1.ExportLogResponse0\x01\x12m\n\x12TransferLeadership\x12*.kibubu.admin.v1.TransferLeadershipRequest\x1a+.kibubu.admin.v1.TransferLeadershipResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bkibubu/admin/v1/admin.proto\x12\x0fkibubu.admin.v1\"0\n\x0c\x42\x65ginRequest\x12\x10\n\x08node_ids\x18\x01 \x03(\t\x12\x0e\n\x06ticket\x18\x02 \x01(\x0c\"\x1f\n\rBeginResponse\x12\x0e\n\x06ticket\x18\x01 \x01(\x0c\"\x12\n\x10GetStatusRequest\"\xc9\x05\n\x11GetStatusResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x0c\n\x04role\x18\x03 \x01(\t\x12\x0c\n\x04term\x18\x04 \x01(\x04\x12\x11\n\tleader_id\x18\x05 \x01(\t\x12\x16\n\x0eleader_address\x18\x06 \x01(\t\x12\x12\n\nlast_index\x18\x07 \x01(\x04\x12\x17\n\x0f\x63ommit_position\x18\x08 \x01(\x04\x12\x18\n\x10\x61pplied_position\x18\t \x01(\x04\x12\x18\n\x10\x64urable_position\x18\n \x01(\x04\x12\x12\n\nchain_hash\x18\x0b \x01(\x0c\x12\x17\n\x0ftransfers_total\x18\x0c \x01(\x04\x12\x16\n\x0e\x61\x63\x63ounts_total\x18\r \x01(\x04\x12\x1c\n\x14transfers_per_second\x18\x0e \x01(\x01\x12\x14\n\x0cqueue_length\x18\x0f \x01(\x04\x12\x17\n\x0fpeers_connected\x18\x10 \x01(\r\x12\x11\n\tuptime_ms\x18\x11 \x01(\x03\x12\r\n\x05voter\x18\x12 \x01(\x08\x12\x0f\n\x07storage\x18\x13 \x01(\t\x12\x17\n\x0flog_first_index\x18\x14 \x01(\x04\x12\x11\n\tlog_bytes\x18\x15 \x01(\x04\x12\x1f\n\x17snapshot_bytes_received\x18\x16 \x01(\x04\x12\x1c\n\x14snapshot_bytes_total\x18\x17 \x01(\x04\x12\x14\n\x0cscrub_passes\x18\x18 \x01(\x04\x12\x42\n\x08settings\x18< \x03(\x0b\x32\x30.kibubu.admin.v1.GetStatusResponse.SettingsEntry\x12\x10\n\x08payments\x18\x46 \x01(\t\x12\x1a\n\x12storage_free_bytes\x18G \x01(\x04\x1a/\n\rSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\'\n\x13GetStateHashRequest\x12\x10\n\x08position\x18\x01 \x01(\x04\"|\n\x14GetStateHashResponse\x12\x10\n\x08position\x18\x01 \x01(\x04\x12\x12\n\nchain_hash\x18\x02 \x01(\x0c\x12\r\n\x05\x66ound\x18\x03 \x01(\x08\x12\x12\n\nstate_hash\x18\x04 \x01(\x0c\x12\x1b\n\x13state_hash_position\x18\x05 \x01(\x04\">\n\x10\x45xportLogRequest\x12\x15\n\rfrom_position\x18\x01 \x01(\x04\x12\x13\n\x0bto_position\x18\x02 \x01(\x04\"a\n\x11\x45xportLogResponse\x12\x1b\n\x13previous_chain_hash\x18\x01 \x01(\x0c\x12/\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\x1e.kibubu.admin.v1.ExportedEntry\"}\n\rExportedEntry\x12\x10\n\x08position\x18\x01 \x01(\x04\x12\x14\n\x0ctimestamp_ns\x18\x02 \x01(\x03\x12\r\n\x05\x65ntry\x18\x03 \x01(\x0c\x12\x10\n\x08outcomes\x18\x04 \x01(\x0c\x12\x0f\n\x07\x65xpired\x18\x05 \x03(\x04\x12\x12\n\nchain_hash\x18\x06 \x01(\x0c\"3\n\x19TransferLeadershipRequest\x12\x16\n\x0etarget_node_id\x18\x01 \x01(\t\"D\n\x1aTransferLeadershipResponse\x12\x13\n\x0btransferred\x18\x01 \x01(\x08\x12\x11\n\tleader_id\x18\x02 \x01(\t\"\x0f\n\rVerifyRequest\"\x9e\x01\n\x0eVerifyResponse\x12\n\n\x02ok\x18\x01 \x01(\x08\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x0f\n\x07\x62\x61tches\x18\x03 \x01(\x04\x12\x11\n\ttransfers\x18\x04 \x01(\x04\x12\x10\n\x08\x61\x63\x63ounts\x18\x05 \x01(\x04\x12\x10\n\x08problems\x18\x06 \x03(\t\x12\x12\n\nchain_hash\x18\x07 \x01(\x0c\x12\x12\n\nstate_hash\x18\x08 \x01(\x0c\x32\x97\x04\n\x0c\x41\x64minService\x12R\n\tGetStatus\x12!.kibubu.admin.v1.GetStatusRequest\x1a\".kibubu.admin.v1.GetStatusResponse\x12[\n\x0cGetStateHash\x12$.kibubu.admin.v1.GetStateHashRequest\x1a%.kibubu.admin.v1.GetStateHashResponse\x12I\n\x06Verify\x12\x1e.kibubu.admin.v1.VerifyRequest\x1a\x1f.kibubu.admin.v1.VerifyResponse\x12T\n\tExportLog\x12!.kibubu.admin.v1.ExportLogRequest\x1a\".kibubu.admin.v1.ExportLogResponse0\x01\x12m\n\x12TransferLeadership\x12*.kibubu.admin.v1.TransferLeadershipRequest\x1a+.kibubu.admin.v1.TransferLeadershipResponse\x12\x46\n\x05\x42\x65gin\x12\x1d.kibubu.admin.v1.BeginRequest\x1a\x1e.kibubu.admin.v1.BeginResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,30 +33,34 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_GETSTATUSRESPONSE_SETTINGSENTRY']._loaded_options = None
   _globals['_GETSTATUSRESPONSE_SETTINGSENTRY']._serialized_options = b'8\001'
-  _globals['_GETSTATUSREQUEST']._serialized_start=48
-  _globals['_GETSTATUSREQUEST']._serialized_end=66
-  _globals['_GETSTATUSRESPONSE']._serialized_start=69
-  _globals['_GETSTATUSRESPONSE']._serialized_end=782
-  _globals['_GETSTATUSRESPONSE_SETTINGSENTRY']._serialized_start=735
-  _globals['_GETSTATUSRESPONSE_SETTINGSENTRY']._serialized_end=782
-  _globals['_GETSTATEHASHREQUEST']._serialized_start=784
-  _globals['_GETSTATEHASHREQUEST']._serialized_end=823
-  _globals['_GETSTATEHASHRESPONSE']._serialized_start=825
-  _globals['_GETSTATEHASHRESPONSE']._serialized_end=949
-  _globals['_EXPORTLOGREQUEST']._serialized_start=951
-  _globals['_EXPORTLOGREQUEST']._serialized_end=1013
-  _globals['_EXPORTLOGRESPONSE']._serialized_start=1015
-  _globals['_EXPORTLOGRESPONSE']._serialized_end=1112
-  _globals['_EXPORTEDENTRY']._serialized_start=1114
-  _globals['_EXPORTEDENTRY']._serialized_end=1239
-  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_start=1241
-  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_end=1292
-  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_start=1294
-  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_end=1362
-  _globals['_VERIFYREQUEST']._serialized_start=1364
-  _globals['_VERIFYREQUEST']._serialized_end=1379
-  _globals['_VERIFYRESPONSE']._serialized_start=1382
-  _globals['_VERIFYRESPONSE']._serialized_end=1540
-  _globals['_ADMINSERVICE']._serialized_start=1543
-  _globals['_ADMINSERVICE']._serialized_end=2006
+  _globals['_BEGINREQUEST']._serialized_start=48
+  _globals['_BEGINREQUEST']._serialized_end=96
+  _globals['_BEGINRESPONSE']._serialized_start=98
+  _globals['_BEGINRESPONSE']._serialized_end=129
+  _globals['_GETSTATUSREQUEST']._serialized_start=131
+  _globals['_GETSTATUSREQUEST']._serialized_end=149
+  _globals['_GETSTATUSRESPONSE']._serialized_start=152
+  _globals['_GETSTATUSRESPONSE']._serialized_end=865
+  _globals['_GETSTATUSRESPONSE_SETTINGSENTRY']._serialized_start=818
+  _globals['_GETSTATUSRESPONSE_SETTINGSENTRY']._serialized_end=865
+  _globals['_GETSTATEHASHREQUEST']._serialized_start=867
+  _globals['_GETSTATEHASHREQUEST']._serialized_end=906
+  _globals['_GETSTATEHASHRESPONSE']._serialized_start=908
+  _globals['_GETSTATEHASHRESPONSE']._serialized_end=1032
+  _globals['_EXPORTLOGREQUEST']._serialized_start=1034
+  _globals['_EXPORTLOGREQUEST']._serialized_end=1096
+  _globals['_EXPORTLOGRESPONSE']._serialized_start=1098
+  _globals['_EXPORTLOGRESPONSE']._serialized_end=1195
+  _globals['_EXPORTEDENTRY']._serialized_start=1197
+  _globals['_EXPORTEDENTRY']._serialized_end=1322
+  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_start=1324
+  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_end=1375
+  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_start=1377
+  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_end=1445
+  _globals['_VERIFYREQUEST']._serialized_start=1447
+  _globals['_VERIFYREQUEST']._serialized_end=1462
+  _globals['_VERIFYRESPONSE']._serialized_start=1465
+  _globals['_VERIFYRESPONSE']._serialized_end=1623
+  _globals['_ADMINSERVICE']._serialized_start=1626
+  _globals['_ADMINSERVICE']._serialized_end=2161
 # @@protoc_insertion_point(module_scope)

@@ -60,6 +60,11 @@ class AdminServiceStub:
                 request_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipRequest.SerializeToString,
                 response_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipResponse.FromString,
                 _registered_method=True)
+        self.Begin = channel.unary_unary(
+                '/kibubu.admin.v1.AdminService/Begin',
+                request_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginRequest.SerializeToString,
+                response_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginResponse.FromString,
+                _registered_method=True)
 
 
 class AdminServiceServicer:
@@ -100,6 +105,14 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Begin(self, request, context):
+        """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
+        hand each its own back. The node then votes.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AdminServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -127,6 +140,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.TransferLeadership,
                     request_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipRequest.FromString,
                     response_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipResponse.SerializeToString,
+            ),
+            'Begin': grpc.unary_unary_rpc_method_handler(
+                    servicer.Begin,
+                    request_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginRequest.FromString,
+                    response_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -265,6 +283,33 @@ class AdminService:
             '/kibubu.admin.v1.AdminService/TransferLeadership',
             kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipRequest.SerializeToString,
             kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Begin(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.admin.v1.AdminService/Begin',
+            kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginRequest.SerializeToString,
+            kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -42,6 +42,10 @@ class AdminServiceStub:
     """The history as it was applied, position by position, with the hash chain: for checkers and auditors."""
     TransferLeadership: _grpc.UnaryUnaryMultiCallable[_admin_pb2.TransferLeadershipRequest, _admin_pb2.TransferLeadershipResponse]
     """The leader waits until the other node has everything, then has it take over; calls meanwhile wait or are sent there."""
+    Begin: _grpc.UnaryUnaryMultiCallable[_admin_pb2.BeginRequest, _admin_pb2.BeginResponse]
+    """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
+    hand each its own back. The node then votes.
+    """
 
 @_typing.type_check_only
 class AdminServiceAsyncStub(AdminServiceStub):
@@ -57,6 +61,10 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """The history as it was applied, position by position, with the hash chain: for checkers and auditors."""
     TransferLeadership: _aio.UnaryUnaryMultiCallable[_admin_pb2.TransferLeadershipRequest, _admin_pb2.TransferLeadershipResponse]  # type: ignore[assignment]
     """The leader waits until the other node has everything, then has it take over; calls meanwhile wait or are sent there."""
+    Begin: _aio.UnaryUnaryMultiCallable[_admin_pb2.BeginRequest, _admin_pb2.BeginResponse]  # type: ignore[assignment]
+    """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
+    hand each its own back. The node then votes.
+    """
 
 class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
     """For operators: what a node is and whether its books are right."""
@@ -99,5 +107,15 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.TransferLeadershipResponse, _abc.Awaitable[_admin_pb2.TransferLeadershipResponse]]:
         """The leader waits until the other node has everything, then has it take over; calls meanwhile wait or are sent there."""
+
+    @_abc_1.abstractmethod
+    def Begin(
+        self,
+        request: _admin_pb2.BeginRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.BeginResponse, _abc.Awaitable[_admin_pb2.BeginResponse]]:
+        """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
+        hand each its own back. The node then votes.
+        """
 
 def add_AdminServiceServicer_to_server(servicer: AdminServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

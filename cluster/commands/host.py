@@ -1,0 +1,155 @@
+"""`kibubu host`: an operator's cluster on machines of its own."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO
+
+import click
+
+from cluster import confirmation, errors, output
+from cluster.commands.person import AS, caller_as, cluster_errors
+from cluster.layout import CLUSTER_VARIABLE, existing_layout
+
+if TYPE_CHECKING:
+    from cluster.host.making import Made
+
+_FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
+PLAN = click.argument("plan_file", metavar="PLAN", type=_FILE)
+_ROOT = click.option(
+    "--root", type=click.Path(path_type=Path, file_okay=False, resolve_path=True), default="/",
+    help="A folder that stands for the host's /, as for an image; it has no users.",
+)  # fmt: skip
+
+
+@click.group()
+def host() -> None:
+    """A cluster on your own machines, from one plan."""
+
+
+def _report(made: Made) -> None:
+    lines = [f"wrote {path}" for path in made.written]
+    lines += [f"{name} has left the plan: `kibubu certificate withdraw {name}`" for name in made.unplanned]
+    if made.requests:
+        folder = made.requests[0].parent
+        lines.append(f"have your authority sign the {len(made.requests)} in {folder}, then `kibubu host accept`")
+    text = "\n".join(lines) or "nothing has changed"
+    output.result(text, written=made.written, requests=made.requests, unplanned=made.unplanned)
+
+
+@host.command()
+@PLAN
+@click.option("--new", "is_new", is_flag=True, help="The cluster does not exist yet: make its authority and PIN key.")
+def make(plan_file: Path, *, is_new: bool) -> None:
+    """Make certificates, a bundle for each host and a folder for each of the staff, beside PLAN."""
+    from cluster.host import making
+    from cluster.host.plan import read_plan
+
+    with cluster_errors():
+        _report(making.make(read_plan(plan_file), is_new=is_new))
+
+
+@host.command()
+@PLAN
+@click.argument("answers", metavar="CERTIFICATE...", type=_FILE, nargs=-1, required=True)
+@click.option("--authority", type=_FILE, help="The certificates to trust, up to their root; needed the first time.")
+def accept(plan_file: Path, answers: tuple[Path, ...], authority: Path | None) -> None:
+    """Check and take in what your own authority has signed, and make the bundles."""
+    from cluster.host import making, requests
+    from cluster.host.plan import read_plan
+
+    with cluster_errors():
+        plan = read_plan(plan_file)
+        accepted = requests.accept(plan, answers, authority)
+        output.result(f"accepted {', '.join(accepted)}", accepted=accepted)
+        _report(making.make(plan))
+
+
+@host.command()
+@click.argument("file", metavar="BUNDLE", type=click.File("rb"))
+@click.option("--overwrite", is_flag=True, help="Also over files that were written by hand, or by a newer bundle.")
+@_ROOT
+def install(file: BinaryIO, root: Path, *, overwrite: bool) -> None:
+    """On a host: make users, folders and units, and put BUNDLE's files in place (- reads it from standard input).
+    It starts and stops nothing."""
+    from cluster.host import installing
+    from cluster.host.bundle import BUNDLE_BYTES_MAX, installed, unpack
+
+    with cluster_errors():
+        bundle, is_first = unpack(file.read(BUNDLE_BYTES_MAX + 1)), installed(root) is None
+        changed = installing.install(bundle, root, overwrite=overwrite)
+    name = bundle.manifest.host
+    steps = ["kibubu host check"] if is_first else installing.next_steps(changed, bundle.manifest)
+    text = f"{name}: {len(changed)} of its files changed" + "".join(f"\n  next: {step}" for step in steps)
+    output.result(text, host=name, changed=changed, next_steps=steps)
+
+
+@host.command()
+@_ROOT
+def check(root: Path) -> None:
+    """On a host: check clock, disk, names, ports, certificates, modes and settings, and say what to do."""
+    from cluster.host import checking
+    from cluster.host.findings import PROBLEM
+
+    with cluster_errors():
+        findings = checking.check(root)
+    output.result("\n".join(map(str, findings)), findings=findings)
+    if topics := dict.fromkeys(finding.topic for finding in findings if finding.level == PROBLEM):
+        raise errors.CommandError(f"this host is not ready: {', '.join(topics)}")
+
+
+@host.command()
+@click.option(
+    "--wait", "wait_s", type=click.IntRange(0), default=300, show_default=True, metavar="SECONDS",
+    help="For all nodes to answer; their first start compiles.",
+)  # fmt: skip
+@AS
+def begin(wait_s: int, person: str) -> None:
+    """Begin the cluster of --cluster, once in its life: its nodes get their votes, its ledger the system accounts."""
+    from cluster.host import beginning
+    from cluster.setup.first_accounts import SeedError
+
+    if not os.environ.get(CLUSTER_VARIABLE):
+        raise click.UsageError("--cluster: missing, must be the cluster.toml that `kibubu host make` wrote")
+    with caller_as(person, SeedError) as caller:
+        layout = existing_layout()
+        beginning.begin(layout, caller, wait_s, click.echo)
+    text = f"the cluster has begun on {', '.join(layout.node_ids)}, with the system accounts of {layout.currency}"
+    output.result(text, nodes=layout.node_ids, currency=layout.currency)
+
+
+@host.command()
+@PLAN
+@click.argument("name", metavar="HOST")
+@confirmation.YES
+@AS
+def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
+    """Withdraw the certificates of a lost HOST, and make a bundle for the machine that takes its place."""
+    from cluster.calls import operator_caller
+    from cluster.host import making, replacing
+    from cluster.host.plan import read_plan
+    from cluster.remote import read_cluster_file
+
+    with cluster_errors():
+        plan = read_plan(plan_file)
+        with operator_caller(read_cluster_file(plan.cluster_file), person) as caller:
+            replacing.refuse_unless_lost(plan, caller, name)
+            confirmation.confirm(f"This has the nodes refuse every certificate that {name} has, for ever.", yes=yes)
+            replacing.withdraw_all(plan, caller, name, person, click.echo)
+        _report(making.make(plan))
+
+
+@host.command()
+@click.argument("version")
+@_ROOT
+def use(version: str, root: Path) -> None:
+    """On a host: have the services run /opt/kibubu/VERSION from their next start on, if it can read their settings
+    and the ledger."""
+    from cluster.host import program
+
+    with cluster_errors():
+        warning = program.use(version, root)
+    output.result(
+        f"services run {version} from their next start on\n{warning}".strip(), version=version, warning=warning
+    )

@@ -1,0 +1,73 @@
+"""`kibubu host begin`: nodes that have never had a ledger get their votes, and the ledger its system accounts.
+
+Every node must first give a ticket, which only one without a ledger does (node/service/beginning.py). The tickets are
+written down before any is used, so a beginning that broke off goes on where it was.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
+from msgspec.structs import replace
+
+from cluster.calls import Caller, CallError
+from cluster.host.record import RECORD, read_record, write_record
+from cluster.host.services import HostError
+from cluster.layout import Layout
+from cluster.operations import fraud_mode
+from cluster.operations.health import node_status, wait_healthy
+from cluster.operations.inspection import node_statuses
+from cluster.operations.wellness import wait_well
+from cluster.progress import Say
+from cluster.setup import system_accounts
+
+WELL_TIMEOUT_S = 60.0
+
+
+def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
+    """Raises HostError, CallError or SeedError."""
+    record = read_record(layout.home)
+    if record.has_begun:
+        raise HostError(
+            f"this cluster has begun before, as {layout.home / RECORD} says. A lost node joins by itself; where all "
+            "are lost, restore a backup (docs/hosts/backups.md)"
+        )
+    _wait_for_all(layout, caller, wait_s)
+    has_elected = any(status and status.term for status in node_statuses(layout, caller).values())
+    if not (record.tickets and has_elected):
+        record.tickets = {node_id: _ticket_of(layout, caller, node_id) for node_id in layout.node_ids}
+        write_record(layout.home, record)
+    for node_id, ticket in record.tickets.items():
+        with suppress(CallError):  # one that was restarted meanwhile joins the others; what is left shows below
+            _call(layout, caller, node_id, ticket)
+    if left := wait_well(layout, caller, WELL_TIMEOUT_S, say):
+        raise HostError(f"{'; '.join(map(str, left))}; the same command goes on from here")
+    if not system_accounts.are_there(caller, layout.currency):
+        say(fraud_mode.change(caller, fraud_mode.WATCH, layout.person).text)
+    system_accounts.seed_currency(caller, layout.currency)
+    write_record(layout.home, replace(record, tickets={}, has_begun=True))
+
+
+def _wait_for_all(layout: Layout, caller: Caller, wait_s: float) -> None:
+    def answers(node_id: str) -> bool:
+        status = node_status(caller, layout.api_address(node_id))
+        return status is not None and status.node_id == node_id
+
+    if silent := wait_healthy({one: partial(answers, one) for one in layout.node_ids}, wait_s, lambda name: False):
+        raise HostError(
+            f"no answer from {', '.join(silent)}, which may have a ledger, so nothing was begun: "
+            "see `kibubu host check` and `journalctl -u kibubu-node` there"
+        )
+
+
+def _ticket_of(layout: Layout, caller: Caller, node_id: str) -> bytes:
+    if ticket := _call(layout, caller, node_id, b"").ticket:
+        return ticket
+    raise HostError(f"{node_id} has a ledger, so this cluster has begun before; a node without one joins by itself")
+
+
+def _call(layout: Layout, caller: Caller, node_id: str, ticket: bytes) -> admin_pb2.BeginResponse:
+    request = admin_pb2.BeginRequest(node_ids=layout.node_ids, ticket=ticket)
+    return caller.one(layout.api_address(node_id), lambda c: admin_pb2_grpc.AdminServiceStub(c).Begin, request)

@@ -1,0 +1,123 @@
+"""`kibubu host check`: whether this host can run what its bundle brought, before the start or while it runs."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
+from cluster import extras
+from cluster.host import machine, program
+from cluster.host.bundle import Manifest, digest, installed
+from cluster.host.certificate_rules import broken_rule, ends_soon
+from cluster.host.findings import PROBLEM, WARNING, Finding, or_ok
+from cluster.host.installing import service_of
+from cluster.host.service_files import CA, CERT, KEY
+from cluster.host.services import ETC, NODE, PROGRAM, ROOT, HostError, Service, under
+
+_INSTALL = "install this host's bundle again"
+_MAKE = "run `kibubu host make`, and install this host's bundle"
+
+
+def check(root: Path = ROOT) -> list[Finding]:
+    """Raises HostError where there is nothing to check."""
+    manifest = installed(root)
+    if manifest is None:
+        raise HostError("no bundle is installed here: `kibubu host install BUNDLE`")
+    if root == ROOT and os.geteuid() != 0:
+        raise HostError("only root can read the files of all services")
+    services = manifest.own_services()
+    reserve_mib = program.configuration_of(NODE, root).get("storage", {}).get("reserve_mib")
+    reserve_mib = reserve_mib if isinstance(reserve_mib, int) else machine.RESERVE_MIB_DEFAULT
+    of_certificates = [one for service in services if service.role for one in certificate(service, manifest.host, root)]
+    return [
+        *machine.clock(manifest),
+        *(machine.disk(under(root, NODE.data), reserve_mib) if NODE in services else ()),
+        *machine.names(manifest),
+        *or_ok(list(_ports(services, root)), "ports", "free, or in use by their services"),
+        *or_ok(of_certificates, "certificates", "valid, each for its role"),
+        *or_ok(list(files(manifest, root)), "files", "as installed, and closed to other users"),
+        *or_ok(list(_program(services, root)), "program", f"takes the settings of {', '.join(manifest.services)}"),
+    ]
+
+
+def _ports(services: list[Service], root: Path) -> Iterator[Finding]:
+    for service in services:
+        for address in program.configuration_of(service, root).get("listen", {}).values():
+            with suppress(ValueError):  # the service's own reader reports it
+                yield from machine.port(service, str(address))
+
+
+def certificate(service: Service, host: str, root: Path) -> Iterator[Finding]:
+    folder = under(root, service.etc)
+    try:
+        chain, trusted = (x509.load_pem_x509_certificates((folder / name).read_bytes()) for name in (CERT, CA))
+        key = load_pem_private_key((folder / KEY).read_bytes(), None)
+    except (OSError, ValueError, TypeError):
+        yield Finding(PROBLEM, "certificates", f"those in {folder} cannot be read", _INSTALL)
+        return
+    if key.public_key() != chain[0].public_key():
+        yield Finding(PROBLEM, "certificates", f"{folder / KEY} is not the key of {CERT}", _INSTALL)
+    elif rule := broken_rule(chain, trusted, service.role, host):
+        yield Finding(PROBLEM, "certificates", f"{folder / CERT} {rule}", f"if the clock is right, {_MAKE}")
+    elif ends_soon(chain[0]):
+        yield Finding(WARNING, "certificates", f"{folder / CERT} ends on {chain[0].not_valid_after_utc:%F}", _MAKE)
+    elif all(map(ends_soon, trusted)):
+        yield Finding(WARNING, "certificates", f"the authority in {folder} ends soon", "renew it: docs/hosts/keys.md")
+
+
+def files(manifest: Manifest, root: Path) -> Iterator[Finding]:
+    for name, expected in manifest.digests.items():
+        path, service = under(root, Path(name)), service_of(Path(name))
+        if not path.exists():
+            yield Finding(PROBLEM, "files", f"{path} is missing", _INSTALL)
+            continue
+        if digest(path.read_bytes()) != expected:
+            yield Finding(WARNING, "files", f"{path} was changed by hand", "take the change into the plan")
+        if service is not None:
+            yield from _closed(path, service, root)
+    for service in manifest.own_services():
+        if under(root, service.data).exists():
+            yield from _closed(under(root, service.data), service, root)
+    for path in under(root, ETC).rglob("ca.key"):
+        yield Finding(PROBLEM, "files", f"{path} can give anybody any role", "keep it on the workstation alone")
+
+
+def _closed(path: Path, service: Service, root: Path) -> Iterator[Finding]:
+    if (mode := stat.S_IMODE(path.stat().st_mode)) & 0o077:
+        yield Finding(PROBLEM, "files", f"{path} is open to other users ({mode:04o})", f"chmod go= {path}")
+    inside = [one for one in path.glob("*") if one.name != "lost+found"]
+    if root == ROOT and not all(_belongs_to(one, service.user) for one in (path, *inside)):
+        yield Finding(PROBLEM, "files", f"{path} is not all {service.user}'s", f"chown -R {service.user}: {path}")
+
+
+def _belongs_to(path: Path, user: str) -> bool:
+    try:
+        return path.owner() == user
+    except FileNotFoundError:  # its service has just removed it
+        return True
+    except KeyError:
+        return False
+
+
+def _program(services: list[Service], root: Path) -> Iterator[Finding]:
+    release = under(root, PROGRAM)
+    try:
+        refusals, _ = program.examine(release, services, root)
+    except HostError as error:
+        yield Finding(PROBLEM, "program", str(error), f"install Kibubu beside {PROGRAM}, and link that to it")
+        return
+    if root == ROOT and not all(path.stat().st_mode & stat.S_IXOTH for path in (release, release.parent)):
+        yield Finding(PROBLEM, "program", "is closed to the services' users", f"chmod -R a+rX {release.parent}")
+    for service in services:
+        extra = extras.OF_SERVICE[service.name]
+        if lacking := extras.missing(extra):
+            text = f"{service.name} lacks {', '.join(lacking)}"
+            yield Finding(PROBLEM, "program", text, f"install the wheel again, with the extra [{extra}]")
+        elif service.name in refusals:
+            yield Finding(PROBLEM, "program", refusals[service.name], f"mend it in the plan, {_MAKE}")

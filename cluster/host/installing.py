@@ -1,0 +1,111 @@
+"""`kibubu host install`: puts a bundle's files in place, each in one step, since running services read them anew."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+
+from cryptography import x509
+
+from cluster.host.bundle import MANIFEST, Bundle, Manifest, digest, encoded, installed
+from cluster.host.service_files import CA, PIN_KEY
+from cluster.host.services import ETC, NODE, ROOT, SERVICES, UNITS, HostError, Service, under
+from cluster.host.units import SYSUSERS, TMPFILES
+from cluster.setup.authority import trusted, write_whole
+
+SERVICE_FILE_MODE, SYSTEM_FILE_MODE = 0o400, 0o644
+
+
+def install(bundle: Bundle, root: Path = ROOT, *, overwrite: bool = False) -> list[Path]:
+    """Returns what it changed. Under another root than / no user is made. Raises HostError or OSError."""
+    if root == ROOT and os.geteuid() != 0:
+        raise HostError("only root can install a bundle; --root FOLDER unpacks it elsewhere")
+    before = installed(root)
+    _refuse_foreign(bundle, before, root)
+    if not overwrite:
+        _refuse_losses(bundle, before, root)
+    changed = [path for path, content in bundle.files.items() if not service_of(path) and _put(root, path, content)]
+    if root == ROOT:
+        _run("systemd-sysusers", str(SYSUSERS))
+        _run("systemd-tmpfiles", "--create", str(TMPFILES))
+    changed += [path for path, content in bundle.files.items() if service_of(path) and _put(root, path, content)]
+    gone = [path for path in map(Path, before.digests if before else ()) if path not in bundle.files]
+    for path in gone:
+        under(root, path).unlink(missing_ok=True)
+    _put(root, MANIFEST, encoded(bundle.manifest))
+    return changed + gone
+
+
+def next_steps(changed: Sequence[Path], manifest: Manifest) -> list[str]:
+    """Commands that bring the changes into force. Certificates and the PIN key need none."""
+    steps = ["systemctl daemon-reload"] if any(path.parent == UNITS for path in changed) else []
+    for service in SERVICES.values():
+        read_at_start = (service.config_file, UNITS / f"{service.user}.service", service.etc / "session.key")
+        if any(path in read_at_start or path.parent == service.etc / "files" for path in changed):
+            steps.append(f"systemctl {'restart' if service.name in manifest.services else 'stop'} {service.user}")
+    return steps
+
+
+def service_of(path: Path) -> Service | None:
+    return next((service for service in SERVICES.values() if path.is_relative_to(service.etc)), None)
+
+
+def _refuse_foreign(bundle: Bundle, before: Manifest | None, root: Path) -> None:
+    new = bundle.manifest
+    if before is not None and (before.cluster_id, before.host) != (new.cluster_id, new.host):
+        raise HostError(f"BUNDLE: is for {new.host} of {new.cluster_id}; this is {before.host} of {before.cluster_id}")
+    if before is not None and before.origin == new.origin:
+        return
+    for path, content in bundle.files.items():
+        here = under(root, path)
+        if here.exists() and _is_another_key(path, here, content):
+            raise HostError(
+                f"BUNDLE: was made with another {path.name} than {path}: make it in the folder that has this cluster's "
+                f"keys. Only a host that leaves its cluster for good has {ETC} and its data removed"
+            )
+
+
+def _is_another_key(path: Path, here: Path, content: bytes) -> bool:
+    if path.name == CA:
+        keys = [one.public_key() for one in trusted(here.parent)]
+        return not any(one.public_key() in keys for one in x509.load_pem_x509_certificates(content))
+    return path == NODE.etc / PIN_KEY and here.read_bytes() != content
+
+
+def _refuse_losses(bundle: Bundle, before: Manifest | None, root: Path) -> None:
+    new, known = bundle.manifest, before.digests if before else {}
+    if before is not None and new.create_time_ns < before.create_time_ns:
+        raise HostError(
+            "BUNDLE: is older than the one that is installed, and may lack newer keys; --overwrite takes it"
+        )
+    for name in new.digests | known:
+        here = under(root, Path(name))
+        if here.exists() and digest(here.read_bytes()) not in (known.get(name), new.digests.get(name)):
+            raise HostError(f"{name} was written by hand: take what is to stay into the plan, then say --overwrite")
+
+
+def _put(root: Path, path: Path, content: bytes) -> bool:
+    """Mends owner and mode too; True if the content changed."""
+    target, service = under(root, path), service_of(path)
+    for folder in reversed(target.parents):
+        if not folder.exists():
+            folder.mkdir()
+            folder.chmod(0o755)  # whatever the umask is; a service's own folder keeps others out
+    differs = not target.exists() or target.read_bytes() != content
+    written = target.with_name(f".{target.name}.new") if differs else target
+    if differs:
+        write_whole(written, content, SERVICE_FILE_MODE)
+    written.chmod(SERVICE_FILE_MODE if service else SYSTEM_FILE_MODE)
+    if service and root == ROOT:
+        shutil.chown(written, service.user, service.user)
+    written.replace(target)
+    return differs
+
+
+def _run(*command: str) -> None:
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise HostError(f"{' '.join(command)}: {done.stderr.strip()}; mend that, and install the bundle again")

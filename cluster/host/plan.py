@@ -1,0 +1,164 @@
+"""The plan: the one file in which an operator's engineer names the hosts, their services and the own settings."""
+
+from __future__ import annotations
+
+import difflib
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Any
+
+from msgspec import Meta, field
+
+from cluster.host.services import SERVICES, HostError, Service
+from cluster.host.settings import Values, flattened, is_within, setting_for, settings_of
+from cluster.layout import OPERATOR
+from cluster.remote import Name
+from kibubu_client.currencies import CURRENCIES
+from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.settings import CustomerCare, Text, host_and_port, one_of
+
+OWN, EXTERNAL = "own", "external"
+ALL = "all"  # in place of a service's name
+NODE_COUNTS = (3, 5)
+_FROM_THE_PLAN = (
+    "node_id", "cluster_id", "data_dir", "peers", "nodes", "tls", "pin.key_file", "sessions.key_file", "analysts_file",
+    "book_file", "standby",
+)  # fmt: skip
+_FOR_DEVELOPMENT = ("development", "sandbox")
+_Machine = Annotated[
+    str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9._-]{0,252}\Z", title="a DNS name or an IPv4 address, without a port")
+]
+_Settings = Annotated[dict[str, dict[str, Any]], Meta(title="a table for each service")]
+
+
+class Host(Table, frozen=True, forbid_unknown_fields=True):
+    address: _Machine
+    services: Annotated[
+        tuple[Annotated[str, one_of(SERVICES)], ...], Meta(min_length=1, title="a list of services, at least one")
+    ]
+    listen: _Machine = ""
+    settings: _Settings = field(default_factory=dict)
+
+
+class PlanFile(Table, frozen=True, forbid_unknown_fields=True):
+    cluster_id: Text
+    currency: Annotated[str, one_of(CURRENCIES)]
+    staff: Annotated[tuple[Name, ...], Meta(min_length=1, title="a list of names, at least one")]
+    hosts: Annotated[dict[Name, Host], Meta(title="tables as [hosts.NAME], of 1 to 20 small letters, digits and -")]
+    service_code: str = ""
+    customer_care: CustomerCare = ""
+    authority: Annotated[str, one_of((OWN, EXTERNAL))] = OWN
+    settings: _Settings = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    folder: Path  # holds the plan and all that is made from it, laid out as a local cluster's home
+    file: PlanFile
+
+    @property
+    def certificates(self) -> Path:
+        return self.folder / "certificates"
+
+    @property
+    def pin_key_file(self) -> Path:
+        return self.folder / "keys" / "pin.key"
+
+    @property
+    def session_key_file(self) -> Path:
+        return self.folder / "keys" / "session.key"
+
+    @property
+    def cluster_file(self) -> Path:
+        return self.folder / "cluster.toml"
+
+    def bundle_file(self, host: str) -> Path:
+        return self.folder / "bundles" / f"{host}.tar"
+
+    def services_of(self, host: str) -> list[Service]:
+        return [service for name, service in SERVICES.items() if name in self.file.hosts[host].services]
+
+    def hosts_of(self, service_name: str) -> list[str]:
+        return [name for name, host in self.file.hosts.items() if service_name in host.services]
+
+    def processes(self) -> list[tuple[str, Service]]:
+        return [(host, service) for host in self.file.hosts for service in self.services_of(host)]
+
+    @property
+    def certified(self) -> list[tuple[str, str]]:
+        """Role and name of every certificate."""
+        of_hosts = [(service.role, host) for host, service in self.processes() if service.role]
+        return [*of_hosts, *((OPERATOR, person) for person in dict.fromkeys(self.file.staff))]
+
+    def own_settings(self, host: str, service_name: str) -> Values:
+        """The narrower table wins."""
+        values: Values = {}
+        for tables in (self.file.settings, self.file.hosts[host].settings):
+            values |= flattened(tables.get(ALL, {})) | flattened(tables.get(service_name, {}))
+        return values
+
+    def address(self, host: str, service_name: str, listener: str) -> str:
+        """Where other machines reach that key of the service's table `listen`."""
+        own = self.own_settings(host, service_name).get(f"listen.{listener}")
+        port = host_and_port(own)[1] if own else SERVICES[service_name].ports[listener]
+        return f"{self.file.hosts[host].address}:{port}"
+
+
+def read_plan(path: Path) -> Plan:
+    """Raises HostError."""
+    try:
+        with reading(path, PlanFile) as file:
+            plan = Plan(path.absolute().parent, file)
+            _check_settings(file.settings, "settings")
+            for name, host in file.hosts.items():
+                _check_settings(host.settings, f"hosts.{name}.settings")
+            _check_hosts(plan)
+            return plan
+    except ConfigError as error:
+        raise HostError(str(error)) from error
+
+
+def _check_hosts(plan: Plan) -> None:
+    if (count := len(plan.hosts_of("node"))) not in NODE_COUNTS:
+        raise ConfigError(f"hosts: 3 or 5 must run a node, not {count}")
+    if OPERATOR in plan.file.staff[1:]:
+        raise ConfigError(f"staff: {OPERATOR!r} stands for the first of them, so it can only be the first")
+    owners: dict[str, str] = {}
+    for host, service in plan.processes():
+        for listener in service.ports:
+            address, owner = (
+                plan.address(host, service.name, listener).lower(),
+                f"{service.name}'s {listener} on {host}",
+            )
+            if owners.setdefault(address, owner) != owner:
+                raise ConfigError(f"hosts.{host}.address: {address} is both {owners[address]} and {owner}")
+
+
+def _check_settings(tables: dict[str, dict[str, Any]], place: str) -> None:
+    for name, table in tables.items():
+        if name not in (ALL, *SERVICES):
+            raise ConfigError(f"{place}.{name}: unknown; there are {ALL}, {', '.join(SERVICES)}")
+        for key, value in flattened(table).items():
+            for service_name in SERVICES if name == ALL else (name,):
+                if rule := _broken_rule(service_name, key, value):
+                    raise ConfigError(f"{place}.{name}.{key}: {rule}")
+
+
+def _broken_rule(service_name: str, key: str, value: Any) -> str:
+    """Other values are judged by the service's own reader, in `kibubu host check`."""
+    if any(is_within(key, table) for table in _FROM_THE_PLAN):
+        return "follows from the plan, and cannot be set"
+    is_unsafe = (key.endswith(".open") and value) or (key, value) == ("airtime.provider", "simulated")
+    if is_unsafe or any(is_within(key, table) for table in _FOR_DEVELOPMENT):
+        return "is for development, never where the money is real"
+    if (setting := setting_for(service_name, key)) is None:
+        similar = difflib.get_close_matches(key, [one.key for one in settings_of(service_name)], 1)
+        return f"is no setting of {service_name}" + "".join(f"; there is {one}" for one in similar)
+    if setting.rule == "a table" or (setting.rule == "a path" and not isinstance(value, str)):
+        return f"must be {setting.rule}"
+    if is_within(key, "listen"):
+        try:
+            host_and_port(str(value))
+        except ValueError:
+            return f"must be host:port, is {value!r}"
+    return ""

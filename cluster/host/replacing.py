@@ -1,0 +1,34 @@
+"""`kibubu host replace`: whoever finds a lost host's disk must not pass for that host."""
+
+from __future__ import annotations
+
+from cluster.calls import Caller
+from cluster.host.plan import OWN, Plan
+from cluster.host.services import HostError
+from cluster.operations import refused_certificates
+from cluster.operations.health import node_status
+from cluster.progress import Say
+from cluster.setup.certificates import tls_paths
+
+
+def refuse_unless_lost(plan: Plan, caller: Caller, host: str) -> None:
+    """Raises HostError. Withdrawing the wrong host's certificates while another is lost would stop all payments."""
+    if host not in plan.file.hosts:
+        raise HostError(f"HOST: must be one of {', '.join(plan.file.hosts)}, is {host!r}")
+    if host in plan.hosts_of("node") and node_status(caller, plan.address(host, "node", "api")) is not None:
+        raise HostError(f"the node of {host} answers, so it is not lost; to replace it all the same, stop it first")
+
+
+def withdraw_all(plan: Plan, caller: Caller, host: str, person: str, say: Say) -> None:
+    """The plan's own authority issues the new certificates at once; for another, `make` writes requests."""
+    for service in plan.services_of(host):
+        paths = tls_paths(plan.certificates, service.role, host)
+        if not paths.cert.exists():
+            continue
+        since = refused_certificates.good_from(paths)
+        say(refused_certificates.withdraw(caller, f"{service.role}/{host}", since, person))
+        if plan.file.authority == OWN:
+            refused_certificates.replace(paths, service.role, host)
+        else:
+            paths.key.unlink(missing_ok=True)
+            paths.cert.unlink()

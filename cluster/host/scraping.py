@@ -1,0 +1,34 @@
+"""Prometheus' files for a plan: what to scrape, and the alert rules."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from cluster.host.plan import Plan
+from cluster.host.services import NODE, SERVICES, Service
+from cluster.setup.config_files import PROMETHEUS_SOURCES
+
+_HEAD = """# Made by `kibubu host make`. Use it as it is, or take its rules and jobs into your own.
+global:
+  scrape_interval: 5s
+  evaluation_interval: 5s
+rule_files:
+  - "*.rules.yml"
+scrape_configs:
+"""
+
+
+def files_of(plan: Plan) -> dict[Path, bytes]:
+    folder = plan.folder / "prometheus"
+    jobs = "".join(_job(plan, service) for service in SERVICES.values() if plan.hosts_of(service.name))
+    rules = {folder / path.name: path.read_bytes() for path in sorted(PROMETHEUS_SOURCES.glob("*.rules.yml"))}
+    return {folder / "prometheus.yml": (_HEAD + jobs).encode(), **rules}
+
+
+def _job(plan: Plan, service: Service) -> str:
+    lines = [f"  - job_name: {service.job}", "    static_configs:"]
+    for host in plan.hosts_of(service.name):
+        lines.append(f'      - targets: ["{plan.address(host, service.name, "metrics")}"]')
+        if service is NODE:
+            lines.append(f'        labels: {{node: "{host}"}}')
+    return "\n".join(lines) + "\n"

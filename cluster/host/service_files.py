@@ -1,0 +1,108 @@
+"""What a service finds in its folder of /etc/kibubu: its configuration, and no secret but those that it needs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from cluster.host import models
+from cluster.host.plan import Plan
+from cluster.host.services import HostError, Service
+from cluster.host.settings import Values, explained, is_within, setting_for
+from cluster.layout import LOOPBACK
+from cluster.setup.certificates import tls_paths
+
+PIN_KEY, CA, CERT, KEY = "pin.key", "ca.crt", "tls.crt", "tls.key"
+_SESSION_KEY, _ANALYSTS = "session.key", "analysts.json"
+
+
+def files_of(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
+    """By their names in the service's folder."""
+    return configuration(plan, host, service) | {
+        name: path.read_bytes() for name, path in _sources(plan, host, service).items()
+    }
+
+
+def configuration(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
+    """The file, and the operator's own files that it names by relative paths. Raises HostError."""
+    own, files = plan.own_settings(host, service.name), {}
+    for key, value in own.items():
+        setting = setting_for(service.name, key)
+        if setting is not None and setting.rule == "a path" and not Path(value).is_absolute():
+            own[key] = f"files/{key}"
+            try:
+                files[own[key]] = (plan.folder / value).read_bytes()
+            except OSError as error:
+                raise HostError(f"settings.{service.name}.{key}: {plan.folder / value}: {error.strerror}") from error
+    values = _listeners(plan, host, service, own) | _planned(plan, host, service) | own
+    if service.role:
+        values |= {"tls.ca": CA, "tls.cert": CERT, "tls.key": KEY}
+    for needed in service.needs:
+        if not any(is_within(key, needed) for key in values):
+            raise HostError(f"settings.{service.name}.{needed}: missing, and the {service.title} of {host} needs it")
+    return {service.config_file.name: explained(service, host, values).encode(), **files}
+
+
+def _listeners(plan: Plan, host: str, service: Service, own: Values) -> Values:
+    """HTTP carries PINs and secrets, so other machines reach it only once the plan says how it is encrypted."""
+    address = plan.file.hosts[host].listen or plan.file.hosts[host].address
+    is_encrypted = own.get("behind_tls") or "https.cert" in own
+    return {
+        f"listen.{listener}": f"{LOOPBACK if listener == 'http' and not is_encrypted else address}:{port}"
+        for listener, port in service.ports.items()
+    }
+
+
+def _planned(plan: Plan, host: str, service: Service) -> Values:
+    file = plan.file
+    nodes: Values = {"nodes": [plan.address(node, "node", "api") for node in plan.hosts_of("node")]}
+    numbers = {"service_code": file.service_code, "customer_care": file.customer_care}
+    to_dial = {key: number for key, number in numbers.items() if number}
+    match service.name:
+        case "node":
+            return _of_node(plan, host) | {"data_dir": str(service.data)}
+        case "fraud":
+            return {"model_dir": models.place_of(models.in_use(plan.folder))}
+        case "edge":
+            return nodes | to_dial | {"currency": file.currency, "sessions.key_file": _SESSION_KEY}
+        case "sms":
+            return nodes | to_dial | {"book_file": str(service.data / "outbox.sqlite"), "standby": True}
+        case "review":
+            return nodes | {"analysts_file": _ANALYSTS}
+        case "api":
+            return nodes
+    return {}
+
+
+def _of_node(plan: Plan, host: str) -> Values:
+    nodes, sidecars = plan.hosts_of("node"), plan.hosts_of("fraud")
+    peers = [
+        {
+            "node_id": peer,
+            "peer_address": plan.address(peer, "node", "peer"),
+            "api_address": plan.address(peer, "node", "api"),
+        }
+        for peer in nodes
+        if peer != host
+    ]
+    values: Values = {"node_id": host, "cluster_id": plan.file.cluster_id, "pin.key_file": PIN_KEY, "peers": peers}
+    if sidecars:
+        sidecar = host if host in sidecars else sidecars[nodes.index(host) % len(sidecars)]
+        values["fraud.address"] = plan.address(sidecar, "fraud", "grpc")
+    return values
+
+
+def _sources(plan: Plan, host: str, service: Service) -> dict[str, Path]:
+    tls = tls_paths(plan.certificates, service.role, host)
+    sources = {CA: tls.ca, KEY: tls.key, CERT: tls.cert} if service.role else {}
+    match service.name:
+        case "node":
+            sources[PIN_KEY] = plan.pin_key_file
+        case "edge":
+            sources[_SESSION_KEY] = plan.session_key_file
+        case "fraud":
+            sources |= models.for_bundles(plan.folder)
+        case "review":
+            keys = plan.pin_key_file.parent
+            logins = [*sorted(keys.glob("analysts/[!.]*")), *keys.glob(_ANALYSTS)]
+            sources |= {str(path.relative_to(keys)): path for path in logins}
+    return sources

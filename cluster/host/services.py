@@ -1,0 +1,75 @@
+"""The services that a host can run, and where a host keeps their program, configuration and data."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from cluster.layout import LayoutError
+
+PROGRAM = Path("/opt/kibubu/current")
+ETC = Path("/etc/kibubu")
+DATA = Path("/var/lib/kibubu")
+UNITS = Path("/etc/systemd/system")
+ROOT = Path("/")
+
+
+class HostError(LayoutError):
+    """A plan, a bundle or a host cannot be used as it is; the message says what to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    name: str
+    title: str
+    module: str
+    config_module: str
+    role: str  # in its certificate; empty = it has none
+    job: str  # in Prometheus
+    ports: Mapping[str, int]  # by their keys in the table `listen`
+    needs: tuple[str, ...] = ()  # settings that only the operator knows
+
+    @property
+    def user(self) -> str:
+        """Also the name of its group and its unit."""
+        return f"kibubu-{self.name}"
+
+    @property
+    def etc(self) -> Path:
+        return ETC / self.name
+
+    @property
+    def config_file(self) -> Path:
+        return self.etc / "config.toml"
+
+    @property
+    def data(self) -> Path:
+        return DATA / self.name
+
+
+SERVICES = {
+    service.name: service
+    for service in (
+        Service("node", "ledger node", "node", "node.service.config", "node", "node",
+                {"api": 7111, "peer": 7112, "metrics": 7113}),
+        Service("fraud", "fraud sidecar", "fraud.serve", "fraud.config", "fraud", "fraud",
+                {"grpc": 7141, "metrics": 7143}),
+        Service("edge", "USSD edge", "ussd_edge", "ussd_edge.config", "edge", "ussd_edge",
+                {"http": 7151, "metrics": 7153}, ("gateways", "service_code")),
+        Service("sms", "SMS outbox", "ussd_edge.sms", "ussd_edge.sms.config", "outbox", "sms",
+                {"metrics": 7163}, ("gateway.kind",)),
+        Service("review", "analysts' page", "fraud.review_page", "fraud.review_page.config", "review", "review",
+                {"http": 7171, "metrics": 7173}),
+        Service("api", "API edge", "api_edge", "api_edge.config", "api", "api_edge",
+                {"http": 7181, "metrics": 7183}),
+        Service("smpp", "SMPP bridge", "ussd_edge.smpp", "ussd_edge.smpp.config", "", "smpp",
+                {"metrics": 7193}, ("edge.url", "centre.address", "centre.system_id")),
+    )
+}  # fmt: skip
+NODE = SERVICES["node"]
+
+
+def under(root: Path, path: Path) -> Path:
+    """Where a host's path is when the host's file system is the folder `root`."""
+    return root / path.relative_to(ROOT)

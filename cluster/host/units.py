@@ -1,0 +1,127 @@
+"""What systemd needs of a host: a unit and a user for each service, their folders, and the timer of backups."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from cluster.host.services import DATA, ETC, NODE, PROGRAM, UNITS, Service
+
+SYSUSERS = Path("/etc/sysusers.d/kibubu.conf")
+TMPFILES = Path("/etc/tmpfiles.d/kibubu.conf")
+_HEAD = "# Made by `kibubu host make`. Changes of your own belong in a drop-in: `systemctl edit`.\n"
+_SANDBOX = """\
+UMask=0077
+# A core dump would hold PINs and keys.
+LimitCORE=0
+CapabilityBoundingSet=
+NoNewPrivileges=yes
+ProtectSystem=strict
+ProtectHome=yes
+PrivateTmp=yes
+PrivateDevices=yes
+PrivateUsers=yes
+ProtectClock=yes
+ProtectControlGroups=yes
+ProtectHostname=yes
+ProtectKernelLogs=yes
+ProtectKernelModules=yes
+ProtectKernelTunables=yes
+ProtectProc=invisible
+RemoveIPC=yes
+LockPersonality=yes
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
+RestrictNamespaces=yes
+RestrictRealtime=yes
+RestrictSUIDSGID=yes
+SystemCallArchitectures=native
+SystemCallFilter=@system-service
+SystemCallFilter=~@privileged
+SystemCallErrorNumber=EPERM
+# Numba compiles the ledger's rules and the model's trees into memory, and runs them there.
+MemoryDenyWriteExecute=no
+"""
+_BACKUP_TIMER = f"""{_HEAD}[Unit]
+Description=Kibubu backup, every hour
+
+[Timer]
+OnCalendar=hourly
+RandomizedDelaySec=10min
+Persistent=yes
+
+[Install]
+WantedBy=timers.target
+"""
+
+
+def system_files(services: Sequence[Service]) -> dict[Path, str]:
+    files = {UNITS / f"{service.user}.service": _unit(service) for service in services}
+    if NODE in services:
+        files |= {UNITS / "kibubu-backup.service": _backup_unit(), UNITS / "kibubu-backup.timer": _BACKUP_TIMER}
+    return files | {
+        UNITS / "kibubu.target": _target(services),
+        SYSUSERS: "".join(f'u {one.user} - "Kibubu {one.title}" {one.data}\n' for one in services),
+        TMPFILES: f"d {ETC} 0755 root root\nd {DATA} 0755 root root\n" + "".join(map(_folders, services)),
+    }
+
+
+def _folders(service: Service) -> str:
+    return f"d {service.etc} 0750 root {service.user}\nd {service.data} 0700 {service.user} {service.user}\n"
+
+
+def _identity(service: Service) -> str:
+    return f"""User={service.user}
+Group={service.user}
+CacheDirectory=kibubu/{service.name}
+Environment=KIBUBU_CACHE=/var/cache/kibubu/{service.name} PYTHONUNBUFFERED=1 OPENBLAS_NUM_THREADS=1
+StateDirectoryMode=0700"""
+
+
+def _unit(service: Service) -> str:
+    return f"""{_HEAD}[Unit]
+Description=Kibubu {service.title}
+Wants=network-online.target
+After=network-online.target time-sync.target
+PartOf=kibubu.target
+
+[Service]
+Type=exec
+ExecStart={PROGRAM}/bin/python -m {service.module} --config {service.config_file}
+ExecReload=/bin/kill -HUP $MAINPID
+SyslogIdentifier={service.user}
+Restart=on-failure
+RestartSec=3
+# 70: it has stopped itself, and somebody must read why.
+RestartPreventExitStatus=70
+LimitNOFILE=65536
+StateDirectory=kibubu/{service.name}
+{_identity(service)}
+{_SANDBOX}"""
+
+
+def _backup_unit() -> str:
+    return f"""{_HEAD}[Unit]
+Description=Kibubu backup
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+Type=oneshot
+EnvironmentFile={ETC}/backup.env
+ExecStart={PROGRAM}/bin/python -m node.backups --config {NODE.config_file} --work {DATA}/backup store
+SyslogIdentifier=kibubu-backup
+Nice=10
+ReadWritePaths={NODE.data} -/var/backups/kibubu
+StateDirectory=kibubu/backup
+{_identity(NODE)}
+{_SANDBOX}"""
+
+
+def _target(services: Sequence[Service]) -> str:
+    return f"""{_HEAD}[Unit]
+Description=Kibubu's services on this host
+Wants={" ".join(f"{service.user}.service" for service in services)}
+
+[Install]
+WantedBy=multi-user.target
+"""
