@@ -88,6 +88,7 @@ from node.service.review.servicer import ReviewServicer
 from node.service.review.verdicts import Verdicts
 from node.service.runners import background
 from node.service.runners.airtime import AirtimeRunner
+from node.service.runners.archiving import Archiver
 from node.service.runners.expiry import Expiry
 from node.service.runners.rules import RulesRunner
 from node.service.runners.scrubbing import ScrubThread
@@ -144,6 +145,7 @@ class Node:
         self._tariffs = TariffsInForce(self._store, files)
         self._store.on_failure = self._die
         self._scrubber = Scrubber(data.store.database, data.log)
+        self._archiver = Archiver(data.store, config.archive_after_days, config.reserve_mib << 20)
         self._registry = CollectorRegistry()
         self._tls = source_of(config.tls)
         note_certificate(self._tls, self._registry)
@@ -188,14 +190,16 @@ class Node:
         await server.start()
         _log.info("node %s of %s serves on %s", self._config.node_id, self._config.cluster_id, self._config.api_address)
         bytes_per_s = max(self._config.scrub_mib_per_s, 1e-6) * (1 << 20)
-        scrub = ScrubThread(self._scrubber, bytes_per_s, self._config.scrub_pass_s_min, self._die)
-        if self._config.scrub_mib_per_s:
+        scrubbers = (self._scrubber, self._archiver.scrubber) if self._config.scrub_mib_per_s else ()
+        scrubs = [ScrubThread(one, bytes_per_s, self._config.scrub_pass_s_min, self._die) for one in scrubbers]
+        for scrub in scrubs:
             scrub.start()
         days = DayMaker(self._store, lambda: self._engine.status().room == "ok")
         days_thread = ScrubThread(days, BYTES_PER_S, PASS_S_MIN, self._die)
         days_thread.start()
         expiry = Expiry(self._engine, lambda: self._store.next_expiry_ns, self._engine.time_ns)
         tasks = [background.start(work, self._die) for work in (self._watch(), expiry.run(), *self._runners)]
+        tasks.append(background.start(self._archiver.run(), self._die))
         if fraud is not None:
             tasks.append(asyncio.create_task(fraud.keep_connected()))
         await self._stopping.wait()
@@ -208,7 +212,7 @@ class Node:
         await server.stop(_STOP_GRACE_S)
         if fraud is not None:
             await fraud.close()
-        if self._config.scrub_mib_per_s:
+        for scrub in scrubs:
             await asyncio.to_thread(scrub.stop)
         for end in (days_thread.stop, self._admin.close, self._reports.close):
             await asyncio.to_thread(end)
@@ -331,6 +335,7 @@ class Node:
 
         self._registry.register(StorageCollector(self._room, lambda: last_backup_s(self._config.data_dir)))
         self._registry.register(self._key_watch)
+        self._registry.register(self._archiver)
         self._registry.register(SettingsCollector(self._settings))
         self._registry.register(RateAges(self._store, self._engine.time_ns))
         self._registry.register(
@@ -349,7 +354,7 @@ class Node:
         config = self._config
         self._admin = AdminServicer(
             config, self._engine, self._store, guard, self._rate, lambda: admission.queue_length, self._scrubber,
-            self._journal, payments, lambda: self._room.free.disk, self._settings.own, self._reports,
+            self._journal, payments, lambda: self._room.free.disk, self._settings.own, self._reports, self._archiver,
         )  # fmt: skip
         admin_pb2_grpc.add_AdminServiceServicer_to_server(self._admin, services)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, services)

@@ -1,4 +1,4 @@
-"""AdminService: status, state hash, verification, export, leadership. Operators only."""
+"""AdminService: status, state hash, verification, export, archive, leadership. Operators only."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ from node.service.calls.reports import IsOver, OneAtATime, ReportThreads
 from node.service.config import NodeConfig
 from node.service.limits import EXPORT_PAGE_BYTES_MAX
 from node.service.metrics import RateMeter
+from node.service.runners.archiving import Archiver
+from node.storage.archive.mover import Cutoff
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.scrub import Journal, Scrubber
 from node.storage.books.verify import VerifyReport
@@ -44,6 +46,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         free_bytes: Callable[[], int] = lambda: 0,
         settings: Mapping[str, str] | None = None,
         reports: ReportThreads | None = None,
+        archiver: Archiver | None = None,
     ) -> None:
         self._config, self._settings = config, settings
         self._consensus = consensus
@@ -55,6 +58,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         self._payments, self._free_bytes = payments, free_bytes
         self._started_at = time.monotonic()
         self._reports = reports or ReportThreads(guard.queue_full)
+        self._archiver = archiver or Archiver(store)
         self._proof = OneAtATime(self._verify, "kibubu-verify")
         node_ids = [config.node_id, *(peer.node_id for peer in config.peers)]
         self._beginning = Beginning(node_ids, consensus, lambda: store.applied_position)
@@ -62,6 +66,7 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
     def close(self) -> None:
         """Before the store is closed."""
         self._proof.close()
+        self._archiver.close()
 
     async def GetStatus(  # noqa: N802
         self, request: admin_pb2.GetStatusRequest, context: Any
@@ -146,6 +151,8 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
             time.sleep(_POLL_S)
         report, scrubber = self._store.verify(is_unwanted), Scrubber(self._store.database, self._journal)
         try:
+            for problem in self._archiver.scrubber.check(is_unwanted):
+                report.problem(problem)
             while not is_unwanted() and scrubber.step():
                 pass
         except STORAGE_FAILURES as error:
@@ -176,6 +183,24 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
 
     def _export(self, first: int, last: int, is_over: IsOver) -> list[AppliedBatch]:
         return self._store.export(first, last, EXPORT_PAGE_BYTES_MAX, is_over)
+
+    async def GetArchive(  # noqa: N802
+        self, request: admin_pb2.GetArchiveRequest, context: Any
+    ) -> admin_pb2.GetArchiveResponse:
+        async with self._guard.call("GetArchive", context):
+            if request.check:
+                await self._archiver.check()
+            return admin_pb2.GetArchiveResponse(archive=self._archiver.state())
+
+    async def MoveToArchive(  # noqa: N802
+        self, request: admin_pb2.MoveToArchiveRequest, context: Any
+    ) -> admin_pb2.MoveToArchiveResponse:
+        async with self._guard.call("MoveToArchive", context):
+            if request.before_time_ns <= 0:
+                raise InvalidRequestError("before_time_ns: must be a time after 1970")
+            if not 0 < request.before_position <= (applied := self._store.applied_position):
+                raise InvalidRequestError(f"before_position: must be 1 to {applied}, which this node has applied")
+            return await self._archiver.move(Cutoff(request.before_time_ns, request.before_position))
 
     async def TransferLeadership(  # noqa: N802
         self, request: admin_pb2.TransferLeadershipRequest, context: Any

@@ -40,6 +40,7 @@ class NodeConfig:
     reserve_mib: int = _STORAGE.reserve_mib
     scrub_mib_per_s: float = _STORAGE.scrub_mib_per_s
     scrub_pass_s_min: float = _STORAGE.scrub_pass_s_min
+    archive_after_days: int = _STORAGE.archive_after_days
     edge_limits: EdgeLimits = field(default_factory=EdgeLimits)
     raft: dict[str, Any] = field(default_factory=dict)
 
@@ -76,6 +77,7 @@ def load_config(path: Path) -> NodeConfig:
             reserve_mib=file.storage.reserve_mib,
             scrub_mib_per_s=file.storage.scrub_mib_per_s,
             scrub_pass_s_min=file.storage.scrub_pass_s_min,
+            archive_after_days=file.storage.archive_after_days,
             edge_limits=EdgeLimits(**asdict(file.edge_limits)),
             raft=asdict(file.raft),
         )

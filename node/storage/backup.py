@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from node.ledger.generation import Generation, entry_of
+from node.storage.archive.copies import copy_archive
 from node.storage.books.ledger_db import adopt_copy, copy_ledger, read_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.data_folder import NEW_CLUSTER, RESTORING
@@ -46,11 +47,14 @@ class _Entry(NamedTuple):
     data: bytes
 
 
-def take(data_folder: Path, target: Path, config: StoreConfig, *, cluster_position: int = 0) -> Manifest:
+def take(
+    data_folder: Path, target: Path, config: StoreConfig, *, cluster_position: int = 0, links_archive: bool = False
+) -> Manifest:
     """Copy the ledger into `target`, a new folder that appears once it is complete. A running node gives its last
     checkpoint. A stopped node's whole journal is applied, committed or not: if no other node is left, acknowledged
     payments may exist only there. Nothing is written to a stopped node's disk, which may be read-only.
-    `cluster_position`: the cluster's commit position, if known."""
+    `cluster_position`: the cluster's commit position, if known. `links_archive`: the archive's files are hard links
+    where that is possible, for a folder that is only passed on to another store."""
     if not (data_folder / "ledger" / DATA).exists():
         raise BackupError(f"{data_folder} holds no ledger")
     if reason := why_kept_away(data_folder):
@@ -61,6 +65,7 @@ def take(data_folder: Path, target: Path, config: StoreConfig, *, cluster_positi
         copied = ("ledger", "raft") if has_stopped else ("ledger",)
         check_room(partial, sum(_size_of(data_folder / name) for name in copied))
         copy_ledger(data_folder / "ledger", partial, is_open=not has_stopped)
+        copy_archive(data_folder / "ledger", partial, lambda size: check_room(partial, size), links=links_archive)
         if has_stopped:
             _apply_journal(data_folder / "raft", partial, config)
         (partial / "lock.mdb").unlink(missing_ok=True)
@@ -138,7 +143,8 @@ def _empty(folder: Path) -> None:
 
 
 def _size_of(folder: Path) -> int:
-    return sum(path.stat().st_size for path in folder.rglob("*") if path.is_file())
+    """Without the archive, whose room is checked when it is copied."""
+    return sum(path.stat().st_size for path in folder.glob("*") if path.is_file())
 
 
 def _apply_journal(journal: Path, target: Path, config: StoreConfig) -> None:
@@ -190,6 +196,7 @@ def _prepare(backup: Path, found: Manifest, making: Path, config: StoreConfig, b
     shutil.copyfile(backup / DATA, incoming / DATA)
     if digest_of(incoming / DATA) != found.digest:
         raise BackupError(f"{backup} changed while it was copied to {making}")
+    copy_archive(backup, incoming, lambda size: check_room(incoming, size))
     generation = _begin(incoming, config, found.position, begun)
     (making / NEW_CLUSTER).touch()  # each node has its vote from the beginning
     mark_to_install(making, Mark(generation.position, FIRST_TERM))

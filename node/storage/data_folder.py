@@ -1,7 +1,7 @@
 """A node's data folder: opens journal and ledger, installs a received snapshot before, and tells a new folder from one
 that was lost.
 
-    raft/          the journal                       ledger/      the state
+    raft/          the journal                       ledger/      the state, and its archive/
     snapshots/     the state of another node, received   set-aside/   what was found damaged last
     new-cluster    this node is one of a cluster that is only now made
     restoring/     a backup that is being put in place: becomes snapshots/, in one step, when it is whole
@@ -20,6 +20,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
+from node.storage.archive.copies import unpack_archive
 from node.storage.books.ledger_db import adopt_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.disk.checked import DamagedDataError
@@ -72,6 +73,7 @@ def _open(folder: Path, config: StoreConfig, *, alone: bool) -> DataFolder:
     def adopt(path: Path, position: int) -> None:
         if not has_all_pages(path / DATA):  # LMDB would crash the process, at every start
             raise DamagedDataError("the received snapshot is cut short")
+        unpack_archive(path / DATA)
         adopt_copy(path, position, config.cluster_id, config.node_id, config.map_bytes)
 
     with ExitStack() as undo:

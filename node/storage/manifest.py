@@ -15,6 +15,8 @@ from pathlib import Path
 import lmdb
 from blake3 import blake3
 
+from node.storage.archive.catalog import ArchiveError
+from node.storage.archive.copies import check_archive
 from node.storage.books.ledger_db import read_copy
 from node.storage.disk.files import write_durably
 
@@ -78,6 +80,10 @@ def check_backup(folder: Path) -> Manifest:
     if promised is not None and digest != promised.digest:
         raise BackupError(f"{data} is damaged: its digest is not the one in {MANIFEST}")
     cluster, node, state = read_copy(folder)
+    try:
+        check_archive(folder)
+    except ArchiveError as error:
+        raise BackupError(str(error)) from error
     if promised is None:
         return Manifest(cluster, node, state.position, state.timestamp_ns, size, digest)
     if (cluster, state.position) != (promised.cluster, promised.position):

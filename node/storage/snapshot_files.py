@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
+from node.storage.archive.catalog import ArchiveError
 from node.storage.books.copies import read_through
 from node.storage.disk.damage import DAMAGE, SET_ASIDE
 from node.storage.disk.files import sync_path
@@ -169,7 +170,12 @@ class SnapshotFiles:
         if self._newest is None or info != self._newest[0]:
             return b""
         self._used_at = self._host.monotonic()
-        return self._newest[1].bytes_at(offset, size)
+        try:
+            return self._newest[1].bytes_at(offset, size)
+        except ArchiveError as error:
+            self._give_up()
+            sys.stderr.write(f"a snapshot is given up: {error}\n")
+            return b""
 
     def _give_up(self) -> None:
         """From now on the ledger may use again what it has freed meanwhile."""

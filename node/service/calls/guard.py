@@ -14,8 +14,9 @@ from kibubu.payments.v1 import payments_pb2
 from prometheus_client import Counter
 
 from node.consensus.contract import Consensus
-from node.service.calls.errors import NotAppliedError, QueueFullError, ServiceError
+from node.service.calls.errors import NotAppliedError, QueueFullError, ServiceError, UnknownOutcomeError
 from node.service.metrics import NodeMetrics
+from node.storage.archive.catalog import ArchiveError
 from node.storage.disk.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
@@ -66,6 +67,9 @@ class Guard:
         counter.inc()
 
     async def failed(self, method: str, context: Any, error: Exception) -> None:
+        if isinstance(error, ArchiveError):  # This may be the retry of a payment that was made.
+            _log.error("call %s failed: %s", method, error)
+            error = UnknownOutcomeError("this node cannot read a file of its archive: `kibubu archive check` names it")
         if isinstance(error, ServiceError):
             self._metrics.calls.labels(method, error.code.name).inc()
             context.set_trailing_metadata(error.trailing_metadata())

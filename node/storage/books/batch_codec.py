@@ -7,12 +7,13 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from node.ledger.entry import Entry, decode_entry
+from node.ledger.entry import HEADER, Entry, decode_entry
 from node.ledger.history import AppliedBatch, BrokenHistoryError, FirstSeen, Int64s
 from node.ledger.records import OUTCOME, OUTCOME_WORDS, TRANSFER_WORDS, Records
 
 _HEADER = struct.Struct("<HHIqqII32s")  # version, zero, expired, position, timestamp_ns, entry bytes, outcomes, hash
 _VERSION = 1
+_HASH_AT = _HEADER.size - 32
 
 
 def encode_batch(batch: AppliedBatch) -> bytes:
@@ -47,6 +48,20 @@ def chain_hash_of(value: bytes) -> bytes:
     """The chain hash out of a stored batch, without decoding the rest."""
     chain: bytes = _HEADER.unpack_from(value)[7]
     return chain
+
+
+def without_chain_hash(value: bytes) -> bytes:
+    return value[:_HASH_AT] + value[_HEADER.size :]
+
+
+def with_chain_hash(rest: bytes, chain: bytes) -> bytes:
+    return rest[:_HASH_AT] + chain + rest[_HASH_AT:]
+
+
+def commands_span(value: bytes) -> tuple[int, int]:
+    """Where the commands of a stored batch begin and end."""
+    begin, entry_bytes = _HEADER.size + HEADER.size, _HEADER.unpack_from(value)[5]
+    return begin, begin + (HEADER.unpack_from(value, _HEADER.size)[4] if entry_bytes else 0)
 
 
 def timestamp_of(value: bytes) -> int:

@@ -10,6 +10,7 @@ import numpy as np
 from node.ledger.columns import Column
 from node.ledger.currencies import clock_of_ledger
 from node.ledger.history import AppliedBatch, Int64s
+from node.storage.archive.catalog import ArchiveError
 from node.storage.books.closings import OFFSETS_S, Closing, day_of, is_of, items
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.postings import added_up, by_kind, moves_of, postings_of
@@ -30,7 +31,10 @@ class DayMaker:
 
     def step(self) -> int:
         """Reads about STEP_BYTES of the log. 0 = no day is missing, or there is no room for one."""
-        size = next(self._steps, 0)
+        try:
+            size = next(self._steps, 0)
+        except ArchiveError:  # The archive's scrubber names the file, and the next pass tries again.
+            size = 0
         if not size:
             self._steps = self._pass()
         return size

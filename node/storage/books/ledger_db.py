@@ -1,8 +1,8 @@
 """The ledger's LMDB environment: what is where, and the one transaction of a checkpoint.
 
 meta       cluster, node, format; state: position, timestamp, accounts, transfers, hashes of chain and commands;
-           rows: the position that all account rows are stored as of, or later
-batches    position (8, big-endian) -> stored batch           appended in order
+           rows: the position that all account rows are stored as of, or later; the archive's catalog
+batches    position (8, big-endian) -> stored batch           appended in order; old ones: node/storage/archive
 ids, runs  transfer id -> reference, in sorted runs           see node/storage/books/id_runs
 payment_ids, payment_runs      the same for payment ids; the first payment of an id stands
 rows       chunk (8) -> position, account rows                 see node/storage/books/row_chunks
@@ -40,6 +40,9 @@ from node.ledger.history import (
     Reservation,
 )
 from node.ledger.layout import PENDING_FIELDS
+from node.storage.archive.catalog import FOLDER, Catalog, Segment
+from node.storage.archive.copies import MomentWithArchive
+from node.storage.archive.reader import ArchiveReader
 from node.storage.books import closings, documents, id_runs, row_chunks
 from node.storage.books.batch_codec import OpenBatch, decode_batch, encode_batch, open_batch, timestamp_of
 from node.storage.books.copies import check_copy
@@ -53,9 +56,10 @@ FORMAT = b"kibubu-ledger-6"
 LATER_RULES = b"kibubu-ledger-7"
 """The same, of a cluster whose rules (node/ledger/ruleset.py) or whose restore (generation.py) older programs do not
 know: they refuse the folder."""
+WITH_ARCHIVE = b"kibubu-ledger-8"  # the same again, once old batches have moved into files
 WITH_PAYMENT_KEYS = b"kibubu-ledger-5"  # before: a key for each payment, each on another page of the disk
 WITH_ROW_KEYS = b"kibubu-ledger-4"  # before that: a value for each account row, too
-FORMATS = (FORMAT, WITH_PAYMENT_KEYS, WITH_ROW_KEYS, LATER_RULES)
+FORMATS = (FORMAT, WITH_PAYMENT_KEYS, WITH_ROW_KEYS, LATER_RULES, WITH_ARCHIVE)
 DATABASES = (
     b"meta",
     b"batches",
@@ -116,14 +120,14 @@ class Checkpoint:
 class Snapshot:
     """Everything in the database as one read transaction sees it."""
 
-    def __init__(self, txn: Any, db: dict[str, Any]) -> None:
+    def __init__(self, txn: Any, db: dict[str, Any], archive: ArchiveReader) -> None:
         self._txn = txn
+        self._archive, self.catalog = archive, Catalog(txn, db["meta"])
         self._db = db
         self._runs: dict[str, id_runs.Directory] = {}
 
     def state(self) -> DurableState:
-        value = self._txn.get(b"state", db=self._db["meta"])
-        return DurableState(*_STATE.unpack(unseal("meta", b"state", value))) if value else DurableState()
+        return _state_in(self._txn, self._db["meta"])
 
     def items(self, db: str, first: int = 0) -> Iterator[tuple[bytes, bytes]]:
         """All of one database, in key order; `first`: from this number on, where keys are numbers."""
@@ -151,8 +155,16 @@ class Snapshot:
         id_runs.find(id_runs.candidates_of(self._runs[index], words, out), self._txn, databases, words, out)
 
     def batch(self, position: int) -> bytes | None:
-        value = self._txn.get(number_key(position), db=self._db["batches"])
-        return unseal("batches", number_key(position), value) if value is not None else None
+        value = self.get("batches", number_key(position))
+        return value if value is not None else self._archive.batch(self.catalog, position)
+
+    def batches(self, first: int = 0) -> Iterator[tuple[int, bytes]]:
+        """(position, stored batch) from this position on, wherever they lie."""
+        if (newest := self.catalog.newest()) is not None:
+            yield from self._archive.batches(self.catalog, first)
+            first = max(first, newest.last + 1)
+        for key, value in self.items("batches", first):
+            yield int.from_bytes(key, "big"), value
 
     def load_chunks(self, columns: Int64s, known: Int64s) -> int:
         """See row_chunks."""
@@ -200,6 +212,7 @@ class Snapshot:
 class LedgerDb:
     def __init__(self, path: Path, cluster_id: str, node_id: str, map_bytes: int, host: Host = SYSTEM_HOST) -> None:
         self._path = path
+        self.archive = ArchiveReader(path / FOLDER)
         self._env = host.open_environment(path, map_bytes=map_bytes, max_dbs=len(DATABASES) + 1)
         self._db = {name.decode(): self._env.open_db(name) for name in DATABASES}
         self._indexes = {name: _index(self._db, name) for name in _INDEXES}
@@ -213,7 +226,7 @@ class LedgerDb:
         with self._env.begin(write=True, db=self._db["meta"]) as txn:
             for key, value in wanted.items():
                 found = txn.get(key)
-                if key == b"format" and found == seal(key, LATER_RULES):
+                if key == b"format" and found in (seal(key, LATER_RULES), seal(key, WITH_ARCHIVE)):
                     continue
                 if key == b"format" and found in [seal(key, before) for before in (WITH_PAYMENT_KEYS, WITH_ROW_KEYS)]:
                     if found == seal(key, WITH_ROW_KEYS):
@@ -242,7 +255,7 @@ class LedgerDb:
         txn.drop(keys)
 
     def _rows_in_chunks(self, txn: Any) -> None:
-        snapshot = Snapshot(txn, self._db)
+        snapshot = Snapshot(txn, self._db, self.archive)
         state = snapshot.state()
         rows: Int64s = np.zeros((state.accounts_total + 1, COLUMN_COUNT), dtype=np.int64)
         loaded = 0
@@ -264,10 +277,10 @@ class LedgerDb:
 
     def moment(self) -> tuple[int, Moment]:
         """The last checkpoint's position, and all of it to be read like a file. From any thread."""
-        moment = Moment(self._env, self._path, self._db)
+        moment = MomentWithArchive(self._env, self._path, self._db)
         try:
             with moment.read() as (txn, db):
-                return Snapshot(txn, db).state().position, moment
+                return _state_in(txn, db["meta"]).position, moment
         except BaseException:
             moment.close()
             raise
@@ -275,6 +288,13 @@ class LedgerDb:
     def size_bytes(self) -> int:
         """What its pages take, free ones included."""
         return int(self._env.info()["last_pgno"] + 1) * int(self._env.stat()["psize"])
+
+    def bytes_by_table(self) -> dict[str, int]:
+        """What the pages of each database take."""
+        with self._env.begin() as txn:
+            stats = {name: txn.stat(db) for name, db in self._db.items()}
+        kinds = ("branch_pages", "leaf_pages", "overflow_pages")
+        return {name: stat["psize"] * sum(stat[kind] for kind in kinds) for name, stat in stats.items()}
 
     def map_room(self) -> int:
         """Bytes that the file may still grow."""
@@ -306,28 +326,35 @@ class LedgerDb:
                     return
 
     def batch(self, position: int) -> bytes | None:
-        return self._get("batches", number_key(position))
+        value = self._get("batches", number_key(position))
+        if value is not None:
+            return value
+        with self._env.begin() as txn:
+            return self.archive.batch(self._catalog(txn), position)
 
     def from_batch(self, position: int, take: Callable[[OpenBatch], T]) -> T:
         """What `take` copies out of a stored batch, of which nothing else is copied: it may hold thousands. Raises
         BrokenHistoryError where none is stored."""
         with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
-            value = txn.get(number_key(position))
+            value = self._stored_batch(txn, position)
             if value is None:
                 raise BrokenHistoryError(f"no batch is stored at {position}, though a reference leads there")
-            return take(open_batch(decode_batch(self._unsealed_batch(position, value))))
+            return take(open_batch(decode_batch(value)))
 
     def timestamp_at(self, position: int) -> int:
         """The timestamp of a stored batch. Raises BrokenHistoryError where none is stored."""
         with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
-            value = txn.get(number_key(position))
+            value = self._stored_batch(txn, position)
             if value is None:
                 raise BrokenHistoryError(f"no batch is stored at {position}, though it was applied")
-            return timestamp_of(self._unsealed_batch(position, value))
+            return timestamp_of(value)
 
-    def _unsealed_batch(self, position: int, value: Any) -> Any:
+    def _stored_batch(self, txn: Any, position: int) -> Any:
         """A batch's checksum is verified at the first read only: it costs far more than reading one transfer, and the
         scrubber checks it again later."""
+        value = txn.get(number_key(position))
+        if value is None:
+            return self.archive.batch(self._catalog(txn), position)
         if position in self._checked_batches:
             return value[:-SEAL_BYTES]
         body = unseal("batches", number_key(position), value)
@@ -379,7 +406,39 @@ class LedgerDb:
         """A consistent view of the database, whatever is written meanwhile. Values point into LMDB's memory and must
         not be used after the view is closed."""
         with self._env.begin(buffers=True) as txn:
-            yield Snapshot(txn, self._db)
+            yield Snapshot(txn, self._db, self.archive)
+
+    # --- the archive ----------------------------------------------------------------------------------------------
+
+    def _catalog(self, txn: Any) -> Catalog:
+        return Catalog(txn, self._db["meta"])
+
+    def newest_segment(self) -> Segment | None:
+        with self._env.begin() as txn:
+            return self._catalog(txn).newest()
+
+    def positions_around(self, timestamp_ns: int, last: int) -> range:
+        """See Catalog.positions_around."""
+        with self._env.begin() as txn:
+            return self._catalog(txn).positions_around(timestamp_ns, last)
+
+    def still_has(self, position: int) -> bool:
+        """Whether LMDB itself holds this batch."""
+        return self._get("batches", number_key(position)) is not None
+
+    def add_segment(self, segment: Segment) -> None:
+        """Its files are durable, and were read back."""
+        with self._env.begin(write=True) as txn:
+            self._catalog(txn).add(segment)
+            txn.put(b"format", seal(b"format", WITH_ARCHIVE), db=self._db["meta"])
+
+    def delete_archived(self, count: int) -> None:
+        """Deletes up to so many of the batches that the archive holds, oldest first."""
+        with self._env.begin(write=True) as txn, txn.cursor(self._db["batches"]) as cursor:
+            newest = self._catalog(txn).newest()
+            if newest is not None and cursor.first():
+                while count and cursor.key() <= number_key(newest.last) and cursor.delete():
+                    count -= 1
 
     # --- the checkpoint -------------------------------------------------------------------------------------------
 
@@ -413,7 +472,7 @@ class LedgerDb:
                 txn.delete(number_key(reference), db=self._db["pending"])
             for handle in (handle for handle, number in memtable.handles.items() if not number):
                 txn.delete(handle_key(*handle), db=self._db["handles"])
-            if checkpoint.has_later_rules:
+            if checkpoint.has_later_rules and self._catalog(txn).newest() is None:
                 txn.put(b"format", seal(b"format", LATER_RULES), db=self._db["meta"])
             state = checkpoint.state
             numbers = (state.position, state.timestamp_ns, state.accounts_total, state.transfers_total)
@@ -432,6 +491,11 @@ class LedgerDb:
         stored, index = np.zeros_like(references), self._indexes["payments"]
         id_runs.find(id_runs.candidates_of(self._runs["payments"], ids, stored), txn, index, ids, stored)
         return ids[stored == 0], references[stored == 0]
+
+
+def _state_in(txn: Any, meta: Any) -> DurableState:
+    value = txn.get(b"state", db=meta)
+    return DurableState(*_STATE.unpack(unseal("meta", b"state", value))) if value else DurableState()
 
 
 def _index(databases: dict[str, Any], name: str) -> id_runs.Databases:
@@ -462,7 +526,7 @@ def read_copy(folder: Path) -> tuple[str, str, DurableState]:
             cluster, node = (
                 bytes(unseal("meta", key, txn.get(key, db=meta))).decode() for key in (b"cluster", b"node")
             )
-            return cluster, node, Snapshot(txn, {"meta": meta}).state()
+            return cluster, node, _state_in(txn, meta)
 
 
 def adopt_copy(
@@ -473,7 +537,7 @@ def adopt_copy(
     try:
         db = {"meta": env.open_db(b"meta")}
         with env.begin(write=True) as txn:
-            found = Snapshot(txn, db).state().position
+            found = _state_in(txn, db["meta"]).position
             if found != position:
                 raise ForeignDataError(f"the received database is of position {found}, not {position}")
             for key, wanted in ((b"format", FORMATS), (b"cluster", (cluster_id.encode(),))):

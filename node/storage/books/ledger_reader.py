@@ -340,8 +340,8 @@ class LedgerReader:
 
     def position_at(self, timestamp_ns: int) -> int:
         """The first applied position of that time or later; one more than all when there is none."""
-        found = bisect_left(range(1, self._applied_position + 1), timestamp_ns, key=self.timestamp_at)
-        return self.stored_from(1 + found)
+        positions = self._db.positions_around(timestamp_ns, self._applied_position)
+        return self.stored_from(positions.start + bisect_left(positions, timestamp_ns, key=self.timestamp_at))
 
     def timestamp_at(self, position: int) -> int:
         """The timestamp of the entry at this position, or of the next one that the log has."""

@@ -65,7 +65,7 @@ class Moment:
             except BaseException:
                 self.close()
                 raise
-        self.size = (newest.last_page + 1) * self._page_bytes
+        self.size = self.pages_bytes = (newest.last_page + 1) * self._page_bytes
         self._head = b"".join(_as_newest(newest, number) for number in range(_META_PAGES))
         self._free: Int64s = np.sort(np.concatenate(free))
 
@@ -75,7 +75,7 @@ class Moment:
         yield self._txn, self._databases
 
     def bytes_at(self, offset: int, size: int) -> bytes:
-        size = max(0, min(size, self.size - offset))
+        size = max(0, min(size, self.pages_bytes - offset))
         data = bytearray(os.pread(self._file, size, offset).ljust(size, b"\0"))  # free pages may be behind its end
         first, behind = offset // self._page_bytes, -(-(offset + size) // self._page_bytes)
         begin, end = np.searchsorted(self._free, [first, behind])
@@ -88,7 +88,7 @@ class Moment:
     def growth(self) -> tuple[int, int]:
         """By how many bytes the database has grown since, and by how many more it may."""
         size = os.fstat(self._file).st_size
-        return size - self.size, self._map_bytes - size
+        return size - self.pages_bytes, self._map_bytes - size
 
     def close(self) -> None:
         self._txn.abort()

@@ -37,10 +37,10 @@ def windows_of(snapshot: Snapshot, problem: Callable[[str], None]) -> Iterator[l
     """All batches, oldest first."""
     window: list[AppliedBatch] = []
     size = 0
-    for key, value in snapshot.items("batches"):
+    for position, value in snapshot.batches():
         stored = decode_batch(value)
-        if int.from_bytes(key, "big") != stored.position:
-            problem(f"position {stored.position}: the batch is stored as {int.from_bytes(key, 'big')}")
+        if position != stored.position:
+            problem(f"position {stored.position}: the batch is stored as {position}")
         window.append(stored)
         size += len(value)
         if size >= WINDOW_BYTES:

@@ -53,6 +53,6 @@ def load_rows(snapshot: Snapshot, columns: Int64s, marks: Any) -> int:
     state, first = snapshot.state(), snapshot.rows_position() + 1
     redo = Redo(columns, marks, known, row_chunks.CHUNK_ROWS, accounts, _StoredPast(snapshot), apply_verdicts)
     if accounts == state.accounts_total and first <= state.position:
-        for _, value in snapshot.items("batches", first):
+        for _, value in snapshot.batches(first):
             redo.take(decode_batch(value))
     return accounts

@@ -15,6 +15,7 @@ from typing import Any, Protocol
 from node.ledger.generation import may_follow
 from node.ledger.history import AppliedBatch
 from node.ledger.state import CHAIN_START, chain_hash
+from node.storage.archive.catalog import Catalog
 from node.storage.books import id_runs
 from node.storage.books.batch_codec import decode_batch
 from node.storage.disk.checked import DamagedDataError, unseal
@@ -45,6 +46,7 @@ class Scrubber:
         self._database, self._journal = database, journal
         self.passes = 0
         self._chain: tuple[int, bytes] | None = None  # position and hash of the batch before
+        self._archived = (0, CHAIN_START)  # the same of the last one that has moved into the archive
         self._steps = self._pass()
 
     def step(self) -> int:
@@ -78,6 +80,8 @@ class Scrubber:
         """From the key behind `at` on; the last key that was read, None = there are no more."""
         size = 0
         with self._database.read() as (txn, databases), txn.cursor(databases[name]) as cursor:
+            if name == "batches" and (newest := Catalog(txn, databases["meta"]).newest()) is not None:
+                self._archived = (newest.last, newest.chain_hash)
             found = cursor.set_range(at) if at else cursor.first()
             if found and at and cursor.key() == at:
                 found = cursor.next()
@@ -107,7 +111,9 @@ class Scrubber:
             self._check_batch(int.from_bytes(key, "big"), decode_batch(bytes(body)))
 
     def _check_batch(self, key: int, batch: AppliedBatch) -> None:
-        before = self._chain or (0, CHAIN_START)
+        if 0 < key <= self._archived[0]:
+            return  # It has moved, and is about to be deleted.
+        before = max(self._chain or self._archived, self._archived)
         if key != batch.position or not may_follow(batch.position, batch.entry, before[0]):
             raise DamagedDataError(f"batch {batch.position} is stored as {key}, behind {before[0]}")
         if chain_hash(before[1], batch) != batch.chain_hash:

@@ -401,6 +401,152 @@ class TransferLeadershipResponse(_message.Message):
 Global___TransferLeadershipResponse: _TypeAlias = TransferLeadershipResponse  # noqa: Y015
 
 @_typing.final
+class Archive(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FOLDER_FIELD_NUMBER: _builtins.int
+    LAST_POSITION_FIELD_NUMBER: _builtins.int
+    LAST_TIME_NS_FIELD_NUMBER: _builtins.int
+    FILES_FIELD_NUMBER: _builtins.int
+    FILES_BYTES_FIELD_NUMBER: _builtins.int
+    LEDGER_BYTES_FIELD_NUMBER: _builtins.int
+    LEDGER_USED_BYTES_FIELD_NUMBER: _builtins.int
+    AFTER_DAYS_FIELD_NUMBER: _builtins.int
+    PROBLEMS_FIELD_NUMBER: _builtins.int
+    PROBLEMS_TOTAL_FIELD_NUMBER: _builtins.int
+    folder: _builtins.str
+    """on the node's host"""
+    last_position: _builtins.int
+    """of the entries that have moved, 0 = none has"""
+    last_time_ns: _builtins.int
+    files: _builtins.int
+    files_bytes: _builtins.int
+    ledger_bytes: _builtins.int
+    """of the ledger's own file, which never shrinks"""
+    ledger_used_bytes: _builtins.int
+    """the rest of it is used again"""
+    after_days: _builtins.int
+    """the setting storage.archive_after_days"""
+    problems_total: _builtins.int
+    @_builtins.property
+    def problems(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the first 20"""
+
+    def __init__(
+        self,
+        *,
+        folder: _builtins.str = ...,
+        last_position: _builtins.int = ...,
+        last_time_ns: _builtins.int = ...,
+        files: _builtins.int = ...,
+        files_bytes: _builtins.int = ...,
+        ledger_bytes: _builtins.int = ...,
+        ledger_used_bytes: _builtins.int = ...,
+        after_days: _builtins.int = ...,
+        problems: _abc.Iterable[_builtins.str] | None = ...,
+        problems_total: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_days", b"after_days", "files", b"files", "files_bytes", b"files_bytes", "folder", b"folder", "last_position", b"last_position", "last_time_ns", b"last_time_ns", "ledger_bytes", b"ledger_bytes", "ledger_used_bytes", b"ledger_used_bytes", "problems", b"problems", "problems_total", b"problems_total"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Archive: _TypeAlias = Archive  # noqa: Y015
+
+@_typing.final
+class GetArchiveRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CHECK_FIELD_NUMBER: _builtins.int
+    check: _builtins.bool
+    """read every file now; else the problems are those that the scrubber has found"""
+    def __init__(
+        self,
+        *,
+        check: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["check", b"check"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetArchiveRequest: _TypeAlias = GetArchiveRequest  # noqa: Y015
+
+@_typing.final
+class GetArchiveResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ARCHIVE_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def archive(self) -> Global___Archive: ...
+    def __init__(
+        self,
+        *,
+        archive: Global___Archive | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetArchiveResponse: _TypeAlias = GetArchiveResponse  # noqa: Y015
+
+@_typing.final
+class MoveToArchiveRequest(_message.Message):
+    """Entries move that are before both. Nodes that are asked the same write the same files."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BEFORE_TIME_NS_FIELD_NUMBER: _builtins.int
+    BEFORE_POSITION_FIELD_NUMBER: _builtins.int
+    before_time_ns: _builtins.int
+    before_position: _builtins.int
+    """one that this node has applied"""
+    def __init__(
+        self,
+        *,
+        before_time_ns: _builtins.int = ...,
+        before_position: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["before_position", b"before_position", "before_time_ns", b"before_time_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MoveToArchiveRequest: _TypeAlias = MoveToArchiveRequest  # noqa: Y015
+
+@_typing.final
+class MoveToArchiveResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ARCHIVE_FIELD_NUMBER: _builtins.int
+    IS_DONE_FIELD_NUMBER: _builtins.int
+    REFUSAL_FIELD_NUMBER: _builtins.int
+    is_done: _builtins.bool
+    refusal: _builtins.str
+    """why nothing more can move now"""
+    @_builtins.property
+    def archive(self) -> Global___Archive: ...
+    def __init__(
+        self,
+        *,
+        archive: Global___Archive | None = ...,
+        is_done: _builtins.bool = ...,
+        refusal: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "is_done", b"is_done", "refusal", b"refusal"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MoveToArchiveResponse: _TypeAlias = MoveToArchiveResponse  # noqa: Y015
+
+@_typing.final
 class VerifyRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

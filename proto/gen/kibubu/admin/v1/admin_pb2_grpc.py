@@ -60,6 +60,16 @@ class AdminServiceStub:
                 request_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipRequest.SerializeToString,
                 response_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipResponse.FromString,
                 _registered_method=True)
+        self.GetArchive = channel.unary_unary(
+                '/kibubu.admin.v1.AdminService/GetArchive',
+                request_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.GetArchiveRequest.SerializeToString,
+                response_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.GetArchiveResponse.FromString,
+                _registered_method=True)
+        self.MoveToArchive = channel.unary_unary(
+                '/kibubu.admin.v1.AdminService/MoveToArchive',
+                request_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.MoveToArchiveRequest.SerializeToString,
+                response_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.MoveToArchiveResponse.FromString,
+                _registered_method=True)
         self.Begin = channel.unary_unary(
                 '/kibubu.admin.v1.AdminService/Begin',
                 request_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.BeginRequest.SerializeToString,
@@ -105,6 +115,20 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetArchive(self, request, context):
+        """How much of this node's history lies in its archive, and what is wrong with the files.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def MoveToArchive(self, request, context):
+        """Moves the oldest part of this node's history into its archive. Call it again until it is done.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Begin(self, request, context):
         """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
         hand each its own back. The node then votes.
@@ -140,6 +164,16 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.TransferLeadership,
                     request_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipRequest.FromString,
                     response_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipResponse.SerializeToString,
+            ),
+            'GetArchive': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetArchive,
+                    request_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.GetArchiveRequest.FromString,
+                    response_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.GetArchiveResponse.SerializeToString,
+            ),
+            'MoveToArchive': grpc.unary_unary_rpc_method_handler(
+                    servicer.MoveToArchive,
+                    request_deserializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.MoveToArchiveRequest.FromString,
+                    response_serializer=kibubu_dot_admin_dot_v1_dot_admin__pb2.MoveToArchiveResponse.SerializeToString,
             ),
             'Begin': grpc.unary_unary_rpc_method_handler(
                     servicer.Begin,
@@ -283,6 +317,60 @@ class AdminService:
             '/kibubu.admin.v1.AdminService/TransferLeadership',
             kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipRequest.SerializeToString,
             kibubu_dot_admin_dot_v1_dot_admin__pb2.TransferLeadershipResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetArchive(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.admin.v1.AdminService/GetArchive',
+            kibubu_dot_admin_dot_v1_dot_admin__pb2.GetArchiveRequest.SerializeToString,
+            kibubu_dot_admin_dot_v1_dot_admin__pb2.GetArchiveResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def MoveToArchive(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.admin.v1.AdminService/MoveToArchive',
+            kibubu_dot_admin_dot_v1_dot_admin__pb2.MoveToArchiveRequest.SerializeToString,
+            kibubu_dot_admin_dot_v1_dot_admin__pb2.MoveToArchiveResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -42,6 +42,10 @@ class AdminServiceStub:
     """The history as it was applied, position by position, with the hash chain: for checkers and auditors."""
     TransferLeadership: _grpc.UnaryUnaryMultiCallable[_admin_pb2.TransferLeadershipRequest, _admin_pb2.TransferLeadershipResponse]
     """The leader waits until the other node has everything, then has it take over; calls meanwhile wait or are sent there."""
+    GetArchive: _grpc.UnaryUnaryMultiCallable[_admin_pb2.GetArchiveRequest, _admin_pb2.GetArchiveResponse]
+    """How much of this node's history lies in its archive, and what is wrong with the files."""
+    MoveToArchive: _grpc.UnaryUnaryMultiCallable[_admin_pb2.MoveToArchiveRequest, _admin_pb2.MoveToArchiveResponse]
+    """Moves the oldest part of this node's history into its archive. Call it again until it is done."""
     Begin: _grpc.UnaryUnaryMultiCallable[_admin_pb2.BeginRequest, _admin_pb2.BeginResponse]
     """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
     hand each its own back. The node then votes.
@@ -61,6 +65,10 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """The history as it was applied, position by position, with the hash chain: for checkers and auditors."""
     TransferLeadership: _aio.UnaryUnaryMultiCallable[_admin_pb2.TransferLeadershipRequest, _admin_pb2.TransferLeadershipResponse]  # type: ignore[assignment]
     """The leader waits until the other node has everything, then has it take over; calls meanwhile wait or are sent there."""
+    GetArchive: _aio.UnaryUnaryMultiCallable[_admin_pb2.GetArchiveRequest, _admin_pb2.GetArchiveResponse]  # type: ignore[assignment]
+    """How much of this node's history lies in its archive, and what is wrong with the files."""
+    MoveToArchive: _aio.UnaryUnaryMultiCallable[_admin_pb2.MoveToArchiveRequest, _admin_pb2.MoveToArchiveResponse]  # type: ignore[assignment]
+    """Moves the oldest part of this node's history into its archive. Call it again until it is done."""
     Begin: _aio.UnaryUnaryMultiCallable[_admin_pb2.BeginRequest, _admin_pb2.BeginResponse]  # type: ignore[assignment]
     """Begins a new cluster, as `kibubu host begin` does: ask every node for its ticket, and only when all have given one,
     hand each its own back. The node then votes.
@@ -107,6 +115,22 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.TransferLeadershipResponse, _abc.Awaitable[_admin_pb2.TransferLeadershipResponse]]:
         """The leader waits until the other node has everything, then has it take over; calls meanwhile wait or are sent there."""
+
+    @_abc_1.abstractmethod
+    def GetArchive(
+        self,
+        request: _admin_pb2.GetArchiveRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.GetArchiveResponse, _abc.Awaitable[_admin_pb2.GetArchiveResponse]]:
+        """How much of this node's history lies in its archive, and what is wrong with the files."""
+
+    @_abc_1.abstractmethod
+    def MoveToArchive(
+        self,
+        request: _admin_pb2.MoveToArchiveRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.MoveToArchiveResponse, _abc.Awaitable[_admin_pb2.MoveToArchiveResponse]]:
+        """Moves the oldest part of this node's history into its archive. Call it again until it is done."""
 
     @_abc_1.abstractmethod
     def Begin(

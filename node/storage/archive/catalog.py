@@ -1,0 +1,94 @@
+"""Which entries have moved into which files. The catalog lies in the ledger's `meta` database, so a transaction sees
+every entry in one place or the other, and a ledger without an archive has no trace of one.
+
+    archive/ + last position (8, big-endian) -> segment          archive -> the newest segment
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from node.ledger.history import BrokenHistoryError
+from node.storage.disk.checked import seal, unseal
+
+FOLDER = "archive"  # beside the ledger's data.mdb
+_NEWEST, _PREFIX = b"archive", b"archive/"
+
+
+class ArchiveError(BrokenHistoryError):
+    """A file of the archive cannot be used; the message names it. The node's data is not set aside for that: somebody
+    may have removed the same file from every node."""
+
+
+class File(msgspec.Struct, frozen=True, array_like=True):
+    name: str
+    size: int
+    digest: bytes  # BLAKE3
+
+
+class Segment(msgspec.Struct, frozen=True, array_like=True):
+    """Entries at consecutive positions, which moved together."""
+
+    first: int
+    last: int
+    first_time_ns: int
+    last_time_ns: int
+    chain_hash: bytes  # after the last one
+    commands_key: bytes
+    files: tuple[File, ...]  # the first one holds the entries
+    group_firsts: tuple[int, ...]  # the first position of each of its row groups
+    group_digests: tuple[bytes, ...]
+    files_total: int  # of the whole archive up to here
+    bytes_total: int
+
+
+class Catalog:
+    """As one transaction sees it."""
+
+    def __init__(self, txn: Any, meta: Any) -> None:
+        self._txn, self._meta = txn, meta
+
+    def newest(self) -> Segment | None:
+        value = self._txn.get(_NEWEST, db=self._meta)
+        return _segment(_NEWEST, value) if value is not None else None
+
+    def segments(self, position: int = 0) -> Iterator[Segment]:
+        """Those that end at this position or later, oldest first."""
+        with self._txn.cursor(self._meta) as cursor:
+            found = cursor.set_range(_key(position))
+            while found and bytes(cursor.key()).startswith(_PREFIX):
+                yield _segment(*cursor.item())
+                found = cursor.next()
+
+    def holding(self, position: int) -> Segment | None:
+        segment = next(self.segments(position), None)
+        return segment if segment is not None and segment.first <= position else None
+
+    def positions_around(self, time_ns: int, last: int) -> range:
+        """Where to search, up to `last`, for the first entry of that time or later: all before the range are earlier,
+        none behind it is. So a search reads one file at most, and none for a recent time."""
+        newest = self.newest()
+        if newest is None or newest.last_time_ns < time_ns:
+            return range(newest.last + 1 if newest is not None else 1, last + 1)
+        found = bisect_left(range(newest.last), time_ns, key=lambda at: next(self.segments(at)).last_time_ns)
+        segment = next(self.segments(found))
+        return range(segment.first, segment.last if segment.first_time_ns < time_ns else segment.first)
+
+    def files(self) -> list[File]:
+        return [file for segment in self.segments() for file in segment.files]
+
+    def add(self, segment: Segment) -> None:
+        for key in (_key(segment.last), _NEWEST):
+            self._txn.put(key, seal(key, msgspec.msgpack.encode(segment)), db=self._meta)
+
+
+def _key(position: int) -> bytes:
+    return _PREFIX + position.to_bytes(8, "big")
+
+
+def _segment(key: Any, value: Any) -> Segment:
+    return msgspec.msgpack.decode(unseal("meta", key, value), type=Segment)

@@ -1,0 +1,100 @@
+"""The archive goes wherever its ledger goes: into a backup and out of it, and to another node, behind the database's
+pages in the same stream of bytes. Each file is checked on the way, so that damage does not spread."""
+
+from __future__ import annotations
+
+import os
+from bisect import bisect_right
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import lru_cache, partial
+from itertools import accumulate
+from pathlib import Path
+from typing import Any
+
+import lmdb
+
+from node.storage.archive import files
+from node.storage.archive.catalog import FOLDER, Catalog, File
+from node.storage.books.moment import Moment
+from node.storage.disk.checked import DamagedDataError
+
+FILES_KEPT_MAX = 4  # while they are sent: one for each other node
+
+
+class MomentWithArchive(Moment):
+    """`bytes_at` raises ArchiveError."""
+
+    def __init__(self, env: Any, path: Path, databases: dict[str, Any]) -> None:
+        super().__init__(env, path, databases)
+        try:
+            self._files = Catalog(self._txn, databases["meta"]).files()
+        except BaseException:
+            self.close()
+            raise
+        self._starts = _starts(self.pages_bytes, self._files)
+        self.size = self._starts[-1]
+        self._content = lru_cache(FILES_KEPT_MAX)(partial(files.read, path / FOLDER))
+
+    def bytes_at(self, offset: int, size: int) -> bytes:
+        end = min(offset + size, self.size)
+        data = super().bytes_at(offset, size) if offset < self.pages_bytes else b""
+        while (at := offset + len(data)) < end:
+            number = bisect_right(self._starts, at) - 1
+            start = self._starts[number]
+            data += self._content(self._files[number])[at - start : end - start]
+        return data
+
+
+def unpack_archive(data: Path) -> None:
+    """Takes the files off the end of a received snapshot, before LMDB writes to it. The last goes first, so that room
+    for one file is enough. May be repeated after a crash."""
+    pages_bytes, listed = _contents(data.parent)
+    folder = data.parent / FOLDER
+    for file, start in reversed(list(zip(listed, _starts(pages_bytes, listed), strict=False))):
+        if (folder / file.name).exists():
+            continue
+        with data.open("r+b") as stream:
+            content = os.pread(stream.fileno(), file.size, start)
+            if files.described(file.name, content) != file:
+                raise DamagedDataError(f"the received snapshot lacks {file.name}")
+            files.write(folder, file.name, content)
+            stream.truncate(start)
+            os.fsync(stream.fileno())
+
+
+def copy_archive(source: Path, copy: Path, check_room: Callable[[int], None], *, links: bool = False) -> None:
+    """Gives a copy of a ledger the files that it names, from the ledger in `source`. Raises ArchiveError."""
+    lacking = [file for file in _contents(copy)[1] if not (links and _link(source / FOLDER / file.name, copy / FOLDER))]
+    check_room(sum(file.size for file in lacking))
+    for file in lacking:
+        files.write(copy / FOLDER, file.name, files.read(source / FOLDER, file))
+    check_archive(copy)
+
+
+def check_archive(copy: Path) -> None:
+    """Raises ArchiveError."""
+    for file in _contents(copy)[1]:
+        files.read(copy / FOLDER, file)
+
+
+def _link(path: Path, folder: Path) -> bool:
+    """False = the system makes no link from there to here."""
+    folder.mkdir(mode=0o700, exist_ok=True)
+    with suppress(OSError):
+        (folder / path.name).hardlink_to(path)
+        return True
+    return False
+
+
+def _starts(pages_bytes: int, listed: list[File]) -> list[int]:
+    """Where each file begins in a snapshot, and where the last one ends."""
+    return list(accumulate((file.size for file in listed), initial=pages_bytes))
+
+
+def _contents(copy: Path) -> tuple[int, list[File]]:
+    """Of a ledger that nobody has open: the size of its pages, and the files that it names."""
+    with closing(lmdb.open(str(copy), readonly=True, lock=False, max_dbs=1)) as env:
+        meta = env.open_db(b"meta", create=False)
+        with env.begin() as txn:
+            return int(env.info()["last_pgno"] + 1) * int(env.stat()["psize"]), Catalog(txn, meta).files()

@@ -1,0 +1,67 @@
+"""The archive's files as bytes. None is ever changed, and each is small enough to be held in memory."""
+
+from __future__ import annotations
+
+import os
+from contextlib import closing
+from datetime import UTC, datetime
+from pathlib import Path
+
+from blake3 import blake3
+
+from node.storage.archive.catalog import ArchiveError, File
+from node.storage.disk.files import sync_path
+from node.storage.disk.folder import SystemFolder
+
+WRITING = "writing.tmp"
+
+
+def name_of(table: str, time_ns: int, first: int, last: int) -> str:
+    day = datetime.fromtimestamp(time_ns // 1_000_000_000, UTC)
+    return f"{table}-{day:%Y-%m-%d}-{first:015}-{last:015}.parquet"
+
+
+def is_unfinished(name: str, next_position: int) -> bool:
+    """Whether a move made this file that is under way or broke off. `next_position`: the first that has not moved."""
+    return name == WRITING or (name.endswith(".parquet") and f"-{next_position:015}-" in name)
+
+
+def names_in(folder: Path) -> list[str]:
+    return sorted(path.name for path in folder.glob("*"))
+
+
+def described(name: str, content: bytes) -> File:
+    return File(name, len(content), blake3(content).digest())
+
+
+def write(folder: Path, name: str, content: bytes) -> None:
+    """All of it or nothing, and durable when it returns. The next read comes from the disk, not from the page cache."""
+    files = SystemFolder(folder)
+    sync_path(folder.parent)
+    with closing(files.create(WRITING, 0)) as file:
+        file.write([content], 0)
+        file.sync()
+        file.forget()
+    files.rename(WRITING, name)
+    files.sync()
+
+
+def read(folder: Path, file: File) -> bytes:
+    """Raises ArchiveError unless it is the very file that the catalog names."""
+    path = folder / file.name
+    try:
+        with path.open("rb") as opened:
+            content = opened.read(file.size + 1)
+    except OSError as error:
+        raise unusable(path, error) from error
+    if described(file.name, content) != file:
+        raise unusable(path)
+    return content
+
+
+def unusable(path: Path, cause: Exception | None = None) -> ArchiveError:
+    if isinstance(cause, FileNotFoundError):
+        return ArchiveError(f"{path} is missing")
+    if isinstance(cause, OSError) and cause.errno:
+        return ArchiveError(f"{path} cannot be read: {os.strerror(cause.errno)}")
+    return ArchiveError(f"{path} is damaged, or is not the file that this ledger wrote")

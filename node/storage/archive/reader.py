@@ -1,0 +1,47 @@
+"""Gives back stored batches that have moved, exactly as LMDB had them. From any thread."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator
+from functools import lru_cache
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from node.storage.archive.catalog import Catalog, Segment
+
+if TYPE_CHECKING:
+    from node.storage.archive.entries import Group
+
+GROUPS_KEPT_MAX = 32
+BATCHES_KEPT_MAX = 4  # A retry of thousands of transfers asks for the same batch once for each.
+
+
+class ArchiveReader:
+    """Reads raise ArchiveError."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self._kept_group = lru_cache(GROUPS_KEPT_MAX)(self.group)
+        self._kept_batch = lru_cache(BATCHES_KEPT_MAX)(self._batch)
+
+    def batch(self, catalog: Catalog, position: int) -> bytes | None:
+        """None = no entry of this position has moved."""
+        segment = catalog.holding(position)
+        return self._kept_batch(segment, position) if segment is not None else None
+
+    def _batch(self, segment: Segment, position: int) -> bytes:
+        return self._kept_group(segment, bisect_right(segment.group_firsts, position) - 1).batch(position)
+
+    def batches(self, catalog: Catalog, first: int) -> Iterator[tuple[int, bytes]]:
+        """(position, stored batch) from this position on."""
+        for segment in catalog.segments(first):
+            for number in range(len(segment.group_firsts)):
+                group = self.group(segment, number)
+                yield from ((position, group.batch(position)) for position in group.positions if position >= first)
+
+    def group(self, segment: Segment, number: int) -> Group:
+        """Always read from the file."""
+        from node.storage.archive.entries import Group  # Only a node with an archive loads pyarrow.
+
+        return Group(self.folder, segment, number)
