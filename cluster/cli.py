@@ -13,6 +13,7 @@ from cluster.command_tree import HELP_OPTIONS, Root
 COMMANDS = {
     "account": "account:account",
     "api": "api:api",
+    "archive": "archive:archive",
     "backup": "backup:backup",
     "balance": "books:balance",
     "bench": "bench:bench",

@@ -21,6 +21,7 @@ from node.storage.archive.mover import DAY_NS, Cutoff, Mover, NotMovedError
 from node.storage.archive.scrub import ArchiveScrubber
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.verify import PROBLEMS_MAX
+from node.storage.disk.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.storage")
 LOOK_EVERY_S = 600.0
@@ -52,7 +53,9 @@ class Archiver:
         try:
             while await asyncio.wrap_future(self._thread.submit(self._mover.move_next, cutoff)):
                 pass
-        except (NotMovedError, ArchiveError) as error:
+        except STORAGE_FAILURES:
+            raise
+        except Exception as error:  # All nodes move the same day at about the same time, and must not all end over it.
             self._obstacle = f"old history does not move: {error}"
             _log.warning("%s", self._obstacle)
         else:

@@ -1,0 +1,93 @@
+"""`kibubu archive`: old history in files of its own."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+import click
+
+from cluster import confirmation, errors, output
+from cluster.commands.days import DAY, day_of
+from cluster.commands.person import AS, caller_as
+
+if TYPE_CHECKING:
+    from kibubu.admin.v1.admin_pb2 import Archive
+
+    from cluster.operations.archive import Archives
+
+_END_OF_TIME_NS = (1 << 63) - 1
+
+
+@click.group()
+def archive() -> None:
+    """Move old history into Parquet files, where it takes less room and stays readable."""
+
+
+@archive.command()
+@AS
+def status(person: str) -> None:
+    """How much each node has moved, and what its scrubber has found wrong with the files."""
+    with _archives(person) as archives:
+        _report(archives.node_ids, archives.state)
+
+
+@archive.command()
+@AS
+def check(person: str) -> None:
+    """Read every file on every node, and name those that are missing, damaged or foreign."""
+    with _archives(person) as archives:
+        _report(archives.node_ids, archives.check)
+
+
+@archive.command()
+@click.option("--before", type=DAY, help="The first day (UTC) that stays in the ledger's own file.")
+@click.option("--all", "everything", is_flag=True, help="All history up to now.")
+@confirmation.YES
+@AS
+def move(before: datetime | None, everything: bool, yes: bool, person: str) -> None:
+    """Move history into the archive, node after node, while payments go on. May be interrupted and repeated."""
+    if everything == (before is not None):
+        raise click.UsageError("give either --before DAY or --all")
+    what = f"the history before {day_of('--before', before)} (UTC)" if before else "all history up to now"
+    time_ns = int(before.replace(tzinfo=UTC).timestamp()) * 10**9 if before else _END_OF_TIME_NS
+    with _archives(person) as archives:
+        position = archives.common_position()
+        confirmation.confirm(
+            f"This moves {what} into Parquet files on {', '.join(archives.node_ids)}. It stays readable, more slowly. "
+            "It cannot be moved back, and the nodes need those files from then on.",
+            yes=yes,
+        )
+        _report(archives.node_ids, lambda node_id: archives.move(node_id, time_ns, position))
+
+
+@contextlib.contextmanager
+def _archives(person: str) -> Iterator[Archives]:
+    from cluster.layout import existing_layout
+    from cluster.operations.archive import Archives
+
+    with caller_as(person) as caller:
+        layout = existing_layout()
+        yield Archives(caller, {node_id: layout.api_address(node_id) for node_id in layout.node_ids})
+
+
+def _report(node_ids: list[str], ask: Callable[[str], Archive]) -> None:
+    """A node that fails does not keep the others from being asked."""
+    from cluster.calls import CallError
+    from cluster.operations.archive import lines_of
+
+    found: dict[str, Archive] = {}
+    failures: list[CallError] = []
+    for node_id in node_ids:
+        try:
+            found[node_id] = ask(node_id)
+        except CallError as error:
+            failures.append(error)
+        else:
+            output.result("\n".join(lines_of(node_id, found[node_id])), nodes=found)
+    if failures:
+        raise errors.CommandError("\n".join(map(str, failures))) from failures[0]
+    if unwell := [node_id for node_id, one in found.items() if one.problems]:
+        raise errors.CommandError(f"the archive of {', '.join(unwell)} needs repair: see docs/hosts/growth.md")

@@ -1,0 +1,25 @@
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from node.storage.archive import mover
+from tests.service.one_node import OneNode
+from tests.storage.archive.moved import three_days
+
+
+@pytest.fixture(autouse=True)
+def small_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mover, "SEGMENT_BYTES", 8_000)
+    monkeypatch.setattr(mover, "GROUP_BYTES", 2_000)
+    monkeypatch.setattr(mover, "DELETED_AT_ONCE_MAX", 8)
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[OneNode]:
+    made = OneNode(tmp_path / "n1" / "ledger")
+    three_days(made)
+    yield made
+    made.store.close()
