@@ -441,3 +441,11 @@ groups:
         annotations:
           summary: "Many callbacks were given up after three days; they can still be sent again"
           runbook: "Call the business whose address does not answer; once it does, have them sent again (docs/api/callbacks.md)"
+  - name: kibubu-archive
+    rules:
+      - alert: KibubuArchiveNeedsRepair
+        expr: kibubu_archive_problems > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A file of old history is missing, damaged or foreign on node {{ $labels.node }}, or none can move"
+          runbook: "`kibubu archive status` names it; copy the file from another node or a backup (docs/hosts/growth.md)"

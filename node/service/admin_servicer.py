@@ -198,7 +198,8 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         async with self._guard.call("MoveToArchive", context):
             if request.before_time_ns <= 0:
                 raise InvalidRequestError("before_time_ns: must be a time after 1970")
-            if not 0 < request.before_position <= (applied := self._store.applied_position):
+            applied = self._store.applied_position
+            if not 0 < request.before_position <= applied:
                 raise InvalidRequestError(f"before_position: must be 1 to {applied}, which this node has applied")
             return await self._archiver.move(Cutoff(request.before_time_ns, request.before_position))
 

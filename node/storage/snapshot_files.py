@@ -174,7 +174,7 @@ class SnapshotFiles:
             return self._newest[1].bytes_at(offset, size)
         except ArchiveError as error:
             self._give_up()
-            sys.stderr.write(f"a snapshot is given up: {error}\n")
+            _log.error("a snapshot is given up: %s", error)
             return b""
 
     def _give_up(self) -> None:

@@ -19,6 +19,7 @@ ALERT_TESTS = Path(__file__).parent / "prometheus"
 GROUPS = {
     "alerts": ("kibubu-rates", "kibubu-alerts", "kibubu-settings-and-rates"),
     "api": ("kibubu-api",),
+    "archive": ("kibubu-archive",),
     "felt": ("kibubu-felt",),
     "callbacks": ("kibubu-callbacks",),
     "days": ("kibubu-days",),

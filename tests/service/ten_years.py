@@ -52,7 +52,7 @@ class Kept(OneNode):
     """One node's ledger and journal, as the data folder of a node has them."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
+        self.folder, self.term = folder, 1
         self.immediate = self.is_leader = True
         self.proposed = self._requests = 0
         folder.mkdir(parents=True)

@@ -51,16 +51,15 @@ def unpack_archive(data: Path) -> None:
     for one file is enough. May be repeated after a crash."""
     pages_bytes, listed = _contents(data.parent)
     folder = data.parent / FOLDER
-    for file, start in reversed(list(zip(listed, _starts(pages_bytes, listed), strict=False))):
-        if (folder / file.name).exists():
-            continue
-        with data.open("r+b") as stream:
+    with data.open("r+b") as stream:
+        for file, start in reversed(list(zip(listed, _starts(pages_bytes, listed), strict=False))):
             content = os.pread(stream.fileno(), file.size, start)
-            if files.described(file.name, content) != file:
+            if files.described(file.name, content) == file:
+                files.write(folder, file.name, content)
+                stream.truncate(start)
+                os.fsync(stream.fileno())
+            elif not (folder / file.name).exists():
                 raise DamagedDataError(f"the received snapshot lacks {file.name}")
-            files.write(folder, file.name, content)
-            stream.truncate(start)
-            os.fsync(stream.fileno())
 
 
 def copy_archive(source: Path, copy: Path, check_room: Callable[[int], None], *, links: bool = False) -> None:

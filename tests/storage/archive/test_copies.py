@@ -65,7 +65,7 @@ def test_a_replaced_node_gets_it_even_if_killed_while_unpacking(node: OneNode, t
         assert_starts_with(folder, expected, archive)
 
 
-def test_damage_is_not_sent(node: OneNode, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_damage_is_not_sent(node: OneNode, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     move(node.store)
     path = oldest_file(node.store)
     with closing(sender_of(node, tmp_path / "sender")) as sender:
@@ -74,7 +74,7 @@ def test_damage_is_not_sent(node: OneNode, tmp_path: Path, capsys: pytest.Captur
         assert (sender.read(info, 0, info.size), sender.newest()) == (b"", None)
     with closing(sender_of(node, tmp_path / "sender")) as sender:
         assert sender.newest() is None
-    assert capsys.readouterr().err.count(f"{path} is damaged") == 2
+    assert caplog.text.count(f"{path} is damaged") == 2
 
 
 @pytest.mark.parametrize("links", [False, True])
