@@ -14,7 +14,7 @@ from importlib import metadata
 HOST_DISTRIBUTION = "kibubu-host"
 _KERNELS = ("numba", "llvmlite")
 _MODEL = (*_KERNELS, "catboost", "scipy", "jinja2")
-_SERVER = ("uvloop",)
+_SERVER = ("uvloop", "opentelemetry-sdk", "opentelemetry-exporter-otlp-proto-http")
 _HTTP_SERVER = (*_SERVER, "uvicorn", "httptools")
 _NODE = (*_KERNELS, *_SERVER, "grpcio-reflection", "pysyncobj", "lmdb", "blake3", "zlib-ng", "pyarrow")
 _EDGE = (*_HTTP_SERVER, "redis", "smpplib", "httpx", "falcon", "swagger-ui-bundle", "aiohttp")

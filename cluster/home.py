@@ -3,12 +3,15 @@ Never in an installation, which the next environment replaces."""
 
 from __future__ import annotations
 
+import functools
+import os
 import sys
 from collections.abc import Mapping
 from pathlib import Path
 
 PROGRAM_FOLDER = Path(__file__).resolve().parent.parent
 IN_PROGRAM = ".kibubu"
+MOVED_FROM = "moved-from"  # in a home whose move is not finished
 
 
 class HomeError(Exception):
@@ -36,7 +39,17 @@ def default_home(environment: Mapping[str, str], program: Path = PROGRAM_FOLDER)
     if is_checkout(program):
         return program / IN_PROGRAM
     usual = "Library/Application Support" if sys.platform == "darwin" else ".local/share"
-    return _users_folder(environment, "XDG_DATA_HOME", usual)
+    old, new = program / IN_PROGRAM, _users_folder(environment, "XDG_DATA_HOME", usual)
+    if not (os.path.lexists(old) or os.path.lexists(new / MOVED_FROM)):
+        return new
+    from cluster.operations.home_move import settle
+
+    return settle(old, new, _say_once)
+
+
+@functools.cache
+def _say_once(line: str) -> None:
+    print(line, file=sys.stderr)
 
 
 def cache_folder(environment: Mapping[str, str]) -> Path:

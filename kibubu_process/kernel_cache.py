@@ -3,8 +3,9 @@
 Numba's own cache knows a function by the file that it stands in, not by what is compiled into it, and takes a place of
 its own where it cannot write: after an upgrade a node would silently go on with the rules of the version before. Here
 the folder's name and each file's seal follow from all sources that kernels are made of, wherever the folder lies:
-in KIBUBU_CACHE, else in the installation, else where the user's caches are, else where the process said, else in the
-folder for temporary files. Where none can be written to, kernels are compiled at each start.
+in KIBUBU_CACHE, else beside a checkout's sources, else where the user's caches are, else where the process said, else
+in the folder for temporary files. Where none can be written to, kernels are compiled at each start. An installation is
+only read: it has kernels if whoever made it has pointed KIBUBU_CACHE there.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ from numba.core.runtime import rtsys
 VARIABLE = "KIBUBU_CACHE"
 UNUSED_S_MAX = 30 * 86_400.0
 _FOLDER_NAME = re.compile(r"kernels-[0-9a-f]{16}(-\d+)?", re.ASCII)
+_INSTALLATIONS = frozenset({"site-packages", "dist-packages"})
 _SEAL_BYTES = 32
 _OTHERS_MAY_WRITE = stat.S_IWGRP | stat.S_IWOTH
 _last_resorts: list[Path] = []
@@ -54,6 +56,7 @@ class KernelCache:
 
     def __init__(self, sources: Sequence[Path]) -> None:
         self._sources = sources
+        self._beside_sources = sources[0].parent / "__pycache__"
         self.digest = self._digest_now()
         owner = sources[0].stat().st_uid  # who could change the sources may also have compiled them
         self._believed = sorted({os.geteuid(), 0, owner})
@@ -88,7 +91,8 @@ class KernelCache:
     def _readable(self) -> list[Path]:
         """Its own first; what root or the installation's owner compiled is as good."""
         own = [self.folder] if self.folder is not None else []
-        return own + [base / self._name(owner) for base in self._bases() for owner in self._believed]
+        bases = dict.fromkeys([*self._bases(), self._beside_sources])
+        return own + [base / self._name(owner) for base in bases for owner in self._believed]
 
     def place(self) -> str:
         """For the log: an operator's own choice may be one that this user cannot write to."""
@@ -151,7 +155,8 @@ class KernelCache:
     def _bases(self) -> Iterator[Path]:
         if chosen := os.environ.get(VARIABLE):
             yield Path(chosen)
-        yield self._sources[0].parent / "__pycache__"
+        if _INSTALLATIONS.isdisjoint(self._beside_sources.parts):
+            yield self._beside_sources
         with contextlib.suppress(RuntimeError):  # a user without a home
             yield Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "kibubu"
         yield from _last_resorts

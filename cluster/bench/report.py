@@ -16,6 +16,7 @@ from rich.table import Table
 from cluster.bench.measured import Measured, Spread
 from cluster.bench.meters import NOISE_CORES
 from cluster.bench.settings import REPLICAS, SIZE_SHARE_MIN, Target
+from cluster.home import is_checkout
 from cluster.layout import PROJECT_ROOT
 
 FORMAT = 2  # of the JSON; comparison reads no other
@@ -70,7 +71,7 @@ def target_text(target: Target) -> str:
 
 def commit() -> str:
     """Of the source tree, with a mark when files differ from it; empty outside one."""
-    shown = _git("rev-parse", "HEAD")
+    shown = _git("rev-parse", "HEAD") if is_checkout() else ""
     return f"{shown}+changes" if shown and _git("status", "--porcelain", "--untracked-files=no") else shown
 
 

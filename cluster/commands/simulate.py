@@ -1,4 +1,4 @@
-"""The command that simulates whole clusters; it runs from the source tree."""
+"""The command that simulates whole clusters. A wheel has the simulator in cluster/simulator."""
 
 from __future__ import annotations
 
@@ -20,9 +20,11 @@ def simulate(*, seeds: int, start: int, jobs: int) -> None:
     """Whole clusters in virtual time, with faults; a failing seed is shrunk and can be replayed."""
     import tempfile
 
-    root = Path(__file__).resolve().parents[2]
-    if not (root / "tests" / "simulation" / "__main__.py").is_file():
-        raise click.ClickException(f"{root} holds no tests/simulation: the simulator runs from the source tree only")
+    from cluster import extras, home
+
+    if advice := extras.lacking("node"):
+        raise click.ClickException(advice)
+    root = home.PROGRAM_FOLDER if home.is_checkout() else home.PROGRAM_FOLDER / "cluster" / "simulator"
     arguments = ["--seeds", str(seeds), "--start", str(start), "--jobs", str(jobs)]
     with tempfile.NamedTemporaryFile() as summary:
         code = _relayed([sys.executable, "-u", "-m", "tests.simulation", *arguments, "--summary", summary.name], root)

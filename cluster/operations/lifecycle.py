@@ -7,6 +7,7 @@ import os
 import shutil
 from collections.abc import Callable, Collection, Mapping
 
+from cluster import extras
 from cluster.calls import Caller, CallError, operator_caller
 from cluster.layout import API, EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, PROMETHEUS, REVIEW, SMS, Layout
 from cluster.operations import fraud_mode, processes
@@ -41,6 +42,8 @@ def up(
 ) -> None:
     """`with_sms`: also what no payment waits for, the texts and the analysts' page. `empty`: see `begin_ledger`.
     `with_api`: the API edge, and in a demo its sandbox; None = as `with_sms`."""
+    if advice := extras.lacking(*extras.OF_LOCAL_CLUSTER):
+        raise ClusterError(advice)
     is_new_demo = seed and not empty and not layout.data_dir(NODE_IDS[0]).exists()
     if not running(layout):
         with contextlib.suppress(CertificateError):  # there is none yet, or its key is kept elsewhere

@@ -228,3 +228,15 @@ def used_in_kernels(module: ast.Module) -> set[Path]:
 def test_a_constant_of_another_file_is_found() -> None:
     kernel = "from node.storage.disk.files import LIMIT\n@njit\ndef least():\n    return LIMIT\n"
     assert used_in_kernels(ast.parse(kernel)) == {ROOT / "node" / "storage" / "disk" / "files.py"}
+
+
+def test_an_installation_is_read_and_never_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    source = tmp_path / "site-packages" / "rule.py"
+    source.parent.mkdir()
+    source.touch()
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "user"))
+    monkeypatch.setenv("KIBUBU_CACHE", str(source.parent / "__pycache__"))
+    kept(KernelCache([source]))
+    monkeypatch.delenv("KIBUBU_CACHE")
+    assert KernelCache([source]).read("kernel", b"key") == b"machine code"
+    assert kept(KernelCache([source])).is_relative_to(tmp_path / "user")

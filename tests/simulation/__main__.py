@@ -106,6 +106,8 @@ def _failure(result: Result, asked: argparse.Namespace) -> None:
             print(f"  {fault.line()}")
     canary = f" --canary {asked.canary}" if asked.canary else ""
     faults, ops = ranges([fault.number for fault in plan.faults]), ranges([op.number for op in plan.ops])
+    if "site-packages" in Path(__file__).parts:
+        print(f"in {Path(__file__).parents[2]}, with {sys.executable} as python:")
     print(f"python -m tests.simulation --trace --start {plan.seed} --faults {faults} --ops {ops}{canary}")
 
 

@@ -4,13 +4,16 @@ installed on first use. Without node and npm this row of the table is left out."
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
+import os
 import shutil
 import subprocess
 from collections import Counter
 from pathlib import Path
 
 from cluster.bench.load import Tally
+from cluster.home import cache_folder, is_checkout
 from cluster.layout import PROJECT_ROOT, Layout
 from cluster.operations.accounts import LEDGER_KES
 from cluster.setup.certificates import tls_paths
@@ -19,18 +22,32 @@ from cluster.vocabulary import CODE_BENCH
 from kibubu_client.channels import NODE, server_name
 
 FOLDER = Path(__file__).resolve().parent
-PROTO = PROJECT_ROOT / "proto" / "kibubu" / "ledger" / "v1" / "ledger.proto"
+PROTO = PROJECT_ROOT / ("proto" if is_checkout() else "") / "kibubu" / "ledger" / "v1" / "ledger.proto"
 ACCOUNTS_MAX = 5_000  # they travel in the command line
 _ANSWER_BYTES_MAX = 1 << 20
 _INSTALL_TIMEOUT_S = 300
 _GRACE_S = 30.0
 
 
-def ready(folder: Path = FOLDER) -> str:
+def _client_folder() -> Path:
+    """npm writes beside the client, so an installation's client runs as a copy among the user's caches."""
+    if is_checkout():
+        return FOLDER
+    files = {name: (FOLDER / name).read_bytes() for name in ("client.js", "package.json", "package-lock.json")}
+    folder = cache_folder(os.environ) / f"unary-{hashlib.sha256(b''.join(files.values())).hexdigest()[:16]}"
+    folder.mkdir(parents=True, exist_ok=True)
+    for name, content in files.items():
+        if not (folder / name).exists() or (folder / name).read_bytes() != content:
+            (folder / name).write_bytes(content)
+    return folder
+
+
+def ready() -> str:
     """Installs the packages when they are missing; the reason why the row is left out, or nothing."""
     missing = [name for name in ("node", "npm") if shutil.which(name) is None]
     if missing:
         return f"{' and '.join(missing)} not found: calls from another language are left out"
+    folder = _client_folder()
     stamp, lock = folder / "node_modules" / ".package-lock.json", folder / "package-lock.json"
     if stamp.exists() and stamp.stat().st_mtime >= lock.stat().st_mtime:
         return ""
@@ -70,7 +87,7 @@ class UnaryLoad:
         }
         process = await asyncio.create_subprocess_exec(
             "node",
-            str(FOLDER / "client.js"),
+            str(_client_folder() / "client.js"),
             json.dumps(options),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
