@@ -47,11 +47,12 @@ def _field(message: Any, field: Any) -> Any:
     )
 
 
-def enum_name(enum: Any, number: int) -> str:
+def enum_name(enum: Any, number: int) -> str | None:
     """PAYMENT_KIND_SEND_MONEY is send_money. A value that only a newer node knows keeps its number."""
     value = enum.values_by_number.get(number)
     prefix = re.sub(r"(?<!^)(?=[A-Z])", "_", enum.name).upper()
-    return str(value.name.removeprefix(f"{prefix}_").lower() if value else number)
+    name = str(value.name.removeprefix(f"{prefix}_").lower() if value else number)
+    return None if name == "unspecified" else name
 
 
 def name_in(enum: type[Enum], number: int) -> str:

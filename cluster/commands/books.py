@@ -149,7 +149,7 @@ def receipt(code: str) -> None:
         f"{outcome.receipt} {kind} of {money(payment.currency, outcome.amount_minor)} from"
         f" {payment.payer_msisdn or payment.payer} to {payee}{f' for {payment.reference}' if payment.reference else ''}"
         f" on {clock_of(payment.currency).local(outcome.timestamp_ns):%d/%m/%Y %H:%M:%S}: {outcome.status_name},"
-        f"{f' paid by {payer_name},' if payer_name else ''}"
+        f"{f' payer {payer_name},' if payer_name else ''}"
         f" fee {fee}, position {outcome.position}, id {payment.payment_id.hex()}"
     )
 

@@ -25,7 +25,10 @@ _HISTORY = click.option(
 @click.option("--challenge", type=_FOLDER, help="Into the shadow.")
 @click.option("--roll-back", is_flag=True, help="Back to the model that was in use before.")
 @_HISTORY
-def change_model(*, use: Path | None, force: bool, challenge: Path | None, roll_back: bool, history: Path) -> None:
+@YES
+def change_model(
+    *, use: Path | None, force: bool, challenge: Path | None, roll_back: bool, history: Path, yes: bool
+) -> None:
     """Which models the running sidecar has; take another into use, at once and after its checks."""
     from cluster.operations import models
 
@@ -35,6 +38,9 @@ def change_model(*, use: Path | None, force: bool, challenge: Path | None, roll_
         raise click.UsageError("--force goes with --use")
     with caller_as(OPERATOR) as caller:
         layout, folder = existing_layout(), use or challenge
+        if force or roll_back:
+            model = f"the model in {use}" if force else "the previous model"
+            confirm_at_terminal(f"This lets {model} score all payments, without a comparison.", yes=yes)
         if use is not None and not force:
             from cluster.operations.promotion import use_if_better
 
@@ -45,7 +51,8 @@ def change_model(*, use: Path | None, force: bool, challenge: Path | None, roll_
             models.roll_back(caller, layout.fraud_address)
         if use is not None or roll_back:
             models.start_with_champion(caller, layout)
-        click.echo(models.describe(caller, layout.fraud_address))
+        report = models.describe(caller, layout.fraud_address)
+        output.item("sidecars", str(report.text), report.fields)
 
 
 @click.command("mode")

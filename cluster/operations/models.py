@@ -12,7 +12,9 @@ import numpy.typing as npt
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
 from cluster.calls import DEADLINE_S, Caller
+from cluster.json_fields import fields_of
 from cluster.layout import Layout
+from cluster.output import Report
 from cluster.setup.config_files import write_fraud_config
 from kibubu_client.channels import COMMAND_TO_SIDECAR
 
@@ -72,7 +74,7 @@ def start_with_champion(caller: Caller, layout: Layout) -> None:
         write_fraud_config(layout)
 
 
-def describe(caller: Caller, address: str) -> str:
+def describe(caller: Caller, address: str) -> Report:
     """One line a model."""
     answer = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest())
     lines = [
@@ -83,4 +85,4 @@ def describe(caller: Caller, address: str) -> str:
         lines.append(f"challenger {answer.challenger_sha256[:8]}, in the shadow")
     if answer.previous_sha256:
         lines.append(f"previous {answer.previous_sha256[:8]}, for a roll-back")
-    return "\n".join(lines)
+    return Report("\n".join(lines), address=address, **fields_of(answer))
