@@ -15,6 +15,7 @@ COMMANDS = {
     "api": "api:api",
     "archive": "archive:archive",
     "backup": "backup:backup",
+    "backups": "backups:backups",
     "balance": "books:balance",
     "bench": "bench:bench",
     "bulk": "bulk:bulk",

@@ -21,6 +21,8 @@ TEST_PACKAGES = {  # above all what `kibubu chaos` uses, and leaves out with a r
     "mkfs.ext4": "e2fsprogs",
     "nft": "nftables",
     "nsenter": "util-linux",
+    "restic": "restic",
+    "scp": "openssh-client",
     "strace": "strace",
     **EDGE_TEST_PACKAGES,
 }

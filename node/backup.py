@@ -1,24 +1,39 @@
 """`python -m node.backup --config FILE take FOLDER`: this node's ledger, while it runs or after; `restore FOLDER`: have
-it begin with that one, like every other node of the cluster; without a configuration `check FOLDER`: is it whole?"""
+it begin with that one, like every other node of the cluster; without a configuration `check FOLDER`: is it whole?
+`loss FOLDER`: what would restoring it give up?"""
 
 from __future__ import annotations
 
 import argparse
 import sys
+import time
 from pathlib import Path
 
 from kibubu_process.config import ConfigError
+from node.backups.loss import loss_of
 from node.ledger.generation import Generation, parse_generation
 from node.ledger.history import BrokenHistoryError
+from node.ledger.ruleset import UnknownRulesError
 from node.service.config import NodeConfig, load_config
 from node.storage.backup import restore, take
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
-from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.disk.damage import STORAGE_FAILURES, DamagedFolderError
+from node.storage.disk.host import FolderInUseError
 from node.storage.disk.room import map_bytes_for
 from node.storage.journal.errors import RaftLogError
+from node.storage.ledger_end import LedgerEnd, end_of
 from node.storage.manifest import BackupError, check_backup
 from node.storage.snapshot_files import SnapshotError
+
+FAILURES = (
+    BackupError, BrokenHistoryError, ConfigError, DamagedFolderError, FolderInUseError, ForeignDataError, RaftLogError,
+    SnapshotError, UnknownRulesError, OSError, ValueError, *STORAGE_FAILURES,
+)  # fmt: skip
+
+
+def store_config(config: NodeConfig) -> StoreConfig:
+    return StoreConfig(config.cluster_id, config.node_id, map_bytes=map_bytes_for(config.data_dir, config.map_gib))
 
 
 def main() -> int:
@@ -27,17 +42,14 @@ def main() -> int:
     parser.add_argument("--generation", default="", help="restore: what the restore of the first node has printed")
     parser.add_argument("--into", type=Path, help="restore: another data folder than the configuration's")
     parser.add_argument("--cluster-position", type=int, default=0, help="take: how far the cluster is, to be noted")
-    parser.add_argument("action", choices=("take", "restore", "check"))
+    parser.add_argument("action", choices=("take", "restore", "check", "loss"))
     parser.add_argument("folder", type=Path, help="of the backup")
     arguments = parser.parse_args()
     if arguments.config is None and arguments.action != "check":
         parser.error("--config: the node's TOML file is needed")
     try:
         message = _run(arguments)
-    except (
-        BackupError, BrokenHistoryError, ConfigError, ForeignDataError, RaftLogError, SnapshotError, OSError,
-        ValueError, *STORAGE_FAILURES,
-    ) as error:  # fmt: skip
+    except FAILURES as error:
         print(f"kibubu backup: {error}", file=sys.stderr)  # noqa: T201
         return 2
     print(message)  # noqa: T201
@@ -49,13 +61,24 @@ def _run(arguments: argparse.Namespace) -> str:
         found = check_backup(arguments.folder)
         return f"{arguments.folder} is whole: of {found.node} of {found.cluster!r}, {found}"
     config = load_config(arguments.config)
-    store = StoreConfig(config.cluster_id, config.node_id, map_bytes=map_bytes_for(config.data_dir, config.map_gib))
+    store = store_config(config)
     if arguments.action == "take":
         taken = take(config.data_dir, arguments.folder, store, cluster_position=arguments.cluster_position)
         return f"{config.node_id}: {taken}"
+    own = end_of(config.data_dir / "ledger")
+    if arguments.action == "loss":
+        return _loss(arguments.folder, {f"The ledger of {config.node_id}": own} if own else {})
     begun = parse_generation(arguments.generation) if arguments.generation else None
-    generation = restore(arguments.folder, arguments.into or config.data_dir, store, begun)
+    generation = restore(arguments.folder, arguments.into or config.data_dir, store, begun, known=[own] if own else [])
     return f"{config.node_id}: the ledger up to position {generation.behind}{_for_others(config, generation, begun)}"
+
+
+def _loss(folder: Path, others: dict[str, LedgerEnd]) -> str:
+    end = end_of(folder)
+    if end is None:
+        check_backup(folder)  # It names what is wrong.
+        raise BackupError(f"{folder} cannot be read")
+    return loss_of(end, others, time.time())
 
 
 def _for_others(config: NodeConfig, generation: Generation, begun: Generation | None) -> str:

@@ -96,7 +96,6 @@ from node.service.runners.stops import StopRunner
 from node.service.runners.vouchers import VoucherPayer
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.service.transfers.servicer import LedgerServicer
-from node.storage.backup import last_backup_s
 from node.storage.books.day_maker import BYTES_PER_S, PASS_S_MIN, DayMaker
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
@@ -333,7 +332,7 @@ class Node:
             ending_by_ns = self._engine.time_ns() + HELD_ENDING_S * 1_000_000_000
             return self._store.count_held((TransferCode.PRINCIPAL,), ending_by_ns)
 
-        self._registry.register(StorageCollector(self._room, lambda: last_backup_s(self._config.data_dir)))
+        self._registry.register(StorageCollector(self._room, self._config.data_dir))
         self._registry.register(self._key_watch)
         self._registry.register(self._archiver)
         self._registry.register(SettingsCollector(self._settings))

@@ -1,20 +1,20 @@
-"""Backups of the local cluster. On machines of their own, `python -m node.backup` does the same to each node."""
+"""Backups of the local cluster. Hosts have theirs by timer (backups.py)."""
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import click
 
-from cluster.calls import operator_caller
+from cluster import confirmation, output, progress
 from cluster.layout import NODE_IDS, PROJECT_ROOT, SMS, Layout, LayoutError, existing_layout
-from cluster.operations import processes
-from cluster.operations.health import node_status
 
 _FOLDER = click.argument("folder", type=click.Path(path_type=Path))
 _GENERATION = re.compile(r"--generation \S+")
@@ -27,14 +27,26 @@ _GENERATION = re.compile(r"--generation \S+")
 def backup(folder: Path, node: str, *, check: bool) -> None:
     """Copy a node's ledger into FOLDER, a new one: without the last seconds while it runs, all of it when stopped."""
     if check:
-        click.echo(_node_backup("check", folder))
-        return
-    layout = _layout()
-    click.echo(_of_node(layout, node, "take", folder, "--cluster-position", str(_cluster_position(layout))))
+        summary = _node_backup("check", folder)
+    else:
+        layout = _layout()
+        summary = _of_node(layout, node, "take", folder, "--cluster-position", str(_cluster_position(layout)))
+    output.result(summary, folder=folder, summary=summary, **_end_of(folder))
+
+
+def _end_of(folder: Path) -> dict[str, Any]:
+    """Backups of release 0.1.0 have no manifest."""
+    path = folder / "manifest.json"
+    manifest = json.loads(path.read_bytes()) if path.exists() else None
+    return {"position": manifest["position"], "end_time_ns": manifest["timestamp_ns"]} if manifest else {}
 
 
 def _cluster_position(layout: Layout) -> int:
     """How far the nodes that run are, 0 = none does."""
+    from cluster.calls import operator_caller
+    from cluster.operations import processes
+    from cluster.operations.health import node_status
+
     running = [node for node in NODE_IDS if processes.find_process(layout.pid_file(node)) is not None]
     if not running:
         return 0
@@ -45,27 +57,35 @@ def _cluster_position(layout: Layout) -> int:
 
 @click.command()
 @_FOLDER
-def restore(folder: Path) -> None:
+@confirmation.YES
+def restore(folder: Path, *, yes: bool) -> None:
     """Have every node begin with the ledger in FOLDER, at the next `up`; their data is moved aside. Until all of it is
     ready, everything stays as it is; whatever breaks off, call it again."""
+    from cluster.operations import processes
+
     layout = _layout()
     running = [name for name in (*NODE_IDS, SMS) if processes.find_process(layout.pid_file(name)) is not None]
     if running:
         raise click.ClickException(f"{', '.join(running)} still run; `kibubu down` comes first")
+    with_ledger = next((node for node in NODE_IDS if (layout.data_dir(node) / "ledger").exists()), NODE_IDS[0])
+    loss = _of_node(layout, with_ledger, "loss", folder)
+    click.echo(loss)
+    confirmation.confirm(f"This replaces the ledger of {', '.join(NODE_IDS)}.", yes=yes, scripts_go_on=True)
     ready = {node: layout.data_dir(node).with_name(f"{node}.restored") for node in NODE_IDS}
     try:
         generation: list[str] = []  # that the first node begins, and the others go on with
-        for node, made in ready.items():
+        for node, made in progress.counted("restoring", ready.items(), len(ready)):
             shutil.rmtree(made, ignore_errors=True)
-            output = _of_node(layout, node, "restore", folder, "--into", str(made), *generation)
-            generation = generation or _GENERATION.findall(output)[0].split()
-            click.echo(output.partition("\n")[0])
+            lines = _of_node(layout, node, "restore", folder, "--into", str(made), *generation)
+            generation = generation or _GENERATION.findall(lines)[0].split()
+            click.echo(lines.partition("\n")[0])
         kept = _take_places(layout, ready)
     except KeyboardInterrupt as error:
         raise click.ClickException("interrupted; all data is where it was") from error
     finally:
         for made in ready.values():
             shutil.rmtree(made, ignore_errors=True)
+    output.result(loss=loss, generation=generation[-1], kept=kept, **_end_of(folder))
     if kept:
         click.echo(f"The data of before is kept in {', '.join(map(str, kept))}")
 
@@ -87,9 +107,12 @@ def _take_places(layout: Layout, ready: dict[str, Path]) -> list[Path]:
 
 def _layout() -> Layout:
     try:
-        return existing_layout()
+        layout = existing_layout()
     except LayoutError as error:
         raise click.ClickException(str(error)) from error
+    if not layout.is_local:
+        raise click.ClickException("hosts take their backups by timer, and restore with `kibubu backups`")
+    return layout
 
 
 def _free_name(data: Path) -> Path:
@@ -104,10 +127,12 @@ def _of_node(layout: Layout, node: str, action: str, folder: Path, *options: str
 
 
 def _node_backup(action: str, folder: Path, *options: str) -> str:
+    from cluster.operations.backups import failure_of
+
     done = subprocess.run(
         [sys.executable, "-m", "node.backup", *options, action, str(folder.absolute())],
         cwd=PROJECT_ROOT, capture_output=True, text=True, check=False,
     )  # fmt: skip
     if done.returncode:
-        raise click.ClickException(done.stderr.strip().rpartition("\n")[2] or f"it ended with code {done.returncode}")
+        raise click.ClickException(failure_of(done))
     return done.stdout.strip()

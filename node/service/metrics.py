@@ -6,6 +6,7 @@ import time
 from collections import Counter as Counts
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
 
 from kibubu.payments.v1 import payments_pb2
 from prometheus_client import CollectorRegistry, Counter, Histogram
@@ -15,6 +16,7 @@ from node.consensus.contract import EngineStatus
 from node.payments.faults import FAULTS, Fault
 from node.service.calls.errors import InvalidRequestError, QueueFullError, ServiceError, UnknownOutcomeError
 from node.storage.disk.room import RoomWatch
+from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, read_mark
 
 STAGE_BUCKETS_S = (0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.25, 0.5, 1, 2, 5)
 BATCH_BUCKETS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 4_000, 8_190)
@@ -180,8 +182,8 @@ class EngineCollector:
 class StorageCollector:
     """What ends when a disk is full, and what is left when disks are lost."""
 
-    def __init__(self, room: RoomWatch, last_backup_s: Callable[[], float]) -> None:
-        self._room, self._last_backup_s = room, last_backup_s
+    def __init__(self, room: RoomWatch, data_folder: Path) -> None:
+        self._room, self._data_folder = room, data_folder
 
     def collect(self) -> Iterable[Metric]:
         free = GaugeMetricFamily(
@@ -194,9 +196,16 @@ class StorageCollector:
             "kibubu_storage_room", "0 = enough, 1 = no new work is taken, 2 = nothing is", value=self._room.room
         )
         yield GaugeMetricFamily(
-            "kibubu_backup_timestamp_seconds", "When this node's ledger was last backed up, 0 = never",
-            value=self._last_backup_s(),
+            "kibubu_backup_timestamp_seconds", "When the ledger in this node's last backup ends, 0 = there is none",
+            value=read_mark(self._data_folder / LAST_BACKUP).time_s,
         )  # fmt: skip
+        checked = read_mark(self._data_folder / LAST_CHECKED_BACKUP)
+        yield GaugeMetricFamily(
+            "kibubu_backup_checked_timestamp_seconds",
+            "When the ledger ends in the last copy that this node stored and restored, 0 = there is none",
+            value=checked.time_s,
+        )
+        yield GaugeMetricFamily("kibubu_backup_checked_position", "Where that ledger ends", value=checked.position)
 
 
 class RateMeter:

@@ -7,15 +7,16 @@ stops, and only people can decide to go on: with a backup, or with what the last
 from __future__ import annotations
 
 import fcntl
+import hashlib
 import os
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from node.ledger.generation import Generation, entry_of
+from node.ledger.generation import ENTRIES_PER_S, Generation, entry_of
 from node.storage.archive.copies import copy_archive
 from node.storage.books.ledger_db import adopt_copy, copy_ledger, read_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
@@ -24,6 +25,7 @@ from node.storage.disk.damage import FOLDERS, MARK
 from node.storage.disk.files import sync_path
 from node.storage.disk.kept_away import why_kept_away
 from node.storage.journal.raft_log import RaftLog
+from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, LedgerEnd, write_mark
 from node.storage.manifest import (
     DATA,
     PARTIAL,
@@ -35,7 +37,6 @@ from node.storage.manifest import (
 )
 from node.storage.snapshot_files import Mark, check_room, mark_to_install
 
-LAST_BACKUP = "last-backup"  # an empty file in the node's data folder, touched by each backup
 FIRST_TERM = 1  # of the entry that the new journals begin behind
 APPLY_ENTRIES_MAX, APPLY_BYTES_MAX = 1_024, 4 << 20
 CLOCK_BEHIND_S_MAX = 60  # the nodes' clocks, by which entries are stamped, may be ahead of this one
@@ -48,13 +49,13 @@ class _Entry(NamedTuple):
 
 
 def take(
-    data_folder: Path, target: Path, config: StoreConfig, *, cluster_position: int = 0, links_archive: bool = False
+    data_folder: Path, target: Path, config: StoreConfig, *, cluster_position: int = 0, is_passed_on: bool = False
 ) -> Manifest:
     """Copy the ledger into `target`, a new folder that appears once it is complete. A running node gives its last
     checkpoint. A stopped node's whole journal is applied, committed or not: if no other node is left, acknowledged
     payments may exist only there. Nothing is written to a stopped node's disk, which may be read-only.
-    `cluster_position`: the cluster's commit position, if known. `links_archive`: the archive's files are hard links
-    where that is possible, for a folder that is only passed on to another store."""
+    `cluster_position`: the cluster's commit position, if known. `is_passed_on`: the folder is only on its way to
+    another store, so it does not count as the last backup, and the archive's files may be hard links."""
     if not (data_folder / "ledger" / DATA).exists():
         raise BackupError(f"{data_folder} holds no ledger")
     if reason := why_kept_away(data_folder):
@@ -65,7 +66,7 @@ def take(
         copied = ("ledger", "raft") if has_stopped else ("ledger",)
         check_room(partial, sum(_size_of(data_folder / name) for name in copied))
         copy_ledger(data_folder / "ledger", partial, is_open=not has_stopped)
-        copy_archive(data_folder / "ledger", partial, lambda size: check_room(partial, size), links=links_archive)
+        copy_archive(data_folder / "ledger", partial, lambda size: check_room(partial, size), links=is_passed_on)
         if has_stopped:
             _apply_journal(data_folder / "raft", partial, config)
         (partial / "lock.mdb").unlink(missing_ok=True)
@@ -76,17 +77,14 @@ def take(
             cluster, node, state.position, state.timestamp_ns, size, digest, int(time.time()), cluster_position
         )
         write_manifest(partial, manifest)
-    if not has_stopped:  # of a stopped node's disk nothing is changed: it may be the last good one
-        (data_folder / LAST_BACKUP).touch()
+    if not (is_passed_on or has_stopped):  # of a stopped node's disk nothing is changed: it may be the last good one
+        write_mark(data_folder / LAST_BACKUP, LedgerEnd(manifest.position, manifest.timestamp_ns))
     return manifest
 
 
-def last_backup_s(data_folder: Path) -> float:
-    """When the last backup was taken, as Unix time; 0 = never."""
-    try:
-        return (data_folder / LAST_BACKUP).stat().st_mtime
-    except FileNotFoundError:
-        return 0.0
+def is_running(data_folder: Path) -> bool:
+    with _nobody_else_starts(data_folder / "raft") as has_stopped:
+        return not has_stopped
 
 
 @contextmanager
@@ -163,10 +161,17 @@ def _apply_journal(journal: Path, target: Path, config: StoreConfig) -> None:
     shutil.rmtree(copy)
 
 
-def restore(backup: Path, data_folder: Path, config: StoreConfig, begun: Generation | None = None) -> Generation:
+def restore(
+    backup: Path,
+    data_folder: Path,
+    config: StoreConfig,
+    begun: Generation | None = None,
+    *,
+    known: Sequence[LedgerEnd] = (),
+) -> Generation:
     """Make a node start from this backup. Restore every node before any of them starts, and pass the generation that
     the first restore returns to the others. An interrupted restore must be repeated; until then the node does not
-    start."""
+    start. `known`: how far other logs of this cluster have been."""
     found = check_backup(backup)
     if found.cluster != config.cluster_id:
         raise BackupError(
@@ -174,12 +179,21 @@ def restore(backup: Path, data_folder: Path, config: StoreConfig, begun: Generat
         )
     if any((data_folder / name).exists() for name in (*FOLDERS, MARK)):
         raise BackupError(f"{data_folder} has data of its own; move it away first")
+    if begun is not None and begun.mark.startswith(_mark_of(config.node_id, begun.mark[:4])):
+        raise BackupError(
+            f"{config.node_id} itself began generation {begun}, and beginning there again would give receipts twice: "
+            "restore here without --generation, then at all other nodes with the new one"
+        )
     data_folder.mkdir(parents=True, mode=0o700, exist_ok=True)
     making = data_folder / RESTORING
     shutil.rmtree(making, ignore_errors=True)
     try:
         check_room(data_folder, found.size)
         generation = _prepare(backup, found, making, config, begun)
+        for end in known:
+            _check_is_later(generation, end)
+        for name in (LAST_BACKUP, LAST_CHECKED_BACKUP):
+            (data_folder / name).unlink(missing_ok=True)
         making.rename(data_folder / "snapshots")  # the one step that counts
     except BaseException:
         shutil.rmtree(making, ignore_errors=True)
@@ -187,6 +201,20 @@ def restore(backup: Path, data_folder: Path, config: StoreConfig, begun: Generat
     for folder in (data_folder, data_folder.parent):
         sync_path(folder)
     return generation
+
+
+def _mark_of(node_id: str, salt: str) -> str:
+    """The random half of a generation's mark, by which the node that drew it knows it again on a new host."""
+    return salt + hashlib.blake2b(f"{salt}{node_id}".encode(), digest_size=2).hexdigest()
+
+
+def _check_is_later(generation: Generation, end: LedgerEnd) -> None:
+    earliest = Generation(max(end.position // ENTRIES_PER_S + 1, end.time_s - CLOCK_BEHIND_S_MAX))
+    if generation.restored_at_s < earliest.restored_at_s:
+        raise BackupError(
+            f"a log of this cluster has been further than one that begins at {generation.time}, so receipts could be "
+            f"given twice. Set the clock right, or wait until {earliest.time}; then restore anew from the first node on"
+        )
 
 
 def _prepare(backup: Path, found: Manifest, making: Path, config: StoreConfig, begun: Generation | None) -> Generation:
@@ -207,7 +235,7 @@ def _begin(ledger: Path, config: StoreConfig, position: int, begun: Generation |
     """The generation that goes on with this ledger, written behind its last entry."""
     adopt_copy(ledger, position, config.cluster_id, config.node_id, config.map_bytes)
     with closing(LedgerStore(ledger, config)) as store:
-        generation = _generation_behind(store, begun)
+        generation = _generation_behind(store, begun, config.node_id)
         store.apply([_Entry(generation.position, FIRST_TERM, entry_of(generation))])
     (ledger / "lock.mdb").unlink()
     for path in (ledger / DATA, ledger):
@@ -215,10 +243,10 @@ def _begin(ledger: Path, config: StoreConfig, position: int, begun: Generation |
     return generation
 
 
-def _generation_behind(store: LedgerStore, begun: Generation | None) -> Generation:
+def _generation_behind(store: LedgerStore, begun: Generation | None, node_id: str) -> Generation:
     history = store.chain_hash.hex()[:8]
     restored_at_s = begun.restored_at_s if begun is not None else int(time.time())
-    mark = begun.mark if begun is not None else os.urandom(4).hex() + history
+    mark = begun.mark if begun is not None else _mark_of(node_id, os.urandom(2).hex()) + history
     generation = Generation(restored_at_s, mark, store.applied_position)
     if not mark.endswith(history):
         raise BackupError(f"generation {generation} began with another backup; restore that one at every node")

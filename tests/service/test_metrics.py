@@ -19,10 +19,11 @@ from node.ledger.statuses import PinVerdict, TransferCode
 from node.payments.tariffs import DatedTariffs, load_tariffs
 from node.service.metrics import EngineCollector, StorageCollector
 from node.service.payments.prospects import PaymentsLook
-from node.storage.backup import last_backup_s, take
+from node.storage.backup import take
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.disk.host import SYSTEM_HOST
 from node.storage.disk.room import Free, Room
+from node.storage.ledger_end import LAST_BACKUP, read_mark
 from tests.service.books import Books, open_books
 from tests.service.leader import SENT, Leader
 from tests.service.one_node import PIN, START_NS, OneNode, raw
@@ -85,7 +86,7 @@ def test_what_waits_for_an_analyst_and_for_room_is_told(node: OneNode, tmp_path:
     held = lambda: node.store.count_held((TransferCode.PRINCIPAL,), ending_by_ns)  # noqa: E731
     registry.register(EngineCollector(node.status, lambda: 0.0, dict, lambda: 0, lambda: queues, held))
     room = SimpleNamespace(free=Free(7, 8, 9), room=Room.LOW)
-    registry.register(StorageCollector(room, lambda: last_backup_s(tmp_path)))  # type: ignore[arg-type]
+    registry.register(StorageCollector(room, tmp_path))  # type: ignore[arg-type]
     value = registry.get_sample_value
     assert (value("kibubu_held_transfers"), value("kibubu_held_ending_transfers")) == (2, 1)
     assert (value("kibubu_queue_length"), value("kibubu_payment_queue_length")) == (8, 3)
@@ -103,7 +104,7 @@ def test_a_backup_is_remembered_where_it_was_taken(tmp_path: Path) -> None:
     made.store.close()
     SYSTEM_HOST.own_folder(data / "raft")  # as a node that runs
     take(data, tmp_path / "backup", StoreConfig("test", "n1", map_bytes=1 << 28))
-    assert last_backup_s(data) >= (tmp_path / "backup" / "data.mdb").stat().st_mtime - 1
+    assert read_mark(data / LAST_BACKUP).time_s == START_NS // 10**9  # the ledger's time, not that of the copying
 
 
 async def test_one_look_says_whether_payments_succeed(node: OneNode) -> None:

@@ -15,6 +15,7 @@ from node.ledger.generation import ENTRIES_PER_S, Generation, parse_generation
 from node.storage.backup import restore, take
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
+from node.storage.ledger_end import LedgerEnd
 from node.storage.manifest import BackupError
 from node.storage.snapshot_files import SnapshotError
 from tests.service.one_node import START_NS
@@ -102,6 +103,26 @@ def test_each_restore_begins_a_generation_of_its_own(
     with pytest.raises(BackupError, match="is of the cluster 'test', and this node is one of 'other'"):
         restore(backup, tmp_path / "third", config(cluster_id="other"))
     assert not (tmp_path / "third").exists() or not any((tmp_path / "third").iterdir())
+
+
+def test_a_generation_is_not_begun_twice(backup: Path, tmp_path: Path) -> None:
+    """As it would be by who restores once more on new hosts, and has the line with --generation still at hand."""
+    begun = restore(backup, tmp_path / "first", config())
+    with pytest.raises(BackupError, match="n1 itself began generation"):
+        restore(backup, tmp_path / "new host", config(), parse_generation(str(begun)))
+    assert not (tmp_path / "new host").exists()
+
+
+def test_no_generation_begins_where_a_known_log_has_been(
+    backup: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now_s = START_NS // 10**9 + 600
+    monkeypatch.setattr("node.storage.backup.time.time", lambda: now_s)
+    for end in (LedgerEnd(now_s * ENTRIES_PER_S), LedgerEnd(50, (now_s + 61) * 10**9)):
+        with pytest.raises(BackupError, match="or wait until 2026-11-24 06:10:01 UTC"):
+            restore(backup, tmp_path / "new", config(), known=[end])
+        assert not any((tmp_path / "new").iterdir())
+    restore(backup, tmp_path / "new", config(), known=[LedgerEnd(now_s * ENTRIES_PER_S - 1, (now_s + 60) * 10**9)])
 
 
 def test_a_restored_ledger_bears_what_it_has_left_out(backup: Path, tmp_path: Path) -> None:

@@ -29,6 +29,8 @@ def play(monkeypatch: pytest.MonkeyPatch, breaks_at: str = "") -> list[tuple[str
     calls: list[tuple[str, ...]] = []
 
     def node_backup(action: str, folder: Path, *options: str) -> str:
+        if action == "loss":
+            return "Every later payment is lost."
         calls.append(options)
         into = Path(options[options.index("--into") + 1])
         into.mkdir()
@@ -50,6 +52,7 @@ def test_all_nodes_begin_the_same_generation_and_their_data_is_kept(
 ) -> None:
     calls = play(monkeypatch)
     shown = kibubu(layout, "restore", "backup")
+    assert shown.startswith("Every later payment is lost.")
     assert [call[4:] for call in calls] == [(), ("--generation", GENERATION), ("--generation", GENERATION)]
     assert books(layout) == ["restored"] * 3 + ["of sms"]  # the outbox finds its place by itself
     for name in NODE_IDS:

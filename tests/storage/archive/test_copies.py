@@ -82,7 +82,7 @@ def test_a_backup_holds_it_or_is_none(node: OneNode, tmp_path: Path, links: bool
     move(node.store)
     expected, archive, path = history(node.store), files_of(node.store), oldest_file(node.store)
     node.store.close()
-    take(tmp_path / "n1", tmp_path / "backup", config(), links_archive=links)
+    take(tmp_path / "n1", tmp_path / "backup", config(), is_passed_on=links)
     copy = tmp_path / "backup" / "archive" / path.name
     assert copy.samefile(path) == links
     restore(tmp_path / "backup", tmp_path / "n2", config("n2"))
@@ -92,5 +92,5 @@ def test_a_backup_holds_it_or_is_none(node: OneNode, tmp_path: Path, links: bool
         check_backup(tmp_path / "backup")
     path.write_bytes(flipped(path.read_bytes(), 99))
     with pytest.raises(ArchiveError, match=f"{path.name} is damaged"):
-        take(tmp_path / "n1", tmp_path / "second", config(), links_archive=links)
+        take(tmp_path / "n1", tmp_path / "second", config(), is_passed_on=links)
     assert not list(tmp_path.glob("second*"))

@@ -1,0 +1,60 @@
+"""The store of a host's timed backups."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+import click
+
+from cluster import confirmation, output
+
+
+@click.group()
+def backups() -> None:
+    """The store of timed backups; as root on a node's host."""
+
+
+@backups.command()
+def init() -> None:
+    """Make the repository that /etc/kibubu/backup.env names: once, at one host."""
+    from cluster.operations.backups import call_as_node
+
+    call_as_node("init")
+    output.result("The store is made. Keep its password elsewhere: without it no copy can be read.", is_made=True)
+
+
+@backups.command("list")
+def list_copies() -> None:
+    """The copies that were checked by restoring them, the youngest ledger first."""
+    from rich.table import Table
+
+    from cluster.operations.backups import call_as_node
+
+    copies = call_as_node("list")["copies"]
+    table = Table("copy", "of", "ledger ends (UTC)", "age", "transfers", "", box=None, pad_edge=False)
+    for copy in copies:
+        end = f"{datetime.fromtimestamp(copy['end_time_ns'] // 1_000_000_000, UTC):%Y-%m-%d %H:%M:%S}"
+        remark = "given up by a restore" if copy["is_given_up"] else ""
+        table.add_row(copy["id"], copy["node"], end, copy["age"], f"{copy['transfers_total']:,}", remark)
+    output.result(table if copies else "The store has no checked copy of this cluster.", copies=copies)
+
+
+@backups.command()
+@click.argument("copy", required=False)
+@click.option("--join", is_flag=True, help="At the other hosts: take the copy that the first one has restored.")
+@confirmation.YES
+def restore(copy: str | None, *, join: bool, yes: bool) -> None:
+    """Have this host's node begin with COPY, an id or `latest`; its data is moved aside. Stop all nodes first."""
+    from cluster.operations.backups import call_as_node
+
+    if join == (copy is not None):
+        raise click.UsageError("Name a COPY at the first host, and say --join at the others.")
+    if not yes:
+        plan = call_as_node("plan", "--join" if join else f"--copy={copy}")
+        copy = plan["copy"]
+        confirmation.confirm(f"This replaces the ledger of {plan['node']} by copy {copy}.\n{plan['loss']}", yes=yes)
+    done = call_as_node("restore", "--join" if join else f"--copy={copy}")
+    lines = [done["loss"], f"{done['node']} begins with copy {done['copy']}. Its data of before is in {done['kept']}."]
+    if not join:
+        lines.append("Restore with --join at each other host, before any node starts.")
+    output.result("\n".join(lines), **done)

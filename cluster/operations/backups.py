@@ -1,0 +1,64 @@
+"""Calls a host's backup program as its timer does: as the node's user, with the store's variables."""
+
+from __future__ import annotations
+
+import json
+import os
+import pwd
+import re
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+from cluster.errors import CommandError
+
+USER = "kibubu-node"
+VARIABLES = Path("/etc/kibubu/backup.env")
+CONFIG = Path("/etc/kibubu/node/config.toml")
+WORK = Path("/var/lib/kibubu/backup")
+CACHE = Path("/var/cache/kibubu/node")
+_LINE = re.compile(r"""(\w+)=(?:'([^']*)'|"([^"\\]*)"|([^\s'"\\]*))""", re.ASCII)
+
+
+def call_as_node(action: str, *options: str) -> dict[str, Any]:
+    try:
+        user = pwd.getpwnam(USER)
+    except KeyError as error:
+        raise CommandError(f"there is no user {USER}: this command is for a host that has a node") from error
+    if os.geteuid() != 0:
+        raise CommandError(f"only root reads {VARIABLES}")
+    variables = {"PATH": os.environ.get("PATH", os.defpath), "KIBUBU_CACHE": str(CACHE)} | variables_in(VARIABLES)
+    if not WORK.exists():  # systemd makes it with the first backup.
+        WORK.mkdir(mode=0o700, parents=True)
+        os.chown(WORK, user.pw_uid, user.pw_gid)
+    done = subprocess.run(
+        [sys.executable, "-m", "node.backups", "--config", CONFIG, "--work", WORK, *options, action],
+        user=user.pw_uid, group=user.pw_gid, extra_groups=(), umask=0o077, env=variables, cwd="/",
+        capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    if done.returncode:
+        raise CommandError(failure_of(done))
+    answer: dict[str, Any] = json.loads(done.stdout)
+    return answer
+
+
+def failure_of(done: subprocess.CompletedProcess[str]) -> str:
+    last_line = done.stderr.strip().rpartition("\n")[2].removeprefix("kibubu backup: ")
+    return last_line or f"it ended with code {done.returncode}"
+
+
+def variables_in(path: Path) -> dict[str, str]:
+    """Of systemd's forms only those that a shell reads alike: a password must never be understood in two ways."""
+    try:
+        lines = path.read_text(encoding="utf-8").splitlines()
+    except (OSError, ValueError) as error:
+        raise CommandError(f"{path} names the store (docs/hosts/backups.md), and cannot be read: {error}") from error
+    variables = {}
+    for number, line in enumerate(map(str.strip, lines), 1):
+        if line and not line.startswith(("#", ";")):
+            found = _LINE.fullmatch(line)
+            if found is None:
+                raise CommandError(f"{path}, line {number}: must be NAME=value or NAME='value'")
+            variables[found[1]] = found[2] or found[3] or found[4] or ""
+    return variables

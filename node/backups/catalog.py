@@ -1,0 +1,143 @@
+"""What a store holds of one cluster, read from the tags of its snapshots; which copy is the newest, and which may go.
+
+A copy is as old as the ledger in it. When it was uploaded plays no part: a node that is cut off uploads yesterday's
+ledger every hour.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from urllib.parse import parse_qsl, urlencode
+
+import msgspec
+
+from node.backups.restic import Snapshot
+from node.ledger.generation import Generation, parse_generation
+from node.storage.ledger_end import LedgerEnd
+from node.storage.manifest import BackupError
+
+FORMAT = 1
+LATEST = "latest"
+NEWEST_KEPT = 3  # however close they are to each other
+
+
+class _Record(msgspec.Struct, frozen=True, tag_field="kibubu"):
+    cluster: str
+    node: str
+
+
+class Upload(_Record, frozen=True, tag="upload"):
+    """The snapshot holds a ledger. It counts only once a Copy names it."""
+
+
+class Copy(_Record, frozen=True, tag="checked"):
+    """The upload with this id was fetched, restored and verified."""
+
+    id: str
+    origin: str  # the chain hash of the first entry, which tells two clusters of one name apart
+    generation: str
+    generation_behind: int
+    position: int
+    timestamp_ns: int
+    transfers_total: int
+
+    @property
+    def end(self) -> LedgerEnd:
+        return LedgerEnd(self.position, self.timestamp_ns, self.transfers_total)
+
+
+class Restore(_Record, frozen=True, tag="restore"):
+    """The node began this generation with that copy."""
+
+    copy_id: str
+    generation: str
+    generation_behind: int
+
+
+Record = Upload | Copy | Restore
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """The last copy of so many hours, days and months in UTC is kept. Those without a copy do not count."""
+
+    hours: int = 24
+    days: int = 30
+    months: int = 12
+
+
+def tag_of(record: Record) -> str:
+    return urlencode({**msgspec.to_builtins(record), "format": FORMAT})
+
+
+class Catalog:
+    def __init__(self, snapshots: Iterable[Snapshot], cluster: str) -> None:
+        self._cluster = cluster
+        self._records = {one.id: record for one in snapshots if (record := _record_in(one, cluster))}
+        records = self._records.values()
+        copies = [one for one in records if isinstance(one, Copy) and one.id in self._records]
+        self.copies = sorted(copies, key=lambda one: (one.position, one.id), reverse=True)
+        self.restores = [one for one in records if isinstance(one, Restore)]
+        begun = {(one.generation, one.generation_behind) for one in records if not isinstance(one, Upload)}
+        self.generations = sorted((parse_generation(*one) for one in begun if one[0]), reverse=True)
+
+    def given_up_by(self, copy: Copy) -> Generation | None:
+        """The restore that went back to before this copy, if today's ledger descends from it."""
+        reach = None
+        for generation in self.generations:
+            if reach is None or generation.position <= reach:
+                if generation.behind < copy.position < generation.position:
+                    return generation
+                reach = generation.behind
+        return None
+
+    def find(self, copy_id: str) -> Copy:
+        found = next((one for one in self.copies if copy_id in (LATEST, one.id)), None)
+        if found is None:
+            named = "" if copy_id == LATEST else f" {copy_id!r}"
+            raise BackupError(f"the store has no checked copy{named} of the cluster {self._cluster!r}")
+        if copy_id == LATEST and (generation := self.given_up_by(found)):
+            raise BackupError(
+                f"the newest copy, {found.id}, holds payments that the restore of {generation.time} gave up: "
+                "name a copy by its id"
+            )
+        return found
+
+    def outdated(self, retention: Retention, node: str) -> list[str]:
+        """Ids of the snapshots that may go. An unchecked upload of another node stays: its check may be under way."""
+        dropped = {one.id for one in self.copies} - self._kept(retention)
+        unchecked = {key for key, one in self._records.items() if one == Upload(self._cluster, node)}
+        unchecked -= {one.id for one in self.copies}
+        notes = {key for key, one in self._records.items() if isinstance(one, Copy) and one.id in dropped}
+        return sorted(dropped | unchecked | notes)
+
+    def _kept(self, retention: Retention) -> set[str]:
+        kept = self._newest_of_each([one.position for one in self.copies], NEWEST_KEPT)
+        # The last copy before a restore may be the only record of the payments that were given up.
+        kept |= self._newest_of_each([one.generation for one in self.copies], len(self.copies))
+        times = [datetime.fromtimestamp(one.timestamp_ns // 1_000_000_000, UTC) for one in self.copies]
+        for period, count in (("%F %H", retention.hours), ("%F", retention.days), ("%Y-%m", retention.months)):
+            kept |= self._newest_of_each([time.strftime(period) for time in times], count)
+        return kept | {one.copy_id for one in self.restores}
+
+    def _newest_of_each(self, groups: Iterable[object], count: int) -> set[str]:
+        newest: dict[object, str] = {}
+        for group, copy in zip(groups, self.copies, strict=True):
+            newest.setdefault(group, copy.id)
+        return set(list(newest.values())[:count])
+
+
+def _record_in(snapshot: Snapshot, cluster: str) -> Record | None:
+    """None = the snapshot is another cluster's, or another program's."""
+    fields = dict(parse_qsl(snapshot.tag, keep_blank_values=True))
+    if "kibubu" not in fields or fields.get("cluster") != cluster:
+        return None
+    if fields.get("format") != str(FORMAT):
+        raise BackupError(f"snapshot {snapshot.id} is of a newer release: use that one")
+    try:
+        record: Record = msgspec.convert(fields, Record, strict=False)
+    except msgspec.ValidationError as error:
+        raise BackupError(f"the tag of snapshot {snapshot.id} cannot be read: {error}") from error
+    return record

@@ -1,0 +1,74 @@
+"""The store of backups: a repository of restic, which encrypts, sends only what has changed, and reaches folders and
+S3-like stores alike. restic's own variables say where it is."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.storage.manifest import BackupError
+
+LOCKED_PAUSE_S = 10.0
+LOCKED_TRIES_MAX = 180  # for half an hour, while another host removes old copies
+
+
+class StoreLockedError(BackupError):
+    """Another host works in the store."""
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    id: str
+    tag: str
+
+
+class Restic:
+    def create(self) -> None:
+        _run("init")
+
+    def snapshots(self) -> list[Snapshot]:
+        listed = json.loads(_run("snapshots", "--json", "--no-lock")) or ()
+        return [Snapshot(one["short_id"], tag) for one in listed for tag in one.get("tags") or ()]
+
+    def upload(self, folder: Path, tag: str) -> str:
+        """Returns the id of the new snapshot."""
+        lines = _run_in_turn("backup", "--json", "--quiet", "--force", "--tag", tag, ".", folder=folder)
+        return str(json.loads(lines.splitlines()[-1])["snapshot_id"])[:8]
+
+    def note(self, tag: str) -> None:
+        """A snapshot of its own, because changing the tags of another one would lock out the other hosts."""
+        _run_in_turn("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "note", "--tag", tag, text=tag)
+
+    def download(self, snapshot_id: str, folder: Path) -> None:
+        _run_in_turn("restore", snapshot_id, "--target", str(folder))
+
+    def remove(self, snapshot_ids: Sequence[str]) -> None:
+        """Raises StoreLockedError rather than wait."""
+        _run_in_turn("forget", "--prune", *snapshot_ids, tries=2)
+
+
+def _run_in_turn(*words: str, folder: Path | None = None, text: str = "", tries: int = LOCKED_TRIES_MAX) -> str:
+    for _ in range(tries - 1):
+        try:
+            return _run(*words, folder=folder, text=text)
+        except StoreLockedError:
+            _run("unlock")  # This removes only the locks of processes that have died.
+            time.sleep(LOCKED_PAUSE_S)
+    return _run(*words, folder=folder, text=text)
+
+
+def _run(*words: str, folder: Path | None = None, text: str = "") -> str:
+    # Without a cache, all that a check reads comes from the store.
+    command = ["restic", "--no-cache", *words]
+    try:
+        done = subprocess.run(command, cwd=folder, input=text, capture_output=True, text=True, check=False)
+    except FileNotFoundError as error:
+        raise BackupError("restic is not installed: take your distribution's package") from error
+    if done.returncode:
+        reason = " ".join(done.stderr.split())[-600:] or f"it ended with code {done.returncode}"
+        raise (StoreLockedError if "already locked" in done.stderr else BackupError)(f"restic {words[0]}: {reason}")
+    return done.stdout

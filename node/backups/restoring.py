@@ -1,0 +1,99 @@
+"""Restores a node from the store. The store remembers each restore, so that new hosts, which know nothing else, never
+begin a generation twice or before an earlier one: either would give receipts again."""
+
+from __future__ import annotations
+
+import itertools
+import shutil
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.backups.catalog import Catalog, Copy, Restore, tag_of
+from node.backups.loss import loss_of
+from node.backups.storing import Site
+from node.ledger.generation import Generation
+from node.storage.backup import is_running, restore
+from node.storage.data_folder import RESTORING
+from node.storage.disk.files import sync_path
+from node.storage.ledger_end import LedgerEnd, end_of
+from node.storage.manifest import BackupError
+
+BEFORE, PREPARED = "before-restore", "restored.partial"  # in the data folder, which may be a disk of its own
+_STAYS = (BEFORE, PREPARED, RESTORING, "compiled", "lost+found")
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePlan:
+    copy: Copy
+    begun: Generation | None  # by another node
+    known: tuple[LedgerEnd, ...]  # how far logs of this cluster have been
+    loss: str
+
+
+def plan_restore(site: Site, copy_id: str, *, joins: bool) -> RestorePlan:
+    """`joins`: with the copy and the generation of the restore that another node has begun."""
+    _refuse_running(site)
+    catalog = site.catalog()
+    begun = None
+    if joins:
+        copy_id, begun = _open_restore(catalog, site.config.node_id)
+    copy, newest = catalog.find(copy_id), catalog.copies[0]
+    others = {f"Copy {newest.id}": newest.end}
+    if own := end_of(site.data_folder / "ledger"):
+        others[f"The ledger of {site.config.node_id}"] = own
+    loss = loss_of(copy.end, others, time.time())
+    if generation := catalog.given_up_by(copy):
+        loss += f"\nIt brings back payments that the restore of {generation.time} gave up, and loses all made since."
+    beginnings = [LedgerEnd(one.position) for one in catalog.generations if one != begun]
+    return RestorePlan(copy, begun, (*others.values(), *beginnings), loss)
+
+
+def _open_restore(catalog: Catalog, node: str) -> tuple[str, Generation]:
+    newest = max(catalog.generations, default=Generation())
+    restores = [one for one in catalog.restores if one.generation == str(newest)]
+    if not restores:
+        raise BackupError("there is no restore to join: name a copy at the first node")
+    if node in {one.node for one in restores} or str(newest) in {one.generation for one in catalog.copies}:
+        raise BackupError(
+            f"the restore of {newest.time} is over for {node}, and beginning there again could give receipts twice. "
+            "Name a copy at the first node to restore anew; a cluster that runs is joined with an empty data folder"
+        )
+    return restores[0].copy_id, newest
+
+
+def restore_copy(site: Site, plan: RestorePlan) -> tuple[Generation, Path]:
+    """Returns the generation, and where the data of before is. That is not touched until the new data is ready."""
+    config, prepared = site.config, site.data_folder / PREPARED
+    with site.scratch() as scratch:
+        shutil.rmtree(prepared, ignore_errors=True)
+        try:
+            site.store.download(plan.copy.id, scratch / "fetched")
+            begun = restore(scratch / "fetched", prepared, config, plan.begun, known=plan.known)
+            _refuse_running(site)
+            site.store.note(tag_of(Restore(config.cluster_id, config.node_id, plan.copy.id, str(begun), begun.behind)))
+            return begun, _take_place(prepared, site.data_folder)
+        finally:
+            shutil.rmtree(prepared, ignore_errors=True)
+
+
+def _refuse_running(site: Site) -> None:
+    if is_running(site.data_folder):
+        raise BackupError(f"{site.config.node_id} still runs: stop the nodes of all hosts first")
+
+
+def _take_place(prepared: Path, folder: Path) -> Path:
+    (folder / RESTORING).mkdir(exist_ok=True)  # No node starts while this is there.
+    aside = next(path for number in itertools.count(1) if not (path := folder / BEFORE / str(number)).exists())
+    aside.mkdir(mode=0o700, parents=True)
+    sync_path(folder)
+    for path in sorted(folder.iterdir()):
+        if path.name not in _STAYS:
+            path.rename(aside / path.name)
+    for path in sorted(prepared.iterdir()):
+        path.rename(folder / path.name)
+    for path in (aside, aside.parent, folder):
+        sync_path(path)
+    shutil.rmtree(folder / RESTORING)
+    sync_path(folder)
+    return aside

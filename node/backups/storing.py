@@ -1,0 +1,102 @@
+"""What the timer does: copy the ledger, upload it, fetch it again, restore and verify it, and only then count it."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from node.backups.catalog import Catalog, Copy, Retention, Upload, tag_of
+from node.backups.restic import Restic, StoreLockedError
+from node.ledger import generation
+from node.storage.backup import is_running, restore, take
+from node.storage.books.ledger_store import LedgerStore, StoreConfig
+from node.storage.data_folder import open_data_folder
+from node.storage.disk.host import own_folder
+from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, write_mark
+from node.storage.manifest import BackupError, Manifest
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """A node, a folder for copies on their way, and the store."""
+
+    config: StoreConfig
+    data_folder: Path
+    work_folder: Path
+    store: Restic
+
+    def catalog(self) -> Catalog:
+        return Catalog(self.store.snapshots(), self.config.cluster_id)
+
+    @contextmanager
+    def scratch(self) -> Iterator[Path]:
+        """An empty folder, for one backup or restore at a time."""
+        release, folder = own_folder(self.work_folder), self.work_folder / "scratch"
+        try:
+            shutil.rmtree(folder, ignore_errors=True)
+            folder.mkdir(mode=0o700)
+            yield folder
+        finally:
+            shutil.rmtree(folder, ignore_errors=True)
+            release()
+
+
+def store_copy(site: Site) -> Copy:
+    # A stopped node's journal may hold entries that never counted, and copying it would keep the node from starting.
+    if not is_running(site.data_folder):
+        raise BackupError(f"{site.config.node_id} does not run, so its ledger is not today's: no copy is stored")
+    with site.scratch() as scratch:
+        origins = {one.origin for one in site.catalog().copies}
+        taken = take(site.data_folder, scratch / "taken", site.config, is_passed_on=True)
+        if not taken.timestamp_ns:
+            raise BackupError(f"the ledger of {taken.node} is still empty: no copy is stored")
+        copy_id = site.store.upload(scratch / "taken", tag_of(Upload(taken.cluster, taken.node)))
+        shutil.rmtree(scratch / "taken")
+        copy = _check(site, copy_id, taken, scratch)
+        if origins - {copy.origin}:
+            raise BackupError(
+                f"the store holds copies of another cluster that is also named {copy.cluster!r}: give this one a "
+                "repository of its own"
+            )
+        site.store.note(tag_of(copy))
+        for name in (LAST_BACKUP, LAST_CHECKED_BACKUP):
+            write_mark(site.data_folder / name, copy.end)
+    return copy
+
+
+def remove_outdated(site: Site, retention: Retention) -> bool:
+    """False = another host works in the store, and a later run does it."""
+    with site.scratch():
+        try:
+            if outdated := site.catalog().outdated(retention, site.config.node_id):
+                site.store.remove(outdated)
+        except StoreLockedError:
+            return False
+    return True
+
+
+def _check(site: Site, copy_id: str, taken: Manifest, scratch: Path) -> Copy:
+    """The steps of a real restore and of a node's start, then those of `kibubu verify`."""
+    site.store.download(copy_id, scratch / "fetched")
+    trial = restore(scratch / "fetched", scratch / "restored", site.config)
+    shutil.rmtree(scratch / "fetched")
+    if trial.behind != taken.position:
+        raise BackupError(f"copy {copy_id} ends at position {trial.behind}, and {taken.position} was uploaded")
+    data = open_data_folder(scratch / "restored", site.config, alone=True)
+    with closing(data.log), closing(data.store) as ledger:
+        if problems := ledger.verify().problems:
+            raise BackupError(f"the books of copy {copy_id} are not right: {problems[0]}")
+        origin = ledger.chain_hash_at(ledger.position_at(1)) or b""
+        own = _generation_before(trial, ledger)
+        return Copy(
+            taken.cluster, taken.node, copy_id, origin.hex()[:16], str(own), own.behind,
+            taken.position, taken.timestamp_ns, ledger.transfers_total,
+        )  # fmt: skip
+
+
+def _generation_before(trial: generation.Generation, ledger: LedgerStore) -> generation.Generation:
+    begun = [generation.generation_in(one.body) for one in ledger.document_versions(generation.KIND, generation.KEY)]
+    return max((one for one in begun if one != trial), default=generation.Generation())

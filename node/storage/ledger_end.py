@@ -1,0 +1,63 @@
+"""Where a ledger ends, read without writing to it; and the marks by which a node knows where its backups end."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+import lmdb
+
+from node.storage.books.ledger_db import Snapshot
+from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.disk.files import write_durably
+from node.storage.manifest import DATA, crashes_its_reader
+
+LAST_BACKUP, LAST_CHECKED_BACKUP = "last-backup", "last-checked-backup"  # files in the node's data folder
+MARK_FORMAT = 1
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class LedgerEnd:
+    position: int = 0
+    timestamp_ns: int = 0
+    transfers_total: int = 0
+
+    @property
+    def time_s(self) -> int:
+        return self.timestamp_ns // 1_000_000_000
+
+    @property
+    def time(self) -> str:
+        return f"{datetime.fromtimestamp(self.time_s, UTC):%Y-%m-%d %H:%M:%S} UTC"
+
+
+def end_of(folder: Path) -> LedgerEnd | None:
+    """Of a backup, or of a stopped node's last checkpoint. None = there is no ledger that can be read."""
+    try:
+        if not (folder / DATA).exists() or crashes_its_reader(folder / DATA):
+            return None
+        with closing(lmdb.open(str(folder), readonly=True, lock=False, max_dbs=1)) as env:
+            meta = env.open_db(b"meta", create=False)
+            with env.begin() as txn:
+                state = Snapshot(txn, {"meta": meta}).state()
+    except STORAGE_FAILURES:
+        return None
+    return LedgerEnd(state.position, state.timestamp_ns, state.transfers_total)
+
+
+def write_mark(path: Path, end: LedgerEnd) -> None:
+    fields = {"format": MARK_FORMAT, "position": end.position, "timestamp_ns": end.timestamp_ns}
+    write_durably(path, json.dumps(fields).encode())
+
+
+def read_mark(path: Path) -> LedgerEnd:
+    """A mark that cannot be read counts as no backup, so that an alert comes."""
+    try:
+        fields = json.loads(path.read_bytes())
+        is_known = fields["format"] == MARK_FORMAT
+        return LedgerEnd(int(fields["position"]), int(fields["timestamp_ns"])) if is_known else LedgerEnd()
+    except (OSError, ValueError, KeyError, TypeError):
+        return LedgerEnd()
