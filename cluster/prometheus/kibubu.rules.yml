@@ -377,6 +377,16 @@ groups:
         annotations:
           summary: "No backup of the ledger is younger than two days"
           runbook: "Read `journalctl -u kibubu-backup`, mend the cause and take a backup now (docs/hosts/backups.md)"
+      # The copy of a ledger in which nothing has happened since is complete, however old.
+      - alert: KibubuBackupIsOld
+        expr: >-
+          time() - max(kibubu_backup_checked_timestamp_seconds) > 3600
+          and max(kibubu_raft_applied_position) > max(kibubu_backup_checked_position)
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "No copy that was checked by restoring it holds the last three hours of the ledger"
+          runbook: "Read `journalctl -u kibubu-backup`; `kibubu status` shows a node that lags (docs/hosts/backups.md)"
   - name: kibubu-api
     rules:
       - record: kibubu:api_requests:rate1m

@@ -49,3 +49,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations: {summary: "No backup of the ledger is younger than two days"}
+
+  - name: hourly copies, then an idle night, then payments whose copies fail
+    interval: 5m
+    input_series:
+      - {series: 'kibubu_raft_applied_position{node="n1"}', values: '10+10x60 610x95 620+10x60'}
+      - {series: 'kibubu_backup_checked_position{node="n1"}', values: '0+10x60 610x160'}
+      - {series: 'kibubu_backup_checked_timestamp_seconds{node="n1"}', values: '0+300x60 18000x160'}
+      - {series: 'kibubu_backup_checked_timestamp_seconds{node="n2"}', values: '0x220'}
+    alert_rule_test:
+      - {eval_time: 5h, alertname: KibubuBackupIsOld}
+      - {eval_time: 14h, alertname: KibubuBackupIsOld}
+      - eval_time: 16h
+        alertname: KibubuBackupIsOld
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "No copy that was checked by restoring it holds the last three hours of the ledger"
