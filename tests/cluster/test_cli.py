@@ -43,6 +43,7 @@ WITHOUT_CLUSTER = {
     ("up",), ("down",), ("bench",), ("chaos",), ("simulate",), ("fraud", "evaluate"), ("fraud", "bands"),
     ("fraud", "trial"), ("completion",),
     ("fraud", "simulate"), ("fraud", "train"), ("fraud", "analyst"), ("kill",), ("pause",), ("resume",),
+    ("backups", "init"), ("backups", "list"), ("backups", "restore"),
 }  # fmt: skip
 
 
