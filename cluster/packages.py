@@ -18,12 +18,15 @@ TEST_PACKAGES = {  # above all what `kibubu chaos` uses, and leaves out with a r
     "faketime": "faketime",
     "gcc": "build-essential",
     "ip": "iproute2",
+    "kill": "procps",
     "mkfs.ext4": "e2fsprogs",
     "nft": "nftables",
     "nsenter": "util-linux",
     "restic": "restic",
     "scp": "openssh-client",
+    "openssl": "openssl",
     "strace": "strace",
+    "systemd-analyze": "systemd",
     **EDGE_TEST_PACKAGES,
 }
 _POLICY = Path("/usr/sbin/policy-rc.d")

@@ -2,6 +2,7 @@
 `pytest --hypothesis-profile=thorough` looks much longer."""
 
 import gc
+import os
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -12,6 +13,7 @@ settings.register_profile("default", max_examples=150, deadline=None, suppress_h
 settings.register_profile("thorough", max_examples=5_000, deadline=None, suppress_health_check=_UNHURRIED)
 settings.load_profile("default")
 gc.set_threshold(10_000)
+os.environ.pop("KIBUBU_CLUSTER", None)  # on a workstation it names the real cluster, which no test may reach
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

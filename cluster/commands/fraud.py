@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 import time
 from pathlib import Path
@@ -15,7 +16,7 @@ from cluster.commands.fraud_training import choose_band, evaluate_model, simulat
 from cluster.commands.imports import import_labels
 from cluster.commands.person import AS, AUTHOR, ID, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
-from cluster.layout import OPERATOR, LayoutError, layout_from_environment
+from cluster.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError, existing_layout, layout_from_environment
 
 
 @click.group()
@@ -84,12 +85,16 @@ def _decide(payment: bytes, person: str, comment: str, *, release: bool, yes: bo
 def analyst(*, name: str, remove: bool, yes: bool) -> None:
     """A login to the analysts' page and a certificate that it opens, by which nodes know who decides: prints a new
     token, which is kept nowhere else; an older one ends."""
+    from cluster.host.record import CARRY, require_plan_folder
     from cluster.operations import refused_certificates
     from cluster.setup.certificates import CertificateError, TlsPaths, make_analyst
     from fraud.review_page.analysts import AnalystError, folder_of, new_token, remove_analyst
 
     try:
-        layout = layout_from_environment()
+        layout = existing_layout() if os.environ.get(CLUSTER_VARIABLE) else layout_from_environment()
+        require_plan_folder(layout)
+        if not layout.is_local:
+            click.echo(f"for the page to learn of it, {CARRY}", err=True)
         path = layout.analysts_file
         if remove:
             confirm_at_terminal(f"This ends the logins of {name}, and withdraws the certificate.", yes=yes)

@@ -30,6 +30,7 @@ def change_model(
     *, use: Path | None, force: bool, challenge: Path | None, roll_back: bool, history: Path, yes: bool
 ) -> None:
     """Which models the running sidecar has; take another into use, at once and after its checks."""
+    from cluster.host.record import CARRY
     from cluster.operations import models
 
     if (use is not None) + (challenge is not None) + roll_back > 1:
@@ -46,13 +47,16 @@ def change_model(
 
             use_if_better(caller, layout, use, history, click.echo)
         elif folder is not None:
-            models.load(caller, layout.fraud_address, folder, as_challenger=use is None)
+            models.load(caller, layout, folder, as_challenger=use is None)
         if roll_back:
-            models.roll_back(caller, layout.fraud_address)
+            models.roll_back(caller, layout)
         if use is not None or roll_back:
             models.start_with_champion(caller, layout)
-        report = models.describe(caller, layout.fraud_address)
-        output.item("sidecars", str(report.text), report.fields)
+            if not layout.is_local:
+                click.echo(f"a sidecar starts with the model that its bundle names: {CARRY}", err=True)
+        for address in layout.fraud_addresses:
+            report = models.describe(caller, address)
+            output.item("sidecars", ("" if layout.is_local else f"{address}: ") + str(report.text), report.fields)
 
 
 @click.command("mode")

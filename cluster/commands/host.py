@@ -74,10 +74,10 @@ def install(file: BinaryIO, root: Path, *, overwrite: bool) -> None:
     """On a host: make users, folders and units, and put BUNDLE's files in place (- reads it from standard input).
     It starts and stops nothing."""
     from cluster.host import installing
-    from cluster.host.bundle import BUNDLE_BYTES_MAX, installed, unpack
+    from cluster.host.bundle import installed, unpack
 
     with cluster_errors():
-        bundle, is_first = unpack(file.read(BUNDLE_BYTES_MAX + 1)), installed(root) is None
+        bundle, is_first = unpack(file.read()), installed(root) is None
         changed = installing.install(bundle, root, overwrite=overwrite)
     name = bundle.manifest.host
     steps = ["kibubu host check"] if is_first else installing.next_steps(changed, bundle.manifest)

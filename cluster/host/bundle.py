@@ -16,7 +16,6 @@ import msgspec
 from cluster.host.services import ETC, ROOT, SERVICES, HostError, Service, under
 
 MANIFEST = ETC / "installed.json"
-BUNDLE_BYTES_MAX = 1 << 30
 _OURS = re.compile(
     rf"{ETC}/({'|'.join(SERVICES)})(/\w[\w.-]*)+|/etc/(systemd/system|sysusers\.d|tmpfiles\.d)/kibubu[\w.-]+", re.ASCII
 )
@@ -67,8 +66,6 @@ def pack(bundle: Bundle) -> bytes:
 
 def unpack(packed: bytes) -> Bundle:
     """Raises HostError."""
-    if len(packed) > BUNDLE_BYTES_MAX:
-        raise HostError(f"BUNDLE: has at most {BUNDLE_BYTES_MAX:,} bytes")
     try:
         with tarfile.open(fileobj=io.BytesIO(packed), mode="r:") as archive:
             files = {ROOT / one.name: packed[one.offset_data : one.offset_data + one.size] for one in archive}

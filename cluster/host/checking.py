@@ -16,7 +16,7 @@ from cluster.host import machine, program
 from cluster.host.bundle import Manifest, digest, installed
 from cluster.host.certificate_rules import broken_rule, ends_soon
 from cluster.host.findings import PROBLEM, WARNING, Finding, or_ok
-from cluster.host.installing import service_of
+from cluster.host.installing import belongs_to, holds_foreign_files, service_of
 from cluster.host.service_files import CA, CERT, KEY
 from cluster.host.services import ETC, NODE, PROGRAM, ROOT, HostError, Service, under
 
@@ -91,18 +91,8 @@ def files(manifest: Manifest, root: Path) -> Iterator[Finding]:
 def _closed(path: Path, service: Service, root: Path) -> Iterator[Finding]:
     if (mode := stat.S_IMODE(path.stat().st_mode)) & 0o077:
         yield Finding(PROBLEM, "files", f"{path} is open to other users ({mode:04o})", f"chmod go= {path}")
-    inside = [one for one in path.glob("*") if one.name != "lost+found"]
-    if root == ROOT and not all(_belongs_to(one, service.user) for one in (path, *inside)):
+    if root == ROOT and (not belongs_to(path, service.user) or holds_foreign_files(path, service.user)):
         yield Finding(PROBLEM, "files", f"{path} is not all {service.user}'s", f"chown -R {service.user}: {path}")
-
-
-def _belongs_to(path: Path, user: str) -> bool:
-    try:
-        return path.owner() == user
-    except FileNotFoundError:  # its service has just removed it
-        return True
-    except KeyError:
-        return False
 
 
 def _program(services: list[Service], root: Path) -> Iterator[Finding]:

@@ -25,6 +25,8 @@ def install(bundle: Bundle, root: Path = ROOT, *, overwrite: bool = False) -> li
         raise HostError("only root can install a bundle; --root FOLDER unpacks it elsewhere")
     before = installed(root)
     _refuse_foreign(bundle, before, root)
+    if before is None and root == ROOT:
+        _refuse_other_users(bundle.manifest)
     if not overwrite:
         _refuse_losses(bundle, before, root)
     changed = [path for path, content in bundle.files.items() if not service_of(path) and _put(root, path, content)]
@@ -51,6 +53,29 @@ def next_steps(changed: Sequence[Path], manifest: Manifest) -> list[str]:
 
 def service_of(path: Path) -> Service | None:
     return next((service for service in SERVICES.values() if path.is_relative_to(service.etc)), None)
+
+
+def belongs_to(path: Path, user: str) -> bool:
+    try:
+        return path.owner() == user
+    except FileNotFoundError:  # its service has just removed it
+        return True
+    except KeyError:
+        return False
+
+
+def holds_foreign_files(folder: Path, user: str) -> bool:
+    return not all(belongs_to(path, user) for path in folder.glob("*") if path.name != "lost+found")
+
+
+def _refuse_other_users(manifest: Manifest) -> None:
+    """A service that was set up by hand under another user would lose its folder while it runs."""
+    for service in manifest.own_services():
+        if holds_foreign_files(service.data, service.user):
+            raise HostError(
+                f"{service.data} holds another user's files: stop their service, then `useradd --system "
+                f"--user-group {service.user}` and `chown -R {service.user}: {service.data}`"
+            )
 
 
 def _refuse_foreign(bundle: Bundle, before: Manifest | None, root: Path) -> None:

@@ -8,9 +8,11 @@ from typing import Literal
 import msgspec
 
 from cluster.host.services import HostError
+from cluster.layout import Layout
 from cluster.setup.authority import write_whole
 
 RECORD = "record.json"
+CARRY = "run `kibubu host make`, and install the bundles"
 
 
 class Record(msgspec.Struct):
@@ -30,6 +32,12 @@ def read_record(folder: Path) -> Record:
         return Record()
     except msgspec.DecodeError as error:
         raise HostError(f"{folder / RECORD}: {error}; bring it back from your copy of this folder") from error
+
+
+def require_plan_folder(layout: Layout) -> None:
+    """For what reaches other machines in the bundles. Raises HostError."""
+    if not layout.is_local and not read_record(layout.home).origin:
+        raise HostError("--cluster: must be the cluster.toml beside the plan, since this changes the hosts' bundles")
 
 
 def write_record(folder: Path, record: Record) -> None:

@@ -11,7 +11,9 @@ import numpy as np
 import numpy.typing as npt
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
-from cluster.calls import DEADLINE_S, Caller
+from cluster.calls import DEADLINE_S, Caller, CallError
+from cluster.host.models import offer
+from cluster.host.record import CARRY, require_plan_folder
 from cluster.json_fields import fields_of
 from cluster.layout import Layout
 from cluster.output import Report
@@ -29,15 +31,28 @@ def _ask(caller: Caller, address: str, method: str, request: Any, timeout_s: flo
     return caller.one(address, of, request, timeout_s=timeout_s, callee=COMMAND_TO_SIDECAR)
 
 
-def load(caller: Caller, address: str, folder: Path, *, as_challenger: bool) -> None:
-    """Raises CallError when the model does not pass its checks; then nothing has changed."""
-    request = fraud_pb2.LoadModelRequest(model_dir=str(folder.resolve()), as_challenger=as_challenger)
-    _ask(caller, address, "LoadModel", request, LOAD_TIMEOUT_S)
+def load(caller: Caller, layout: Layout, folder: Path, *, as_challenger: bool) -> None:
+    """Into every sidecar. Raises CallError at the first that lacks the model, or whose checks it does not pass."""
+    require_plan_folder(layout)
+    place = folder.resolve() if layout.is_local else offer(layout.home, folder)
+    request = fraud_pb2.LoadModelRequest(model_dir=str(place), as_challenger=as_challenger)
+    for done, address in enumerate(layout.fraud_addresses):
+        try:
+            _ask(caller, address, "LoadModel", request, LOAD_TIMEOUT_S)
+        except CallError as error:
+            if layout.is_local:
+                raise
+            raise CallError(
+                f"{address}: {error}\n  {done} of {len(layout.fraud_addresses)} sidecars took the model. If a host "
+                f"lacks its files, {CARRY}; then give this command again"
+            ) from error
 
 
-def roll_back(caller: Caller, address: str) -> None:
+def roll_back(caller: Caller, layout: Layout) -> None:
     """Raises CallError when there is no model to go back to."""
-    _ask(caller, address, "RollBackModel", fraud_pb2.RollBackModelRequest())
+    require_plan_folder(layout)
+    for address in layout.fraud_addresses:
+        _ask(caller, address, "RollBackModel", fraud_pb2.RollBackModelRequest())
 
 
 def champion(caller: Caller, address: str) -> str:
@@ -71,7 +86,8 @@ def start_with_champion(caller: Caller, layout: Layout) -> None:
         link.unlink(missing_ok=True)
         if link.with_name(sha256).exists():
             link.symlink_to(sha256)
-        write_fraud_config(layout)
+        if layout.is_local:
+            write_fraud_config(layout)
 
 
 def describe(caller: Caller, address: str) -> Report:

@@ -29,7 +29,7 @@ def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, s
     except ModelError as error:
         raise CallError(f"model_dir: {error}") from error
     if model.sha256 == models.champion(caller, layout.fraud_address):
-        models.load(caller, layout.fraud_address, folder, as_challenger=False)  # its card may have other costs
+        models.load(caller, layout, folder, as_challenger=False)  # its card may have other costs
         return
     try:
         is_better = _is_better(caller, layout, model, history, say)
@@ -39,11 +39,11 @@ def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, s
         if "label_maturity_days" in model.card.get("data", {}):
             raise CallError(f"{error}; --force uses the model without a comparison") from error
         say(f"not compared: {error}")
-        models.load(caller, layout.fraud_address, folder, as_challenger=False)
+        models.load(caller, layout, folder, as_challenger=False)
         return
     if not is_better:
         raise CallError("the new model is not better, and the one in use stays; --force uses it all the same")
-    models.load(caller, layout.fraud_address, folder, as_challenger=False)
+    models.load(caller, layout, folder, as_challenger=False)
     models.keep(layout, folder, model.sha256)
     models.start_with_champion(caller, layout)
     if fraud_mode.read(caller) == fraud_mode.WATCH:

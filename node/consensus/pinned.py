@@ -5,9 +5,11 @@ engine that steps on the calling thread, so that several engines (a simulator) c
 
 from __future__ import annotations
 
+import _socket
 import hashlib
 import importlib.util
 import random
+import socket
 import threading
 from pathlib import Path
 from typing import Any
@@ -55,6 +57,8 @@ from pysyncobj.node import Node  # noqa: E402
 from pysyncobj.syncobj import _RAFT_STATE as RAFT_STATE  # noqa: E402
 from pysyncobj.syncobj import SyncObj  # noqa: E402
 from pysyncobj.transport import Transport  # noqa: E402
+
+socket.inet_ntop = _socket.inet_ntop  # importing pysyncobj replaces it by one that works only on Windows
 
 __all__ = ["RAFT_STATE", "Journal", "Node", "SyncObj", "SyncObjConf", "Transport", "bind"]
 

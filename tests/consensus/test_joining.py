@@ -372,3 +372,23 @@ def test_who_joins_a_restored_cluster_forgets_the_disks_of_before() -> None:
     node.engine.restored_since()
     node.engine.step()
     assert not node.engine.introduced("b", restored, voter=True)
+
+
+@pytest.mark.parametrize(("first", "late"), [("ab", "c"), ("abc", "de")])
+def test_empty_nodes_wait_until_they_are_begun_and_late_ones_still_get_their_votes(first: str, late: str) -> None:
+    cluster = Cluster(first + late)
+    for node in cluster.ids:
+        cluster.crash(node)
+        cluster.wipe(node)
+        cluster.restart(node)
+    cluster.run(2.0)
+    assert {engine.status().term for engine in cluster.engines.values()} == {0}
+    for nodes in (first, late):
+        for node in nodes:
+            cluster.engines[node].begin()
+        cluster.run(2.0)
+        cluster.propose(cluster.leader() or "", nodes.encode())
+        cluster.run(0.3)
+    assert set(cluster.acknowledged) == {first.encode(), late.encode()}
+    assert all(disk.stored[-1].voter for disk in cluster.disks.values())
+    assert not cluster.violations

@@ -1,0 +1,93 @@
+"""`kibubu host check` finds what was planted on a host, and `host use` refuses a release that cannot run there."""
+
+from __future__ import annotations
+
+import json
+import socket
+import sys
+import time
+from email.utils import formatdate
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.host import machine, program
+from cluster.host.bundle import Manifest
+from cluster.host.findings import OK, PROBLEM, WARNING
+from cluster.layout import free_port_base
+from tests.cluster.host.plans import PLAN, install, made, run
+
+MANIFEST = Manifest(1, "kibubu-ug", "", "a", {"a": "a.example.org"}, {"b": "b.example.org:7113"}, [], {})
+
+
+def release(root: Path, version: str, script: str) -> None:
+    python = root / "opt/kibubu" / version / "bin/python"
+    python.parent.mkdir(parents=True)
+    python.write_text(f"#!/bin/sh\n{script}\n")
+    python.chmod(0o755)
+
+
+def test_a_good_host_passes_and_each_fault_comes_with_its_remedy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(machine, "metrics_at", lambda address: None)
+    port, root = free_port_base(), tmp_path / "front"
+    text = PLAN + f'edge.listen = {{http = "127.0.7.4:{port}", metrics = "127.0.7.4:{port + 1}"}}\n'
+    install(made(tmp_path / "plan", text), "front", root)
+    release(root, "current", f'exec "{sys.executable}" "$@"')
+    run("host", "check", "--root", root)
+    install(made(tmp_path / "plan", text + 'edge.default_language = "xx"'), "front", root)
+    edge = root / "etc/kibubu/edge"
+    (edge / "session.key").chmod(0o644)
+    (edge / "ca.key").touch()
+    (tmp_path / "plan/certificates/edge-a.key").replace(edge / "tls.key")
+    with socket.create_server(("127.0.7.4", port)):
+        lines = run("host", "check", "--root", root, fails=True).splitlines()
+    for fault in ("another program listens", "is not the key", "open to other users", "ca.key", "default_language"):
+        (at,) = (at for at, line in enumerate(lines) if fault in line)
+        assert lines[at].startswith(PROBLEM)
+        assert "->" in lines[at + 1]
+
+
+def test_the_limits_of_a_disk(tmp_path: Path) -> None:
+    times_ms = (machine.SYNC_MS_GOOD, machine.SYNC_MS_GOOD + 1, machine.SYNC_MS_MAX, machine.SYNC_MS_MAX + 1)
+    assert [machine.of_sync(tmp_path, one).level for one in times_ms] == [OK, WARNING, WARNING, PROBLEM]
+    sizes = (machine.ROOM_BYTES_GOOD, machine.ROOM_BYTES_GOOD - 1, 1 << 20, (1 << 20) - 1)
+    assert [machine.of_room(tmp_path, one, 1).level for one in sizes] == [OK, WARNING, WARNING, PROBLEM]
+    assert machine.disk(tmp_path, 1 << 40)[0].level == PROBLEM
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    ("is_synchronised", "ahead_s", "level"),
+    [(True, 0, OK), (False, 0, WARNING), (True, 90, PROBLEM), (True, -90, PROBLEM)],
+)
+def test_clocks(monkeypatch: pytest.MonkeyPatch, is_synchronised: bool, ahead_s: int, level: str) -> None:
+    monkeypatch.setattr(machine, "is_synchronised", lambda: is_synchronised)
+    monkeypatch.setattr(machine, "metrics_at", lambda address: ("", formatdate(time.time() + ahead_s, usegmt=True)))
+    assert [finding.level for finding in machine.clock(MANIFEST)] == [level]
+    assert "made the bundle" in str(machine.clock(replace(MANIFEST, create_time_ns=time.time_ns() + 90 * 10**9)))
+
+
+@pytest.mark.parametrize(("address", "level"), [("192.0.2.1", OK), ("127.0.1.1", PROBLEM), ("", PROBLEM)])
+def test_names(monkeypatch: pytest.MonkeyPatch, address: str, level: str) -> None:
+    def resolve(*_: Any, **__: Any) -> list[Any]:
+        if not address:
+            raise socket.gaierror
+        return [(0, 0, 0, "", (address, 0))]
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    assert [finding.level for finding in machine.names(MANIFEST)] == [level]
+
+
+def test_the_link_moves_only_to_a_release_that_can_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    install(made(tmp_path / "plan"), "b", tmp_path)
+    monkeypatch.setattr(program, "metrics_at", lambda address: ("kibubu_rules_version 3.0\n", ""))
+    for version, answer in {"good": [{}, 3], "old": [{}, 2], "strict": [{"node": "log: unknown"}, 3]}.items():
+        release(tmp_path, version, f"echo '{json.dumps(answer)}'")
+    run("host", "use", "good", "--root", tmp_path)
+    for version, reason in {"old": "version 3 is in force", "strict": "log: unknown", "current": "VERSION"}.items():
+        assert reason in run("host", "use", version, "--root", tmp_path, fails=True)
+    assert (tmp_path / "opt/kibubu/current").readlink() == Path("good")

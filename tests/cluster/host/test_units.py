@@ -1,0 +1,48 @@
+"""systemd's own tools judge the units, offline."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from cluster.host.services import PROGRAM, SERVICES, UNITS
+from cluster.host.units import system_files
+from node.consensus.engine import EXIT_FATAL
+
+EXPOSURE_MAX = 1.5  # of 10
+
+
+@pytest.fixture
+def units(tmp_path: Path) -> Path:
+    """With this Python, since `verify` looks for the program."""
+    for path, text in system_files(list(SERVICES.values())).items():
+        if path.parent == UNITS:
+            (tmp_path / path.name).write_text(text.replace(f"{PROGRAM}/bin/python", sys.executable))
+    return tmp_path
+
+
+def analyze(*arguments: str | Path) -> str:
+    done = subprocess.run(["systemd-analyze", *arguments], capture_output=True, text=True, check=False)
+    return done.stdout + done.stderr
+
+
+def test_verify_finds_nothing_but_a_planted_mistake(units: Path) -> None:
+    assert analyze("verify", *units.iterdir()) == ""
+    node = units / "kibubu-node.service"
+    assert f"RestartPreventExitStatus={EXIT_FATAL}\n" in node.read_text()
+    node.write_text(node.read_text() + "ProtectNothing=yes\n")
+    assert "ProtectNothing" in analyze("verify", node)
+
+
+def test_every_unit_is_little_exposed(units: Path) -> None:
+    (units / "plain.service").write_text(f"[Service]\nExecStart={sys.executable}\n")
+    report = analyze("security", "--offline=true", *units.glob("*.service"))
+    scores = {name: float(score) for name, score in re.findall(r"exposure level for (\S+): ([\d.]+)", report)}
+    print(scores)
+    assert scores.pop("plain.service") > 9
+    assert len(scores) == len(SERVICES) + 1
+    assert max(scores.values()) <= EXPOSURE_MAX
