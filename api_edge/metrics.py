@@ -5,6 +5,7 @@ from __future__ import annotations
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
 _SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
+_IN_ALERTS = ("unavailable", "unknown_outcome", "fault", "unauthenticated")
 
 
 class EdgeMetrics:
@@ -24,5 +25,7 @@ class EdgeMetrics:
         series = self._series.get(labels)
         if series is None:
             series = self._series[labels] = self._requests.labels(*labels), self._seconds.labels(dialect, operation)
+            for one in _IN_ALERTS:  # Prometheus sees no increase in a counter's first value
+                self._requests.labels(dialect, operation, one)
         series[0].inc()
         series[1].observe(seconds)

@@ -30,6 +30,7 @@ SMS = "sms"
 REVIEW = "review"
 API = "api"
 PROMETHEUS = "prometheus"
+GRAFANA = "grafana"  # not among the services: a cluster is whole without it
 LOOPBACK = "127.0.0.1"
 OPERATOR = "operator"  # the role of staff, and the person who calls where none is named
 CURRENCY = "KES"
@@ -144,6 +145,10 @@ class Layout:
     @property
     def prometheus_address(self) -> str:
         return f"{LOOPBACK}:{self.port_base + 90}"
+
+    @property
+    def grafana_address(self) -> str:
+        return f"{LOOPBACK}:{self.port_base + 91}"
 
     @property
     def ports(self) -> tuple[int, ...]:

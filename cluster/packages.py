@@ -30,6 +30,7 @@ TEST_PACKAGES = {  # above all what `kibubu chaos` uses, and leaves out with a r
     **EDGE_TEST_PACKAGES,
 }
 _POLICY = Path("/usr/sbin/policy-rc.d")
+_APT_LISTS = Path("/var/lib/apt/lists")
 _APT_TIMEOUT_S = 300
 
 
@@ -49,6 +50,11 @@ def ensure_packages(wanted: Mapping[str, str] = DEBIAN_PACKAGES) -> list[str]:
     if problem:
         return [f"apt could not install {', '.join(packages)} ({problem}): going on without"]
     return [f"installed {', '.join(packages)} with apt"]
+
+
+def is_offered(maker: str) -> bool:
+    """Whether apt has this maker's own source, and this user may install from it. Asking apt would take a second."""
+    return os.geteuid() == 0 and any(_APT_LISTS.glob(f"*{maker}*_Packages*"))
 
 
 def _install(packages: list[str]) -> str:

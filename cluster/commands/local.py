@@ -41,12 +41,12 @@ def _layout() -> Layout:
 
 
 @click.command()
-@click.option("--prometheus/--no-prometheus", default=True, help="Start Prometheus too.")
+@click.option("--prometheus/--no-prometheus", default=True, help="Start Prometheus too, and Grafana if there is one.")
 @click.option("--empty", is_flag=True, help="A new ledger gets system accounts alone: no customers, no money.")
 def up(*, prometheus: bool, empty: bool) -> None:
     """Start everything, wait until it is healthy, seed the demo customers. Twice changes nothing."""
     from cluster.calls import operator_caller
-    from cluster.operations import fraud_mode, lifecycle
+    from cluster.operations import fraud_mode, grafana, lifecycle
     from cluster.setup import demo
 
     layout = _layout()
@@ -54,15 +54,16 @@ def up(*, prometheus: bool, empty: bool) -> None:
         lifecycle.up(layout, click.echo, with_prometheus=prometheus, empty=empty)
         with operator_caller(layout) as caller:
             has_demo, mode = demo.is_there(caller), fraud_mode.read(caller)
+    dashboard = grafana.up(layout, click.echo)
     if empty and has_demo:
         click.echo(f"the demo's people were here before; a new {HOME_VARIABLE} begins without them")
     running = {name: lifecycle.addresses(layout, name)[0] for name in lifecycle.running(layout)}
-    output.result(home=layout.home, addresses=running, fraud_mode=mode, has_demo=has_demo)
+    output.result(home=layout.home, addresses=running, fraud_mode=mode, has_demo=has_demo, grafana=dashboard)
     if not output.is_json():
-        _print_addresses(layout, mode, has_demo=has_demo)
+        _print_addresses(layout, mode, has_demo=has_demo, dashboard=dashboard)
 
 
-def _print_addresses(layout: Layout, mode: str, *, has_demo: bool) -> None:
+def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: str = "left out") -> None:
     from cluster.operations import fraud_mode, processes
     from cluster.setup import api_edge, sandbox
     from cluster.setup.config_files import SERVICE_CODE
@@ -76,6 +77,7 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool) -> None:
     has_prometheus = processes.find_process(layout.pid_file(PROMETHEUS)) is not None
     click.echo(f"  a phone     http://{layout.edge_address}/phone   (in the browser; dial {SERVICE_CODE})")
     click.echo(f"  Prometheus  {f'http://{layout.prometheus_address}' if has_prometheus else 'left out'}")
+    click.echo(f"  Grafana     {dashboard}")
     click.echo(f"  analysts    http://{layout.review_address}/   (`kibubu fraud analyst NAME` makes a login)")
     is_show = has_demo and mode == fraud_mode.DECIDE
     aside = "   (for the demo; a real cluster begins by watching)" if is_show else ""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping
 
 from cluster import extras
 from cluster.calls import Caller, CallError, operator_caller
-from cluster.layout import API, EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, PROMETHEUS, REVIEW, SMS, Layout
+from cluster.layout import API, EDGE, FRAUD, GRAFANA, NODE_IDS, PROJECT_ROOT, PROMETHEUS, REVIEW, SMS, Layout
 from cluster.operations import fraud_mode, processes
 from cluster.operations.health import answers_http, checks, listens, node_status, proves_role, wait_healthy
 from cluster.operations.wellness import wait_well
@@ -222,7 +222,7 @@ def _prometheus_command(layout: Layout) -> list[str]:
         program,
         f"--config.file={layout.config_file(PROMETHEUS)}",
         f"--storage.tsdb.path={layout.data_dir(PROMETHEUS)}",
-        "--storage.tsdb.retention.time=7d",
+        "--storage.tsdb.retention.time=8d",  # an alert compares with a week ago
         f"--web.listen-address={layout.prometheus_address}",
     ]
 
@@ -230,7 +230,7 @@ def _prometheus_command(layout: Layout) -> list[str]:
 def down(layout: Layout, say: Say) -> int:
     """Stops what runs, in the opposite order; returns how many."""
     stopped = 0
-    for name in reversed(layout.services):
+    for name in (GRAFANA, *reversed(layout.services)):
         if processes.stop(layout.pid_file(name)):
             say(f"stopped {name}")
             stopped += 1

@@ -84,6 +84,8 @@ class NodeMetrics:
         self.fraud_misses = Counter(
             "kibubu_fraud_misses", "Sidecar calls without a usable answer", ["reason"], registry=registry
         )
+        for reason in ("deadline_exceeded", "unavailable", "bad_answer", "breaker_open"):
+            self.fraud_misses.labels(reason)
         self.calls = Counter("kibubu_calls", "gRPC calls by method and code", ["method", "code"], registry=registry)
 
     def queue_full(self, queue: str, message: str, leader_address: str = "") -> QueueFullError:

@@ -8,11 +8,13 @@ from pathlib import Path
 import click
 
 from cluster.cli import main
+from cluster.setup.grafana import DASHBOARD
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus, PaymentStatus, Status
 from node.payments.gsma import GSMA
 from node.service.customers.statuses import CustomerStatus
 from tests.architecture.settings_tables import for_hosts, with_fresh_tables
+from tests.cluster.grafana import dashboard
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.refusals import REFUSED, refused
@@ -94,3 +96,4 @@ PAGES = {**WHOLLY_MADE, "configuration.md": configuration, "../cluster/host/sett
 if __name__ == "__main__":
     for name, make in PAGES.items():
         (DOCS / name).write_text(make(), encoding="utf-8")
+    DASHBOARD.write_text(dashboard.as_json(), encoding="utf-8")

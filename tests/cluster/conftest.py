@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from cluster.bench.collector import Collector, collecting
 from cluster.calls import Caller, operator_caller
 from cluster.layout import FRAUD, Layout, free_port_base
 from cluster.operations import lifecycle
 from cluster.packages import ensure_packages
 from cluster.setup import demo
+from cluster.setup.config_files import WATCHING_FILE
 from cluster.vocabulary import AccountKind
 from tests.cluster import command
 from tests.cluster.phone import pay, wait_for
@@ -23,9 +25,17 @@ _scored_by: dict[Path, str] = {}  # by cluster: the sidecar's process that has s
 
 
 @pytest.fixture(scope="session")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Layout]:
+def collector() -> Iterator[Collector]:
+    with collecting() as made:
+        yield made
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory: pytest.TempPathFactory, collector: Collector) -> Iterator[Layout]:
     ensure_packages()
     layout = Layout(home=tmp_path_factory.mktemp("cluster"), port_base=free_port_base())
+    watching = f'[log]\nformat = "json"\npayments = true\n[traces]\nurl = "{collector.url}"\none_in = 1'
+    (layout.home / WATCHING_FILE).write_text(watching, encoding="utf-8")
     try:
         lifecycle.up(layout, lambda _: None)
         yield layout

@@ -37,6 +37,7 @@ SERVICES = {
     | {"kibubu.payments.v1.PayRequestsService", "kibubu.feed.v1.OutboxService"},
     "fraud": {"kibubu.fraud.v1.FraudService"},
 }
+RANDOM_IDS = re.compile(rb'"payment_id": "[0-9a-f]{32}"|"receipt": "[0-9A-Z]{10}"')  # any four digits occur in them
 OF_GRPC = {"grpc.health.v1.Health", "grpc.reflection.v1alpha.ServerReflection"}
 
 
@@ -175,7 +176,7 @@ def secrets_of(layout: Layout) -> dict[str, re.Pattern[bytes]]:
 
 def pages(layout: Layout) -> Iterator[tuple[str, bytes]]:
     for path in (layout.home / "logs").iterdir():
-        yield path.name, path.read_bytes()
+        yield path.name, RANDOM_IDS.sub(b"", path.read_bytes())
     for name in (*NODE_IDS, FRAUD, EDGE):
         yield f"metrics of {name}", metrics_page(layout, name).encode()
 

@@ -64,6 +64,7 @@ class Guard:
         counter = self._answered.get(method)
         if counter is None:
             counter = self._answered[method] = self._metrics.calls.labels(method, "OK")
+            self._metrics.calls.labels(method, "INTERNAL")  # Prometheus sees no increase in a counter's first value
         counter.inc()
 
     async def failed(self, method: str, context: Any, error: Exception) -> None:

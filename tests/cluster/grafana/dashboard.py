@@ -1,0 +1,159 @@
+"""The source of cluster/grafana/kibubu.json, in Grafana's own builders; `python -m tests.architecture.pages` writes it.
+
+The first screen says whether people can pay and what to do. The rows below follow a payment's way, for the cause."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import yaml
+from grafana_foundation_sdk.builders import common, dashboard, prometheus, stat, table, timeseries
+from grafana_foundation_sdk.cog.encoder import JSONEncoder
+from grafana_foundation_sdk.models import common as looks
+from grafana_foundation_sdk.models import dashboard as model
+from grafana_foundation_sdk.models.prometheus import PromQueryFormat
+
+from cluster.setup.config_files import PROMETHEUS_SOURCES
+
+SOURCE = looks.DataSourceRef(type_val="prometheus", uid="${datasource}")
+OURS = 'job=~"node|fraud|ussd_edge|api_edge|sms|smpp|review"'
+FIRING = 'ALERTS{alertname=~"Kibubu.*",alertstate="firing"}'
+PAID = 'kibubu_payments_total{outcome="ok"}'
+
+
+def rules() -> list[dict[str, Any]]:
+    files = [yaml.safe_load(path.read_bytes()) for path in sorted(PROMETHEUS_SOURCES.glob("*.rules.yml"))]
+    return [rule for file in files for group in file["groups"] for rule in group["rules"]]
+
+
+def rate(metric: str, by: str = "") -> str:
+    return f"sum{f' by ({by}) ' if by else ''}(rate({metric}[$__rate_interval]))"
+
+
+def p99(histogram: str, by: str) -> str:
+    return f"histogram_quantile(0.99, {rate(f'{histogram}_bucket', f'{by}, le')})"
+
+
+def light(title: str, expression: str, unit: str, colour: str, *steps: tuple[float, str]) -> stat.Panel:
+    """Its value is the present one, and none is not green: a dead process must not look well."""
+    thresholds = [model.Threshold(value=value, color=name) for value, name in ((None, colour), *steps)]
+    unknown = model.ValueMappingResult(text="no data", color="gray")
+    options = model.DashboardSpecialValueMapOptions(match=model.SpecialValueMatch.NULL_AND_NAN, result=unknown)
+    return (
+        stat.Panel().title(title).datasource(SOURCE).span(4).height(4).unit(unit)
+        .with_target(prometheus.Dataquery().ref_id("A").expr(expression).instant())
+        .thresholds(dashboard.ThresholdsConfig().mode(model.ThresholdsMode.ABSOLUTE).steps(thresholds))
+        .mappings([model.SpecialValueMap(options=options)])
+        .reduce_options(common.ReduceDataOptions().calcs(["last"]))
+        .color_mode(looks.BigValueColorMode.BACKGROUND).graph_mode(looks.BigValueGraphMode.NONE)
+    )  # fmt: skip
+
+
+def graph(title: str, unit: str, advice: str, *lines: tuple[str, str]) -> timeseries.Panel:
+    """`lines`: legend and expression."""
+    legend = common.VizLegendOptions().show_legend(True).placement(looks.LegendPlacement.BOTTOM)
+    panel = timeseries.Panel().title(title).description(advice).datasource(SOURCE).span(8).height(8).unit(unit).min(0)
+    for letter, (name, expression) in zip("ABC", lines, strict=False):
+        panel.with_target(prometheus.Dataquery().ref_id(letter).expr(expression).legend_format(name).range())
+    return panel.legend(legend).tooltip(common.VizTooltipOptions().mode(looks.TooltipDisplayMode.MULTI))
+
+
+def alerts() -> table.Panel:
+    """Prometheus' series of alerts has no annotations, so a copy of the name is mapped to the runbook line."""
+    runbooks = {one["alert"]: one["annotations"]["runbook"] for one in rules() if "alert" in one}
+    mapping = model.ValueMap(options={name: model.ValueMappingResult(text=line) for name, line in runbooks.items()})
+    expression = f'label_join(count by (severity, alertname, instance) ({FIRING}), "runbook", "", "alertname")'
+    columns = {
+        "excludeByName": {"Time": True, "Value": True},
+        "indexByName": {"severity": 0, "alertname": 1, "instance": 2, "runbook": 3},
+    }
+    return (
+        table.Panel().title("What is wrong, and what to do").datasource(SOURCE).span(24).height(7)
+        .with_target(prometheus.Dataquery().ref_id("A").expr(expression).instant().format(PromQueryFormat.TABLE))
+        .with_transformation(model.DataTransformerConfig(id_val="organize", options=columns))
+        .sort_by([common.TableSortByFieldState().display_name("severity")]).inspect(True)
+        .override_by_name("runbook", [model.DynamicConfigValue("mappings", [mapping])])
+        .override_by_name("severity", [model.DynamicConfigValue("custom.width", 90)])
+        .override_by_regexp("alertname|instance", [model.DynamicConfigValue("custom.width", 230)])
+    )  # fmt: skip
+
+
+def lights() -> list[Any]:
+    answers = "sum(rate(kibubu_payment_answers_total%s[5m]))"
+    failing = answers % '{fault="operator"}' + f" / clamp_min({answers % ''}, 1e-9)"
+    leaders = 'sum(kibubu_raft_role{role="leader"}) or vector(0)'
+    backup_age = "time() - max(kibubu_backup_timestamp_seconds)"
+    return [
+        light("Payments a minute", f"60 * sum(rate({PAID}[1m]))", "short", "orange", (0.5, "green")).decimals(0),
+        light("Failing by our fault", failing, "percentunit", "green", (0.01, "orange"), (0.05, "red")),
+        light("Leaders", leaders, "none", "red", (1, "green"), (2, "orange")),
+        light("Processes down", f"sum(1 - up{{{OURS}}})", "none", "green", (1, "red")),
+        light("Oldest unsent text", "max(kibubu_sms_oldest_seconds)", "s", "green", (30, "orange"), (120, "red")),
+        light("Since the last backup", backup_age, "s", "green", (7_200, "orange"), (129_600, "red")),
+    ]
+
+
+def rows() -> dict[str, list[Any]]:
+    return {
+        "Can people pay?": [
+            *lights(),
+            alerts(),
+            graph("Payments made", "ops", "Fewer than a week ago, without refusals: they do not reach us.",
+                  ("now", rate(PAID)), ("a week ago", f"sum(rate({PAID}[$__rate_interval] offset 1w))")),
+            graph("Refused or waiting, by reason", "ops", "docs/outcomes.md lists the reasons.",
+                  ("{{outcome}}", rate('kibubu_payments_total{outcome!="ok"}', "outcome"))),
+            graph("Time by stage, p99", "s", "score: the sidecar. replicate: disk or network. Others: the processor.",
+                  ("{{stage}}", p99("kibubu_commit_seconds", "stage"))),
+        ],
+        "Do phones and businesses reach us?": [
+            graph("USSD steps", "reqps", "If one gateway falls silent, call its operator.",
+                  ("{{gateway}} {{outcome}}", rate("kibubu_ussd_steps_total", "gateway, outcome"))),
+            graph("API requests", "reqps", "unavailable, unknown_outcome and fault are ours.",
+                  ("{{outcome}}", rate("kibubu_api_requests_total", "outcome"))),
+            graph("Time to answer, p99", "s", "If this is slow and the stages are not, add an edge.",
+                  ("USSD {{gateway}}", p99("kibubu_ussd_step_seconds", "gateway") + " > 0"),
+                  ("API {{dialect}}", p99("kibubu_api_request_seconds", "dialect") + " > 0")),
+        ],
+        "Are the nodes well?": [
+            graph("Who leads", "none", "Frequent changes mean a slow disk or a bad network.",
+                  ("{{node}}", 'kibubu_raft_role{role="leader"}')),
+            graph("Entries behind the leader", "short", "Restart no node while another is behind.",
+                  ("{{peer}}", "max by (peer) (kibubu_raft_lag_entries)")),
+            graph("How full the queues are", "percentunit", "At 100 % callers are refused.",
+                  ("{{queue}}", "max by (queue) (kibubu_queue_entries / kibubu_queue_limit_entries)")),
+        ],
+        "What does the fraud check do?": [
+            graph("Decisions", "ops", "unscored: the sidecar did not answer, and the amount decided.",
+                  ("{{decision}}", rate("kibubu_fraud_decisions_total", "decision"))),
+            graph("Held for an analyst", "short", "`kibubu fraud queue` lists them.",
+                  ("held", "max(kibubu_held_transfers)"), ("end within 6 h", "max(kibubu_held_ending_transfers)")),
+            graph("Wrong PINs", "ops", "A leap with a new leader is its PIN key; otherwise somebody guesses.",
+                  ("wrong PINs", rate("kibubu_pin_wrong_total"))),
+        ],
+        "Do people hear of their payments?": [
+            graph("Texts", "ops", "failed and throttled are tried again; refused and too_old are not.",
+                  ("{{outcome}}", rate("kibubu_sms_texts_total", "outcome"))),
+            graph("Which outbox sends", "none", "Exactly one should.", ("{{instance}}", "kibubu_sms_sending_info")),
+            graph("Waiting", "short", "Texts are tried for a day, callbacks for three.",
+                  ("texts", "max(kibubu_sms_queue_length)"), ("callbacks", "sum(kibubu_callback_queue_length)")),
+        ],
+        "What runs out?": [
+            graph("Free disk", "bytes", "A full disk refuses payments: docs/hosts/growth.md.",
+                  ("{{node}}", 'kibubu_storage_free_bytes{where="disk"}')),
+            graph("Processor", "percentunit", "A process near 100 % is at its limit, whatever else is idle.",
+                  ("{{job}} {{instance}}", rate(f"process_cpu_seconds_total{{{OURS}}}", "job, instance"))),
+            graph("Memory", "bytes", "A node's includes pages of its ledger that the system can take back.",
+                  ("{{job}} {{instance}}", f"process_resident_memory_bytes{{{OURS}}}")),
+        ],
+    }  # fmt: skip
+
+
+def as_json() -> str:
+    board = dashboard.Dashboard("Kibubu").uid("kibubu").tags(["kibubu"]).refresh("10s").time("now-1h", "now")
+    board.tooltip(model.DashboardCursorSync.CROSSHAIR)
+    board.with_variable(dashboard.DatasourceVariable("datasource").label("Prometheus").type("prometheus"))
+    for number, (title, panels) in enumerate(rows().items(), 1):
+        board.with_row(dashboard.Row(title).id(100 * number))
+        for panel_id, panel in enumerate(panels, 100 * number + 1):
+            board.with_panel(panel.id(panel_id))
+    return JSONEncoder(sort_keys=True, indent=1).encode(board.build()) + "\n"

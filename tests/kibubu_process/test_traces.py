@@ -1,0 +1,65 @@
+"""Which payments are traced, and what a collector's troubles do to a process."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from cluster.bench.collector import collecting
+from cluster.layout import PROJECT_ROOT
+from kibubu_process.traces import Spans
+from kibubu_process.trail import ERROR, Trail
+from tests.kibubu_process.spans import spans_of
+
+IDS = [number.to_bytes(16, "big") for number in range(1, 10_001)]
+PROGRAM = """
+import sys
+from kibubu_process.traces import QUEUED_SPANS_MAX, Spans
+from kibubu_process.trail import TRAIL
+TRAIL.configure(export=Spans("node", sys.argv[1]).export)
+for count in (512, QUEUED_SPANS_MAX + 1):
+    input()
+    for _ in range(count):
+        TRAIL.end("decide", TRAIL.begin(b"1" * 16), {})
+"""
+
+
+def sampled(one_in: int) -> set[bytes]:
+    trail = Trail()
+    trail.configure(export=print, one_in=one_in)
+    return {one for one in IDS if trail.begin(one).span_id}
+
+
+def test_all_processes_choose_the_same_share_even_of_counted_ids() -> None:
+    assert sampled(100) == sampled(100) < sampled(10) < sampled(1) == set(IDS)
+    assert 80 < len(sampled(100)) < 120
+
+
+@pytest.mark.parametrize(("path", "count", "warnings"), [("/", 2, 0), ("/v1/traces", 2, 0), ("/wrong", 0, 1)])
+def test_spans_arrive_or_the_log_says_so_once(
+    path: str, count: int, warnings: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    with collecting() as collector:
+        spans, trail = Spans("edge", collector.url + path), Trail()
+        trail.configure(export=spans.export)
+        for _ in range(2):
+            trail.end("pay", trail.begin(IDS[0]), {ERROR: "UnknownOutcomeError"})
+            spans.provider.force_flush()
+        spans.provider.shutdown()
+    failed = {span.span_id for _, span in spans_of(collector, IDS[0]) if span.status.code}
+    assert (len(failed), len(caplog.records)) == (count, warnings)
+
+
+def test_a_silent_collector_holds_up_neither_payments_nor_the_end(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The export would wait for an hour; meanwhile the queue overflows, and the process ends."""
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "3600")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        command = [sys.executable, "-c", PROGRAM, f"http://127.0.0.1:{silent.getsockname()[1]}"]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, cwd=PROJECT_ROOT) as process:
+            process.stdin.write(b"\n")
+            with silent.accept()[0]:
+                process.communicate(b"\n", timeout=25)
+    assert process.returncode == 0
