@@ -1,4 +1,4 @@
-"""Prometheus' files for a plan: what to scrape, and the alert rules."""
+"""Prometheus' files for a plan: what to scrape, the alert rules, and Grafana's dashboard."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from pathlib import Path
 from cluster.host.plan import Plan
 from cluster.host.services import NODE, SERVICES, Service
 from cluster.setup.config_files import PROMETHEUS_SOURCES
+from cluster.setup.grafana import DASHBOARD
 
 _HEAD = """# Made by `kibubu host make`. Use it as it is, or take its rules and jobs into your own.
 global:
@@ -22,7 +23,8 @@ def files_of(plan: Plan) -> dict[Path, bytes]:
     folder = plan.folder / "prometheus"
     jobs = "".join(_job(plan, service) for service in SERVICES.values() if plan.hosts_of(service.name))
     rules = {folder / path.name: path.read_bytes() for path in sorted(PROMETHEUS_SOURCES.glob("*.rules.yml"))}
-    return {folder / "prometheus.yml": (_HEAD + jobs).encode(), **rules}
+    dashboard = {plan.folder / "grafana" / DASHBOARD.name: DASHBOARD.read_bytes()}
+    return {folder / "prometheus.yml": (_HEAD + jobs).encode(), **rules, **dashboard}
 
 
 def _job(plan: Plan, service: Service) -> str:

@@ -4,16 +4,20 @@ The first screen says whether people can pay and what to do. The rows below foll
 
 from __future__ import annotations
 
+import warnings
 from typing import Any
 
 import yaml
-from grafana_foundation_sdk.builders import common, dashboard, prometheus, stat, table, timeseries
-from grafana_foundation_sdk.cog.encoder import JSONEncoder
-from grafana_foundation_sdk.models import common as looks
-from grafana_foundation_sdk.models import dashboard as model
-from grafana_foundation_sdk.models.prometheus import PromQueryFormat
 
 from cluster.setup.config_files import PROMETHEUS_SOURCES
+
+# The builders advise a newer format, which only the latest Grafanas read.
+with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+    from grafana_foundation_sdk.builders import common, dashboard, prometheus, stat, table, timeseries
+    from grafana_foundation_sdk.cog.encoder import JSONEncoder
+    from grafana_foundation_sdk.models import common as looks
+    from grafana_foundation_sdk.models import dashboard as model
+    from grafana_foundation_sdk.models.prometheus import PromQueryFormat
 
 SOURCE = looks.DataSourceRef(type_val="prometheus", uid="${datasource}")
 OURS = 'job=~"node|fraud|ussd_edge|api_edge|sms|smpp|review"'
