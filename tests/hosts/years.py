@@ -1,0 +1,131 @@
+"""The years of one cluster: a function for each page of the manual, which follows it and looks at what it did."""
+
+import json
+
+from tests.hosts.inside.providers import SMS_PORT
+from tests.hosts.machines import ADDRESSES
+from tests.hosts.sites import Site, until
+from tests.install.environments import ROOT
+
+
+def install(site: Site) -> None:
+    site.bring_wheels()
+    with site.page("install.md") as page:
+        page.follow("Begin the cluster")
+        site.open_accounts()  # Afterwards each would need two persons.
+        shown = page.follow()
+    assert "5,000.00" in shown
+    assert "CON " in shown
+    authority_key = (site.home / "kibubu/certificates/ca.key").read_text().splitlines()[2]
+    for host in site.hosts:
+        host.run(f"test ! -e {ROOT}/pyproject.toml")
+        assert host.call(f"grep -rqF -e '{authority_key}' /etc /root /var")[0] == 1
+        assert "Permission denied" in host.call("cat /etc/kibubu/node/pin.key", "kibubu-edge")[1]
+        assert host.run("stat -c %U /var/lib/kibubu/node/ledger/data.mdb") == "kibubu-node\n"
+        assert "127.0.0.1" not in host.run("ss -Htan")
+        assert "Main process exited" not in host.journal()
+
+
+def watching(site: Site) -> None:
+    with site.load(dials_may_fail=True), site.page("watching.md") as page:
+        page.follow()
+
+
+def replace(site: Site) -> None:
+    """The host that is lost leads the cluster and sends the texts."""
+
+    def sends(host) -> bool:
+        return any(post["sender"] == ADDRESSES[host.name] for post in site.posts(SMS_PORT)[-1:])
+
+    certificate = site.host2.path("/etc/kibubu/node/tls.crt").read_bytes()
+    with site.load(dials_may_fail=True), site.page("replace.md") as page:
+        if not sends(site.host2):
+            site.host1.run("systemctl stop kibubu-sms")
+            until(lambda: sends(site.host2), "texts from host2")
+            site.host1.run("systemctl start kibubu-sms")
+        site.hand_lead_to(site.host2)
+        site.await_payments()
+        assert sends(site.host2)
+        site.host2.destroy()
+        site.await_payments()
+        page.follow("Withdraw its certificates")
+        until(lambda: sends(site.host1), "the standby to take over")
+        site.host2.power_on()
+        page.follow()
+        site.hand_lead_to(site.host2)  # So the audit reads the new host's ledger.
+    assert site.host2.path("/etc/kibubu/node/tls.crt").read_bytes() != certificate
+    site.audit()
+    site.await_texts(site.paid())
+
+
+def keys(site: Site) -> None:
+    with site.load(), site.page("keys.md") as page:
+        page.follow()
+    site.audit()
+
+
+def growth(site: Site) -> None:
+    with site.load(), site.page("growth.md") as page:
+        page.follow()
+    assert all(_archive_of(host) for host in site.hosts)
+
+
+def _archive_of(host) -> set[str]:
+    return {path.name for path in host.path("/var/lib/kibubu/node/ledger/archive").glob("*.parquet")}
+
+
+def backups(site: Site) -> None:
+    """One copy is restored twice, each time after further payments: on the same hosts, then on three new ones."""
+    site.services.run(_S3_SERVER)
+    site.workstation.run(
+        "kibubu verify"
+    )  # It has each node write a checkpoint, so the copy holds every payment so far.
+    kept, archive = len(site.paid()), _archive_of(site.host1)
+    with site.page("backups.md") as page:
+        page.follow("Keep the keys apart")
+        _look_at_the_copy(site)
+        _pay_a_while(site)
+        site.workstation.run("kibubu verify")
+        assert "The ledger of host1 goes on to" in page.follow()
+    _pay_a_while(site)
+    given_up = site.paid()[kept:]
+
+    for host in site.hosts:
+        host.destroy()
+        host.power_on()
+    site.workstation.run("rm -r ~/kibubu ~/.local; tar -xzf ~/kibubu-keys-*.tar.gz")
+    for section in ("Install the program", "Install the bundles"):
+        site.page("install.md").follow_only(section)
+    for section in ("Tell the hosts", "Restore"):
+        site.page("backups.md").follow_only(section)
+    _pay_a_while(site)
+    site.audit(given_up)
+    site.workstation.run("kibubu verify")
+    assert [_archive_of(host) for host in site.hosts] == [archive] * 3
+
+
+_S3_SERVER = """
+PYTHONPATH=/media/libraries python3 -m moto.server -H services -p 9000 &> /srv/s3.log &
+until curl -s http://services:9000/moto-api/ > /dev/null; do kill -0 $!; sleep 0.2; done
+"""
+
+
+def _look_at_the_copy(site: Site) -> None:
+    (copy,) = json.loads(site.host3.run("kibubu backups list --output json"))["copies"]
+    assert site.metric(site.host1, 7113, "kibubu_backup_checked_position") == copy["position"]
+    assert site.metric(site.host3, 7113, "kibubu_backup_checked_timestamp_seconds") == 0
+    listed = site.host3.run(f"set -a; . /etc/kibubu/backup.env; restic --no-cache --quiet ls {copy['id']}")
+    names = {line.rpartition("/")[2] for line in listed.splitlines() if line.startswith("/")}
+    assert names - {"archive"} == {"data.mdb", "manifest.json", *_archive_of(site.host1)}
+    site.on_each_host("systemctl is-active kibubu-backup.timer")
+
+
+def _pay_a_while(site: Site) -> None:
+    before = len(site.paid())
+    site.leader()
+    with site.load():
+        pass
+    site.await_texts(site.paid()[before:])
+
+
+PAGES = (install, watching, replace, keys, growth, backups)
