@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -36,6 +37,16 @@ def holder_of(certificate: x509.Certificate) -> tuple[str, str]:
         return "", ""
     role, _, name = uris[0].removeprefix(_URI_PREFIX).partition("/")
     return role, name
+
+
+def authority_id(authority: x509.Certificate) -> str:
+    """Of its key, so that a renewed authority stays the same one."""
+    return x509.SubjectKeyIdentifier.from_public_key(authority.public_key()).digest[:4].hex()
+
+
+def caller_id(holder: str) -> str:
+    """Stands for ROLE/NAME in metrics, which name no person."""
+    return f"{holder.partition('/')[0]}/{hashlib.sha256(holder.encode()).hexdigest()[:8]}"
 
 
 def signers_of(chain: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]) -> list[x509.Certificate]:

@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 
-from kibubu_client.certificates import Pems, check_replacement, signers_of
+from kibubu_client.certificates import Pems, authority_id, caller_id, check_replacement, holder_of, signers_of
 
 _CALLERS_REMEMBERED_MAX = 1_024
 _log = logging.getLogger("kibubu.client")
@@ -49,7 +50,9 @@ class TlsSource:
         self.pems = self._read()
         self.problem = ""  # why the files that are there are not the ones in use
         self._lock = threading.Lock()
-        self._distrusted: dict[bytes, bool] | None = None  # by caller; None until the authorities change
+        self._has_dropped = False  # whether an authority that was trusted no longer is
+        # By certificate, each caller's id and trusted signers; None while there has only ever been one authority.
+        self._callers: dict[bytes, tuple[str, set[str]]] | None = {} if len(_ids_in(self.pems.ca)) > 1 else None
 
     def _read(self) -> Pems:
         cert, ca = _content(self.files.cert, "cert", "certificate"), _content(self.files.ca, "ca", "authority")
@@ -70,8 +73,9 @@ class TlsSource:
 
     def _take_up(self, found: Pems) -> None:
         before, self.pems = self.pems, found
-        if found.ca != before.ca:
-            self._distrusted = {}
+        if (former := _ids_in(before.ca)) != (trusted := _ids_in(found.ca)):
+            self._callers = {}
+            self._has_dropped |= bool(former - trusted)
         _log.info("%s and the authorities in %s are taken up anew", self.files.cert, self.files.ca)
 
     def signers(self) -> list[x509.Certificate]:
@@ -79,20 +83,36 @@ class TlsSource:
         pems = self.pems
         return signers_of(x509.load_pem_x509_certificates(pems.cert), x509.load_pem_x509_certificates(pems.ca))
 
+    def authorities(self) -> dict[str, bool]:
+        """The ids of the trusted ones, and whether each has signed the certificate in use."""
+        signers = set(map(authority_id, self.signers()))
+        return {one: one in signers for one in sorted(_ids_in(self.pems.ca))}
+
+    def callers(self) -> set[tuple[str, str]]:
+        """The ids of who has called since the authorities changed, and of the authority of each."""
+        return {(caller, one) for caller, signers in list((self._callers or {}).values()) for one in signers}
+
     def distrusts(self, auth_context: Mapping[str, Any]) -> bool:
         """Whether a caller's authority was dropped after its handshake. Servers ask at every call, because gRPC keeps
         such a connection open."""
-        remembered = self._distrusted
-        if remembered is None:
+        callers = self._callers
+        if callers is None:
             return False
         pem = b"".join((*auth_context["x509_pem_cert"], *auth_context.get("x509_pem_cert_chain", ())))
-        verdict = remembered.get(pem)
-        if verdict is None:
-            if len(remembered) >= _CALLERS_REMEMBERED_MAX:
-                remembered.clear()
-            chain, trusted = x509.load_pem_x509_certificates(pem), x509.load_pem_x509_certificates(self.pems.ca)
-            verdict = remembered[pem] = not signers_of(chain, trusted)
-        return verdict
+        if (caller := callers.get(pem)) is None:
+            if len(callers) >= _CALLERS_REMEMBERED_MAX:
+                callers.clear()
+            chain = x509.load_pem_x509_certificates(pem)
+            signers = signers_of(chain, x509.load_pem_x509_certificates(self.pems.ca))
+            caller = callers[pem] = caller_id("/".join(holder_of(chain[0]))), set(map(authority_id, signers))
+        return self._has_dropped and not caller[1]
+
+
+def _ids_in(ca: bytes) -> set[str]:
+    try:
+        return set(map(authority_id, x509.load_pem_x509_certificates(ca)))
+    except (ValueError, UnsupportedAlgorithm):
+        return set()
 
 
 def _content(path: Path, setting: str, noun: str) -> bytes:

@@ -16,7 +16,6 @@ from kibubu_process.config import ConfigError
 from kibubu_process.reloading import Reloadable
 
 ROLES_PROVED = b"# Every server proves its role."  # as kibubu_client/certificates.py looks for it
-AUTHORITY_METRIC = "kibubu_authority_info"
 _Form_co = TypeVar("_Form_co", covariant=True)
 
 
@@ -35,6 +34,8 @@ class TlsSource(Reloadable, Protocol):
     @property
     def pems(self) -> _Pair[bytes]: ...
     def signers(self) -> list[x509.Certificate]: ...
+    def authorities(self) -> dict[str, bool]: ...
+    def callers(self) -> set[tuple[str, str]]: ...
 
 
 def note_certificate(source: TlsSource, registry: CollectorRegistry) -> None:
@@ -51,11 +52,6 @@ def note_certificate(source: TlsSource, registry: CollectorRegistry) -> None:
         day = time.strftime("%Y-%m-%d", time.gmtime(authority_ends_s))
         raise ConfigError(f"tls.ca: the authority in {files.ca} ended on {day}; renew it (`kibubu certificates renew`)")
     registry.register(_Collector(source))
-
-
-def authority_id(authority: x509.Certificate) -> str:
-    """Of its key, so that a renewed authority stays the same one."""
-    return x509.SubjectKeyIdentifier.from_public_key(authority.public_key()).digest[:4].hex()
 
 
 class _Collector:
@@ -75,12 +71,17 @@ class _Collector:
         checks_roles = ROLES_PROVED in source.pems.ca.splitlines()
         yield GaugeMetricFamily("kibubu_checks_server_role", "1 = it asks servers for their role", checks_roles)
         trusted = GaugeMetricFamily(
-            AUTHORITY_METRIC, "Each trusted authority; 1 = it signed this process's certificate", labels=["authority"]
+            "kibubu_authority_info", "Each trusted one; 1 = it signed this process's certificate", labels=["authority"]
         )
-        signers = set(map(authority_id, source.signers()))
-        for one in sorted(set(map(authority_id, x509.load_pem_x509_certificates(source.pems.ca)))):
-            trusted.add_metric([one], one in signers)
+        for authority, has_signed in source.authorities().items():
+            trusted.add_metric([authority], has_signed)
         yield trusted
+        callers = GaugeMetricFamily(
+            "kibubu_caller_info", "Who has called since the authorities changed", labels=["caller", "authority"]
+        )
+        for labels in sorted(source.callers()):
+            callers.add_metric(labels, 1)
+        yield callers
 
 
 def _ends_s(source: TlsSource) -> float:

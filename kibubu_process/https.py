@@ -5,13 +5,12 @@ from __future__ import annotations
 import datetime
 import logging
 import ssl
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
-from prometheus_client.core import GaugeMetricFamily, Metric
 
 from kibubu_process.config import ConfigError, Table
 from kibubu_process.settings import OptionalPath
@@ -58,11 +57,6 @@ class ServerContext(ssl.SSLContext):
                 _log.warning("%s is not taken up, and the former files stay in use: %s", self._cert, problem)
             self.problem = problem
 
-    def collect(self) -> Iterable[Metric]:
-        yield GaugeMetricFamily(
-            "kibubu_https_expires_timestamp_seconds", "When the certificate that HTTP callers see ends", self._ends_s
-        )
-
     def _read(self) -> list[bytes]:
         return [path.read_bytes() for path in (self._cert, self._key, *(one.file for one in self._issuers))]
 
@@ -81,7 +75,7 @@ class ServerContext(ssl.SSLContext):
             issuers.certificates = certificates
         self._newest: ssl.SSLContext = context
         self._in_use: list[bytes] = found
-        self._ends_s: float = ends_s
+        self.ends_s: float = ends_s
 
 
 def server_context(table: Https, issuers: Sequence[Issuers] = ()) -> ServerContext | None:

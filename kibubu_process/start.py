@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import math
 import os
 import signal
 import sys
@@ -14,7 +15,14 @@ from types import MappingProxyType
 from typing import Any, NoReturn, Protocol, TypeVar, cast
 from wsgiref.simple_server import WSGIServer
 
-from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, start_http_server
+from prometheus_client import (
+    GC_COLLECTOR,
+    PLATFORM_COLLECTOR,
+    PROCESS_COLLECTOR,
+    CollectorRegistry,
+    Gauge,
+    start_http_server,
+)
 
 from kibubu_process.certificates import TlsSource, note_certificate
 from kibubu_process.config import ConfigError
@@ -70,8 +78,9 @@ def begin(
 def _follow_files(tls: TlsSource | None, https: ServerContext | None, registry: CollectorRegistry) -> None:
     if tls is not None:
         note_certificate(tls, registry)
-    if https is not None:
-        registry.register(https)
+    Gauge(
+        "kibubu_https_expires_timestamp_seconds", "When its HTTPS certificate ends; +Inf = none", registry=registry
+    ).set_function(lambda: https.ends_s if https else math.inf)
     Reloader(tls=tls, https=https).start(registry)
 
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import click
 
+from cluster import confirmation, output
 from cluster.commands.person import AS, caller_as, cluster_errors
-from cluster.layout import existing_layout
-from cluster.operations import refused_certificates
-from cluster.setup import api_edge
-from cluster.setup.certificates import SERVER_ROLES, ensure_certificates, renew_authority, tls_paths
-from cluster.setup.config_files import CERTIFIED, OPERATOR
+from cluster.layout import OPERATOR, existing_layout
+
+_TO_THE_HOSTS = "`kibubu host make`, then install the bundles and hand out the staff's folders"
 
 
 @click.group()
@@ -20,31 +19,48 @@ def certificate() -> None:
 @certificate.command()
 @click.argument("name", metavar="ROLE/NAME")
 @click.option("--replace", is_flag=True, help="Put a new one in its place first; its process takes it up by itself.")
+@confirmation.YES
 @AS
-def withdraw(name: str, person: str, *, replace: bool) -> None:
+def withdraw(name: str, person: str, *, replace: bool, yes: bool) -> None:
     """Have every node refuse a certificate, as edge/edge or analyst/amina, from now on."""
+    from cluster.operations import refused_certificates
+    from cluster.setup.certificates import SERVER_ROLES, tls_paths
+
     with caller_as(person) as caller:
         if not refused_certificates.NAME_FORM.fullmatch(name):
             raise click.ClickException(f"ROLE/NAME: must be as edge/edge, is {name[:80]!r}")
-        role, _, own = name.partition("/")
-        if not replace and (role in SERVER_ROLES or name == f"{OPERATOR}/{person}"):
+        layout, (role, _, own) = existing_layout(), name.partition("/")
+        author = layout.person if person == OPERATOR else person
+        has_left_plan = not layout.is_local and layout.certified and (role, own) not in layout.certified
+        if not replace and ((role in SERVER_ROLES and not has_left_plan) or name == f"{OPERATOR}/{author}"):
             raise click.ClickException(f"{name}: is needed, so another one comes first: say --replace")
-        paths = tls_paths(existing_layout().certificates, role, own)
+        gap = f"\nIt is cut off until it has the new one: {_TO_THE_HOSTS}." if replace and not layout.is_local else ""
+        confirmation.confirm_at_terminal(f"This has every node refuse the certificate of {name}.{gap}", yes=yes)
+        paths = tls_paths(layout.certificates, role, own)
         since = refused_certificates.replace(paths, role, own) if replace else refused_certificates.good_from(paths)
-        click.echo(refused_certificates.withdraw(caller, name, since, person))
+        text = refused_certificates.withdraw(caller, name, since, author)
+    output.result(text + gap, name=name, replaced=replace, good_from_time=since)
 
 
 @certificate.command()
 def renew() -> None:
     """Put off the end of the authority and of all processes' certificates, while they run."""
+    from cluster.setup import api_edge
+    from cluster.setup.certificates import ensure_certificates, renew_authority
+    from cluster.setup.config_files import CERTIFIED
+
     with cluster_errors():
         layout = existing_layout()
         folder = layout.certificates
         ends = renew_authority(folder)
-        made = ensure_certificates(folder, [*CERTIFIED, *api_edge.certified(layout)])
-    click.echo(f"the authority ends on {ends:%Y-%m-%d}; made anew: {', '.join(made) or 'nothing, all last for long'}")
-    click.echo("processes take up what is new by themselves, those of release 0.1.0 when they are restarted;")
-    click.echo(f"on other machines, put {folder / 'ca.crt'} in the place of theirs")
+        wanted = [*CERTIFIED, *api_edge.certified(layout)] if layout.is_local else list(layout.certified)
+        made = ensure_certificates(folder, wanted)
+    lines = [
+        f"the authority ends on {ends:%Y-%m-%d}; made anew: {', '.join(made) or 'nothing, all last for long'}",
+        "processes take up what is new by themselves, those of release 0.1.0 when they are restarted;",
+        f"on other machines, put {folder / 'ca.crt'} in the place of theirs" if layout.is_local else _TO_THE_HOSTS,
+    ]
+    output.result("\n".join(lines), authority_expire_time=ends, renewed=made)
 
 
 certificates = click.Group("certificates", certificate.commands, help=certificate.help, hidden=True)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 
 from cluster import confirmation, errors, output
+from cluster.commands import host_keys
 from cluster.commands.person import AS, caller_as, cluster_errors
 from cluster.layout import CLUSTER_VARIABLE, existing_layout
 
@@ -23,7 +24,7 @@ _ROOT = click.option(
 )  # fmt: skip
 
 
-@click.group()
+@click.group(commands=[host_keys.keys, host_keys.authority, host_keys.pin_key])
 def host() -> None:
     """A cluster on your own machines, from one plan."""
 

@@ -47,6 +47,10 @@ def broken_rule(chain: Certificates, trusted: Certificates, role: str, name: str
     return ""
 
 
+def is_usable_root(certificate: x509.Certificate) -> bool:
+    return _has_signed(certificate, certificate)
+
+
 def _gives_role(name: x509.GeneralName) -> bool:
     return isinstance(name, x509.UniformResourceIdentifier) or str(name.value).lower() in _SERVER_NAMES
 

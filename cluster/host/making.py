@@ -12,6 +12,7 @@ import tomli_w
 from msgspec.structs import replace
 
 from cluster.host import requests, scraping
+from cluster.host.authority_change import is_under_way
 from cluster.host.bundle import Bundle, Manifest, digests_of, pack, unpack
 from cluster.host.plan import OWN, Plan
 from cluster.host.record import Record, put, read_record, write_record
@@ -38,7 +39,7 @@ def make(plan: Plan, *, is_new: bool = False) -> Made:
     with alone(plan.folder):
         record, made = _bring_keys(plan, is_new=is_new), Made(unplanned=_unplanned(plan))
         if plan.file.authority == OWN:
-            ensure_certificates(plan.certificates, plan.certified)
+            ensure_certificates(plan.certificates, _to_keep_good(plan))
         else:
             made.requests = requests.write(plan)
         if all(tls_paths(plan.certificates, *one).cert.exists() for one in plan.certified):
@@ -46,6 +47,13 @@ def make(plan: Plan, *, is_new: bool = False) -> Made:
             made.written = [path for path, content in (files | _of_staff(plan)).items() if put(path, content)]
             made.written += [path for path, content in scraping.files_of(plan).items() if put(path, content, 0o644)]
     return made
+
+
+def _to_keep_good(plan: Plan) -> list[tuple[str, str]]:
+    """While the authority changes, its steps say when a certificate is replaced."""
+    if not is_under_way(plan):
+        return plan.certified
+    return [one for one in plan.certified if not tls_paths(plan.certificates, *one).cert.exists()]
 
 
 def _bring_keys(plan: Plan, *, is_new: bool) -> Record:

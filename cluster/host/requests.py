@@ -27,7 +27,7 @@ def write(plan: Plan) -> list[Path]:
     with alone(plan.certificates):
         for role, name in plan.certified:
             cert = tls_paths(plan.certificates, role, name).cert
-            if not cert.exists() or ends_soon(_read(cert)[0]):
+            if not cert.exists() or ends_soon(read_certificates(cert)[0]):
                 request(plan, role, name)
     return [path for one in plan.certified if (path := _request_file(plan, *one)).exists()]
 
@@ -63,9 +63,9 @@ def accept(plan: Plan, answers: Sequence[Path], authority: Path | None) -> list[
     if authority is None and not ca.exists():
         raise HostError("--authority: missing, must be the file of the authority's own certificate")
     with alone(plan.certificates):
-        trusted, taken = _read(authority or ca), {}
+        trusted, taken = read_certificates(authority or ca), {}
         for path in answers:
-            chain = _read(path)
+            chain = read_certificates(path)
             owner, key = _owner_of(plan, chain[0], path)
             if rule := broken_rule(chain, trusted, *owner):
                 raise HostError(f"{path}: the certificate of {'/'.join(owner)} {rule}; nothing was taken")
@@ -85,7 +85,7 @@ def accept(plan: Plan, answers: Sequence[Path], authority: Path | None) -> list[
 def _check_kept(plan: Plan, kept: list[tuple[str, str]], trusted: list[x509.Certificate]) -> None:
     for owner in kept:
         cert = tls_paths(plan.certificates, *owner).cert
-        if cert.exists() and (rule := broken_rule(_read(cert), trusted, *owner)):
+        if cert.exists() and (rule := broken_rule(read_certificates(cert), trusted, *owner)):
             raise HostError(f"--authority: with it, {cert} {rule}; nothing was taken")
 
 
@@ -98,7 +98,7 @@ def _owner_of(plan: Plan, certificate: x509.Certificate, path: Path) -> tuple[tu
     raise HostError(f"{path}: answers no request of this folder; nothing was taken")
 
 
-def _read(path: Path) -> list[x509.Certificate]:
+def read_certificates(path: Path) -> list[x509.Certificate]:
     content = path.read_bytes()
     try:
         if b"-----BEGIN" in content:

@@ -128,7 +128,7 @@ def _demand_roles_once_proved(layout: Layout, say: Say) -> None:
         say(f"certificates: restart {', '.join(silent)}; `kibubu up` then makes callers check the roles of servers")
         return
     demand_roles(layout.certificates)
-    say("certificates: from its next start on, each process checks the role of the servers that it calls")
+    say("certificates: from now on, each process checks the role of the servers that it calls")
 
 
 def start_node(layout: Layout, caller: Caller, node_id: str) -> bool:

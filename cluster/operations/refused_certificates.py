@@ -35,11 +35,24 @@ def replace(paths: TlsPaths, role: str, name: str) -> datetime.datetime:
     return earliest
 
 
+def withdrawals(caller: Caller) -> dict[str, datetime.datetime]:
+    """By ROLE/NAME, from when on certificates are good. Raises CallError."""
+    refused = tomllib.loads(_document(caller).document.body.decode())
+    return {uri.removeprefix(f"spiffe://{TRUST_DOMAIN}/"): since for uri, since in refused.items()}
+
+
+def _document(caller: Caller) -> config_pb2.GetDocumentResponse:
+    request = config_pb2.GetDocumentRequest(kind=KIND, key=KEY)
+    found: config_pb2.GetDocumentResponse = caller.leader(
+        lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, request
+    )
+    return found
+
+
 def withdraw(caller: Caller, name: str, since: datetime.datetime, author: str) -> str:
     """Withdraws every certificate of `name` (ROLE/NAME) that became valid before `since`. Raises CallError."""
     for _ in range(_TRIES_MAX):
-        read = config_pb2.GetDocumentRequest(kind=KIND, key=KEY)
-        found = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, read)
+        found = _document(caller)
         refused = tomllib.loads(found.document.body.decode())
         uri = f"spiffe://{TRUST_DOMAIN}/{name}"
         refused[uri] = max(since, refused.get(uri, since))

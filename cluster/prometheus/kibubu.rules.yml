@@ -459,3 +459,18 @@ groups:
         annotations:
           summary: "A file of old history is missing, damaged or foreign on node {{ $labels.node }}, or none can move"
           runbook: "`kibubu archive status` names it; copy the file from another node or a backup (docs/hosts/growth.md)"
+  - name: kibubu-keys
+    rules:
+      - alert: KibubuHttpsCertificateEnds
+        expr: (kibubu_https_expires_timestamp_seconds - time()) / 86400 < 14
+        labels: {severity: warning}
+        annotations:
+          summary: "The HTTPS certificate of {{ $labels.instance }} ends within two weeks"
+          runbook: "Replace the files of https.cert and https.key; no restart is needed"
+      - alert: KibubuFileRefused
+        expr: kibubu_file_refused > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has refused its new files of {{ $labels.setting }}, and uses the former ones"
+          runbook: "Its log says why (`journalctl -g 'not taken up'`); put good files there before it is restarted"

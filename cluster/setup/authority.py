@@ -1,7 +1,7 @@
 """The authority that signs a cluster's certificates: `ca.crt`, which every process trusts, and `ca.key` beside it.
 
-Nothing takes its place while the cluster runs. It is renewed under its own name and with its own key: so certificates
-of before and of after pass for each other's processes, whichever of them have read the new file already.
+It is renewed under its own name and with its own key: so certificates of before and of after pass for each other's
+processes, whichever of them have read the new file already. Another one takes its place by host/authority_change.py.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import contextlib
 import datetime
 import fcntl
 import os
+import re
 import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -18,13 +19,15 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import NameOID
 
 from kibubu_client.channels import ROLES_PROVED
 
 VALID_DAYS = 20 * 365
 _CLOCK_SKEW = datetime.timedelta(hours=1)
-_NAME = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Kibubu development authority")])
+_OWN_NAME = re.compile(r"CN=Kibubu (development authority|authority [0-9a-f]{8})")
+_RELEASED_NAME = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Kibubu development authority")])
 
 
 class CertificateError(Exception):
@@ -72,18 +75,29 @@ def make(folder: Path, now: datetime.datetime) -> None:
     is_new = not (folder / "ca.key").exists()
     if is_new:
         write_whole(folder / "ca.key", pem_of(ec.generate_private_key(ec.SECP256R1())), 0o400)
-    write_trusted(folder, [_signed_by_itself(_key(folder), now)], proved=is_new)  # old servers may not prove roles
+    key = _key(folder)
+    issuers = (x509.load_pem_x509_certificate(path.read_bytes()).issuer for path in folder.glob("*-*.crt"))
+    name = _RELEASED_NAME if not is_new and _name_of(key) not in issuers else _name_of(key)
+    write_trusted(folder, [_signed_by_itself(key, name, now)], proved=is_new)  # old servers may not prove roles
+
+
+def make_successor(key_file: Path) -> x509.Certificate:
+    """An authority that nobody trusts yet."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    write_whole(key_file, pem_of(key), 0o400)
+    return _signed_by_itself(key, _name_of(key), datetime.datetime.now(datetime.UTC))
 
 
 def renew(folder: Path, now: datetime.datetime, lasting: datetime.timedelta) -> datetime.datetime:
     """Extends the authority to VALID_DAYS from now, unless it lasts long enough, and returns its expiry. Raises
     CertificateError when it is not Kibubu's own, or its key is not here."""
     authority = _found(folder)
-    if {authority.certificate.subject, authority.certificate.issuer} != {_NAME}:
+    name = authority.certificate.subject
+    if name != authority.certificate.issuer or not _OWN_NAME.fullmatch(name.rfc4514_string()):
         raise CertificateError(f"{folder / 'ca.crt'} is of an authority of your own, which renews it itself")
     if authority.certificate.not_valid_after_utc > now + lasting:
         return authority.certificate.not_valid_after_utc
-    renewed = _signed_by_itself(authority.key, now)
+    renewed = _signed_by_itself(authority.key, name, now)
     others = [one for one in trusted(folder) if one.public_key() != authority.key.public_key()]
     write_trusted(folder, [renewed, *others], proved=roles_are_proved(folder))
     return renewed.not_valid_after_utc
@@ -117,19 +131,20 @@ def pem_of(key: ec.EllipticCurvePrivateKey, password: bytes = b"") -> bytes:
 
 
 def begun(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey,
+    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey | CertificatePublicKeyTypes,
     begins: datetime.datetime, ends: datetime.datetime,
 ) -> x509.CertificateBuilder:  # fmt: skip
     """A certificate that lacks only what it may be used for."""
+    public_key = key.public_key() if isinstance(key, ec.EllipticCurvePrivateKey) else key
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
-        .public_key(key.public_key())
+        .public_key(public_key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(begins)
         .not_valid_after(ends)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(public_key), critical=False)
     )
 
 
@@ -168,9 +183,15 @@ def _key(folder: Path) -> ec.EllipticCurvePrivateKey:
     return key
 
 
-def _signed_by_itself(key: ec.EllipticCurvePrivateKey, now: datetime.datetime) -> x509.Certificate:
+def _name_of(key: ec.EllipticCurvePrivateKey) -> x509.Name:
+    """Each has its own, because TLS libraries look for an issuer by name."""
+    key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest[:4].hex()
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"Kibubu authority {key_id}")])
+
+
+def _signed_by_itself(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: datetime.datetime) -> x509.Certificate:
     return (
-        begun(_NAME, _NAME, key, now - _CLOCK_SKEW, now + datetime.timedelta(days=VALID_DAYS))
+        begun(name, name, key, now - _CLOCK_SKEW, now + datetime.timedelta(days=VALID_DAYS))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(key_usage(signs_certificates=True), critical=True)
         .sign(key, hashes.SHA256())

@@ -1,4 +1,4 @@
-"""Development certificates: one authority, and one certificate for each process and role.
+"""A cluster's certificates: one authority, and one certificate for each process and role.
 
 The role is in the certificate (URI SAN `spiffe://kibubu/<role>/<name>`), so that a server knows what a caller may do
 without any password; and those who serve have it as a DNS name, too, so that a caller knows whom it reached. An
@@ -16,6 +16,7 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from cluster.setup import authority
@@ -77,6 +78,14 @@ def renew(paths: TlsPaths, role: str, name: str, earliest: datetime.datetime) ->
         _issue(authority.signing(folder, _now()), paths, role, name, earliest=earliest)
 
 
+def sign_anew(folder: Path, cert: Path, role: str, name: str) -> None:
+    """Another certificate for the same key, where only its owner can open that."""
+    former = x509.load_pem_x509_certificate(cert.read_bytes())
+    with alone(folder):
+        signer = authority.signing(folder, _now())
+        write_whole(cert, _signed(signer, former.public_key(), role, name, former.not_valid_before_utc), 0o644)
+
+
 def make_analyst(folder: Path, own: Path, name: str, password: str) -> None:
     """A certificate by which a node knows this analyst, in the folder `own`; its key opens with the password alone."""
     ensure_certificates(folder, [])
@@ -114,6 +123,14 @@ def _issue(
     if role not in ROLES:
         raise CertificateError(f"role must be one of {', '.join(ROLES)}, is {role!r}")
     key = ec.generate_private_key(ec.SECP256R1())
+    certificate = _signed(by, key.public_key(), role, name, earliest)
+    write_secret(paths.key, pem_of(key, password))
+    write_whole(paths.cert, certificate, 0o644)
+
+
+def _signed(
+    by: Authority, key: CertificatePublicKeyTypes, role: str, name: str, earliest: datetime.datetime | None
+) -> bytes:
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"{role}/{name}")])
     names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(f"spiffe://{TRUST_DOMAIN}/{role}/{name}")]
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -137,8 +154,7 @@ def _issue(
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(issuer), critical=False)
         .sign(by.key, hashes.SHA256())
     )
-    write_secret(paths.key, pem_of(key, password))
-    write_whole(paths.cert, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
+    return certificate.public_bytes(serialization.Encoding.PEM)
 
 
 def _server_names(role: str) -> list[str]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,8 +15,8 @@ from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 
 from cluster.calls import Caller, NotAppliedError, operator_caller
 from cluster.clients import operator_client
-from cluster.layout import NODE_IDS, Layout, free_port_base
-from cluster.operations import lifecycle, rolling
+from cluster.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout, free_port_base
+from cluster.operations import lifecycle, processes, rolling
 from cluster.operations.accounts import find_account
 from cluster.operations.health import find_leader, node_status
 from cluster.setup import config_files
@@ -57,6 +59,14 @@ def test_an_edge_and_a_node_get_others_without_a_stop(cluster: Layout, operator:
         stolen.leader(lambda channel: PaymentsServiceStub(channel).GetLanguage, GetLanguageRequest())
 
 
+def test_sighup_ends_no_process(cluster: Layout) -> None:
+    for name in (*NODE_IDS, FRAUD, EDGE, SMS, REVIEW, API):
+        started, log = processes.read_pid_file(cluster.pid_file(name)), cluster.log_file(name)
+        assert started is not None
+        os.kill(started.pid, signal.SIGHUP)
+        assert wait_for(lambda log=log: b"SIGHUP: the certificates and keys" in log.read_bytes()), name
+
+
 @pytest.fixture
 def released(tmp_path: Path) -> Iterator[Layout]:
     """A cluster with certificates of release 0.1.0."""
@@ -88,7 +98,7 @@ async def test_a_released_cluster_takes_up_certificates_with_roles_and_no_call_f
     async with operator_client(released, deadline_s=30) as client:
         running = asyncio.create_task(load.run(client))
         said = await asyncio.to_thread(up, released)
-        assert "from its next start on, each process checks the role" in said
+        assert "from now on, each process checks the role" in said
         with operator_caller(released) as caller:
             await asyncio.to_thread(rolling.restart, released, caller, NODE_IDS, lambda _: None)
             shown = await asyncio.to_thread(dial, released, "254712000001", "1*0712000002*500*2468")

@@ -17,6 +17,7 @@ from cluster.setup.config_files import PROMETHEUS_SOURCES, prepare
 RULES = PROMETHEUS_SOURCES / "kibubu.rules.yml"
 ALERT_TESTS = Path(__file__).parent / "prometheus"
 GROUPS = {
+    "keys": ("kibubu-keys",),
     "alerts": ("kibubu-rates", "kibubu-alerts", "kibubu-settings-and-rates"),
     "api": ("kibubu-api",),
     "archive": ("kibubu-archive",),
@@ -31,6 +32,8 @@ WITHOUT_A_RULE = {
     "kibubu_fraud_score_seconds", "kibubu_held_transfers", "kibubu_payment_queue_length", "kibubu_queue_length",
     "kibubu_raft_commit_position", "kibubu_raft_durable_position", "kibubu_raft_lag_entries",
     "kibubu_raft_peers_connected", "kibubu_fraud_refused_calls",
+    # for `kibubu host keys` and `authority`
+    "kibubu_authority_info", "kibubu_caller_info",
     # for who compares models, counts work or asks why
     "kibubu_rules_version",
     "kibubu_fraud_answers", "kibubu_fraud_decisions", "kibubu_fraud_missing_share", "kibubu_fraud_watched",

@@ -14,7 +14,7 @@ import grpc
 import pytest
 
 from kibubu_process import memory as process
-from node.service.calls.auth import CALLS_ARRIVED_MAX, server_options
+from node.service.calls.auth import CALLS_ARRIVED_MAX, STREAMS_PER_CONNECTION_MAX, server_options
 
 
 def is_open(connection: socket.socket) -> bool:
@@ -41,7 +41,11 @@ async def test_connections_beyond_the_maximum_are_closed(monkeypatch: pytest.Mon
     await server.stop(None)
 
 
-async def test_so_many_calls_wait_for_a_blocked_loop_and_further_ones_are_cancelled() -> None:
+async def test_so_many_calls_wait_for_a_blocked_loop_and_further_ones_are_cancelled(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    assert CALLS_ARRIVED_MAX >= STREAMS_PER_CONNECTION_MAX
+    monkeypatch.setattr("node.service.calls.auth.CALLS_ARRIVED_MAX", calls_max := 1_400)  # well above gRPC's own
     server, beyond = grpc.aio.server(options=server_options()), 10
     address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     await server.start()
@@ -49,13 +53,13 @@ async def test_so_many_calls_wait_for_a_blocked_loop_and_further_ones_are_cancel
     with contextlib.ExitStack() as stack:
         channels = [grpc.insecure_channel(address, [("grpc.use_local_subchannel_pool", 1)]) for _ in range(4)]
         methods = [stack.enter_context(one).unary_unary("/a.Service/Method") for one in channels]
-        calls = [methods[number % 4].future(b"") for number in range(CALLS_ARRIVED_MAX + beyond)]
+        calls = [methods[number % 4].future(b"") for number in range(calls_max + beyond)]
         for call in calls:
             call.add_done_callback(ended.put)
         assert ended.get(timeout=60).code() is grpc.StatusCode.CANCELLED  # until here the loop has not run
         codes = await asyncio.to_thread(lambda: [call.code() for call in calls])
     await server.stop(None)
-    assert codes.count(grpc.StatusCode.UNIMPLEMENTED) >= CALLS_ARRIVED_MAX
+    assert codes.count(grpc.StatusCode.UNIMPLEMENTED) >= calls_max
 
 
 def test_connections_leave_files_for_the_journal(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import signal
 import ssl
 import sys
 from pathlib import Path
@@ -56,6 +57,7 @@ async def test_each_gateway_is_known_by_its_own_authority_and_name(node: Node, t
         sys.executable, "-m", "ussd_edge", "--config", file, stderr=asyncio.subprocess.PIPE
     )
     assert edge.stderr is not None
+    log = ""
     try:
         url = await url_in(edge.stderr)
         async with caller(tmp_path, url, "mtn") as client:
@@ -72,10 +74,16 @@ async def test_each_gateway_is_known_by_its_own_authority_and_name(node: Node, t
         async with caller(tmp_path, url, "unknown") as client:
             with pytest.raises((httpx.TransportError, ssl.SSLError)):
                 await status(client, Mtn())
+        async with caller(tmp_path, url, "mtn") as former, caller(tmp_path, url, "unknown") as successor:
+            assert await status(former, Mtn()) == 200
+            (tmp_path / "unknown/ca.crt").replace(tmp_path / "mtn/ca.crt")
+            edge.send_signal(signal.SIGHUP)
+            log = (await edge.stderr.readuntil(b"SIGHUP: the certificates and keys on the disk are in use")).decode()
+            assert [await status(client, Mtn()) for client in (former, successor)] == [403, 200]
     finally:
         if edge.returncode is None:
             edge.terminate()
-        log = (await edge.communicate())[1].decode()
+        log += (await edge.communicate())[1].decode()
     assert log.count("gateways.mtn.client_ca_file refused") == 1
     assert "s3cret" not in log
     assert "Traceback" not in log

@@ -1,0 +1,135 @@
+"""`kibubu host keys`, `authority` and `pin-key`: changing what a running cluster trusts, host by host."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from cluster import confirmation, output
+from cluster.commands.person import AS, cluster_errors
+
+if TYPE_CHECKING:
+    from cluster.host.authority_change import Change
+    from cluster.host.plan import Plan
+
+_FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
+_PLAN = click.argument("plan_file", metavar="PLAN", type=_FILE)
+_WAIT = click.option(
+    "--wait", "wait_s", type=click.IntRange(0), default=10, show_default=True, metavar="SECONDS",
+    help="For the processes to take up what was just installed.",
+)  # fmt: skip
+_WITHOUT = click.option("--without", multiple=True, metavar="NAME", help="A host, or a ROLE/NAME, that may be cut off.")
+_INSTALL = "install the bundles, host by host"
+
+
+@click.command()
+@_PLAN
+@click.option("--check", is_flag=True, help="Fail unless all use the authorities and the PIN key of PLAN's folder.")
+@_WAIT
+def keys(plan_file: Path, wait_s: int, *, check: bool) -> None:
+    """Show the authorities and PIN keys that each running process uses."""
+    from cluster.host.in_use import look, require
+    from cluster.host.keys import described, differences
+    from cluster.host.plan import read_plan
+
+    with cluster_errors():
+        plan = read_plan(plan_file)
+        if check:
+            require(lambda: differences(plan), wait_s, "not all processes use what this folder has:")
+        found = look(plan)
+    output.result("\n".join(map(described, found)), processes=found)
+
+
+@click.command("pin-key")
+@_PLAN
+@_WAIT
+@confirmation.YES
+def pin_key(plan_file: Path, wait_s: int, *, yes: bool) -> None:
+    """Give the PIN key a successor, which comes into force once every node has it. All PINs stay right."""
+    from cluster.host.keys import add_pin_key
+
+    with _bundling(plan_file, f"keep a new copy of this folder; {_INSTALL}") as plan:
+        confirmation.confirm(f"This adds a key to {plan.pin_key_file}; older copies open no later backup.", yes=yes)
+        fingerprint = add_pin_key(plan, wait_s)
+        output.result(f"the successor is {fingerprint}", pin_key=fingerprint)
+
+
+@click.group()
+def authority() -> None:
+    """Change the certificate authority while payments go on: begin, staff, hosts, drop."""
+
+
+@authority.command()
+@_PLAN
+@click.option("--authority", "outside", type=_FILE, help="The certificates of an outside one, up to their root.")
+def begin(plan_file: Path, outside: Path | None) -> None:
+    """Step 1: make a new authority, and bundles that trust both."""
+    from cluster.host import authority_change
+
+    with _bundling(plan_file, f"{_INSTALL}; `kibubu host authority staff`") as plan:
+        new = authority_change.begin(plan, outside)
+        output.result(f"the new authority is {', '.join(new)}", authorities=new)
+
+
+def _later_step(function: Callable[..., None]) -> click.Command:
+    return authority.command()(_PLAN(_WITHOUT(_WAIT(AS(function)))))
+
+
+@_later_step
+def staff(plan_file: Path, **options: Any) -> None:
+    """Step 2: new certificates for the staff, once every process trusts both."""
+    next_step = "each person takes their folder of staff/ and says `kibubu status`; `kibubu host authority hosts`"
+    with _bundling(plan_file, next_step) as plan:
+        _report(_change(plan, **options).certify_staff())
+
+
+@_later_step
+def hosts(plan_file: Path, **options: Any) -> None:
+    """Step 3: new certificates for processes and analysts, once all other callers have used theirs."""
+    with _bundling(plan_file, f"{_INSTALL}; `kibubu host authority drop`") as plan:
+        _report(_change(plan, **options).certify_hosts())
+
+
+@_later_step
+@confirmation.YES
+def drop(plan_file: Path, *, yes: bool, **options: Any) -> None:
+    """Step 4: make bundles that trust only the new authority, once nobody needs the old one."""
+    warning = "With these bundles, every certificate of the old authority is refused."
+    with _bundling(plan_file, f"{_INSTALL}; hand out the staff's folders again; keep a new copy of this one") as plan:
+        _change(plan, **options).drop(lambda: confirmation.confirm(warning, yes=yes))
+
+
+def _report(holders: list[str]) -> None:
+    output.result(f"new certificates for {', '.join(holders) or 'nobody: all have theirs'}", holders=holders)
+
+
+def _change(plan: Plan, without: tuple[str, ...], wait_s: int, person: str) -> Change:
+    from cluster.calls import Caller, operator_tls
+    from cluster.host.authority_change import Change
+    from cluster.operations.refused_certificates import withdrawals
+    from cluster.remote import read_cluster_file
+
+    layout = read_cluster_file(plan.cluster_file)
+    with Caller(layout.api_addresses, operator_tls(layout, person)) as caller:
+        return Change(plan, withdrawals(caller), without, wait_s)
+
+
+@contextlib.contextmanager
+def _bundling(plan_file: Path, next_step: str) -> Iterator[Plan]:
+    """Makes the bundles once the step is done."""
+    from cluster.host.making import make
+    from cluster.host.plan import read_plan
+
+    with cluster_errors():
+        plan = read_plan(plan_file)
+        yield plan
+        made = make(plan)
+    if made.requests:
+        next_step = f"have your authority sign {made.requests[0].parent}; `kibubu host accept`; {next_step}"
+    for name in made.unplanned:
+        click.echo(f"{name} has left the plan: `kibubu certificate withdraw {name}`")
+    output.result(f"next: {next_step}", written=made.written, requests=made.requests)

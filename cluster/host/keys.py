@@ -1,0 +1,75 @@
+"""`kibubu host keys` and `pin-key`: the plan's folder against what the processes use, and the PIN key's successor."""
+
+from __future__ import annotations
+
+import secrets
+
+from cluster.host.in_use import InUse, look, require
+from cluster.host.plan import Plan
+from cluster.host.requests import read_certificates
+from cluster.host.services import HostError
+from cluster.setup.authority import alone, trusted
+from cluster.setup.certificates import PIN_KEY_BYTES, tls_paths, write_secret
+from kibubu_client.certificates import NODE, authority_id, signers_of
+from kibubu_process.pin_key_file import content_of, fingerprint_of, keys_in
+
+
+def described(one: InUse) -> str:
+    if one.failure:
+        return f"{one}: {one.failure}"
+    parts = [f"trusts {', '.join(one.authorities)}", f"signed by {', '.join(sorted(one.signers)) or 'none of them'}"]
+    if one.pin_keys:
+        parts.append("PIN keys " + ", ".join(key + " (in force)" * is_used for key, is_used in one.pin_keys.items()))
+    return f"{one}: {'; '.join(filter(None, [*parts, one.trouble]))}"
+
+
+def differences(plan: Plan) -> list[str]:
+    """A line for each process that does not use the folder's authorities and PIN key."""
+    newest = _pin_keys(plan)[-1]
+    found = ((one, one.trouble or _of_authority(plan, one) or _of_pin_key(one, newest)) for one in look(plan))
+    return [f"{one} {difference}" for one, difference in found if difference]
+
+
+def add_pin_key(plan: Plan, wait_s: float) -> str:
+    """Returns the successor's fingerprint. Raises HostError. The nodes must use the folder's newest key: a successor
+    that is made in an old copy of the folder would lack one, and a node with its bundle would not start again."""
+    with alone(plan.pin_key_file.parent):
+        keys, successor = _pin_keys(plan), secrets.token_bytes(PIN_KEY_BYTES)
+
+        def obstacles() -> list[str]:
+            nodes = (one for one in look(plan) if one.role == NODE)
+            return [f"{one} {why}" for one in nodes if (why := one.trouble or _of_pin_key(one, keys[-1]))]
+
+        require(obstacles, wait_s, "no successor was made: first every node must use this folder's PIN key")
+        try:
+            write_secret(plan.pin_key_file, content_of([*keys, successor]))
+        except ValueError as error:
+            raise HostError(f"{plan.pin_key_file} {error}") from error
+    return fingerprint_of(successor)
+
+
+def _of_authority(plan: Plan, one: InUse) -> str:
+    authorities = trusted(plan.certificates)
+    signers = signers_of(read_certificates(tls_paths(plan.certificates, one.role, one.host).cert), authorities)
+    is_same = (set(one.authorities), one.signers) == (
+        set(map(authority_id, authorities)),
+        set(map(authority_id, signers)),
+    )
+    return "" if is_same else "has other authorities than this folder: install its bundle"
+
+
+def _of_pin_key(one: InUse, key: bytes) -> str:
+    if one.role != NODE:
+        return ""
+    if (newest := fingerprint_of(key)) not in one.pin_keys:
+        return f"lacks the PIN key {newest}: install its bundle"
+    if list(one.pin_keys)[-1] != newest:
+        return "has a newer PIN key than this folder, which is an old copy"
+    return "" if one.pin_keys[newest] else f"has the PIN key {newest}, which waits until all nodes run and have it"
+
+
+def _pin_keys(plan: Plan) -> tuple[bytes, ...]:
+    try:
+        return keys_in(plan.pin_key_file.read_bytes())
+    except ValueError as error:
+        raise HostError(f"{plan.pin_key_file} {error}") from error
