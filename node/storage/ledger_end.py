@@ -10,7 +10,7 @@ from pathlib import Path
 
 import lmdb
 
-from node.storage.books.ledger_db import Snapshot
+from node.storage.books.ledger_db import state_in
 from node.storage.disk.damage import STORAGE_FAILURES
 from node.storage.disk.files import write_durably
 from node.storage.manifest import DATA, crashes_its_reader
@@ -42,7 +42,7 @@ def end_of(folder: Path) -> LedgerEnd | None:
         with closing(lmdb.open(str(folder), readonly=True, lock=False, max_dbs=1)) as env:
             meta = env.open_db(b"meta", create=False)
             with env.begin() as txn:
-                state = Snapshot(txn, {"meta": meta}).state()
+                state = state_in(txn, meta)
     except STORAGE_FAILURES:
         return None
     return LedgerEnd(state.position, state.timestamp_ns, state.transfers_total)

@@ -127,7 +127,7 @@ class Snapshot:
         self._runs: dict[str, id_runs.Directory] = {}
 
     def state(self) -> DurableState:
-        return _state_in(self._txn, self._db["meta"])
+        return state_in(self._txn, self._db["meta"])
 
     def items(self, db: str, first: int = 0) -> Iterator[tuple[bytes, bytes]]:
         """All of one database, in key order; `first`: from this number on, where keys are numbers."""
@@ -280,7 +280,7 @@ class LedgerDb:
         moment = MomentWithArchive(self._env, self._path, self._db)
         try:
             with moment.read() as (txn, db):
-                return _state_in(txn, db["meta"]).position, moment
+                return state_in(txn, db["meta"]).position, moment
         except BaseException:
             moment.close()
             raise
@@ -493,7 +493,7 @@ class LedgerDb:
         return ids[stored == 0], references[stored == 0]
 
 
-def _state_in(txn: Any, meta: Any) -> DurableState:
+def state_in(txn: Any, meta: Any) -> DurableState:
     value = txn.get(b"state", db=meta)
     return DurableState(*_STATE.unpack(unseal("meta", b"state", value))) if value else DurableState()
 
@@ -526,7 +526,7 @@ def read_copy(folder: Path) -> tuple[str, str, DurableState]:
             cluster, node = (
                 bytes(unseal("meta", key, txn.get(key, db=meta))).decode() for key in (b"cluster", b"node")
             )
-            return cluster, node, _state_in(txn, meta)
+            return cluster, node, state_in(txn, meta)
 
 
 def adopt_copy(
@@ -537,7 +537,7 @@ def adopt_copy(
     try:
         db = {"meta": env.open_db(b"meta")}
         with env.begin(write=True) as txn:
-            found = _state_in(txn, db["meta"]).position
+            found = state_in(txn, db["meta"]).position
             if found != position:
                 raise ForeignDataError(f"the received database is of position {found}, not {position}")
             for key, wanted in ((b"format", FORMATS), (b"cluster", (cluster_id.encode(),))):
