@@ -45,7 +45,7 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
     if left := wait_well(layout, caller, WELL_TIMEOUT_S, say):
         raise HostError(f"{'; '.join(map(str, left))}; the same command goes on from here")
     if not system_accounts.are_there(caller, layout.currency):
-        say(fraud_mode.change(caller, fraud_mode.WATCH, layout.person).text)
+        say(str(fraud_mode.change(caller, fraud_mode.WATCH, layout.person).text))
     system_accounts.seed_currency(caller, layout.currency)
     write_record(layout.home, replace(record, tickets={}, has_begun=True))
 

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
+from unittest.mock import patch
 
 import click
 import pytest
 
+from cluster import output
 from cluster.cli import main
 from tests.architecture.pages import DOCS, PAGES, WHOLLY_MADE
 
@@ -35,6 +38,7 @@ _MODULE = re.compile(rf"python -m ((?:{_ANY})[\w.]*)")
 _OPTION = re.compile(r"(?<![\w-])(--[a-z]+(?:-[a-z]+)*)\b(?!-)")
 _LINK = re.compile(r"\]\((?!https?://)([^)#]*)(?:#([^)]*))?\)")
 _COMMAND = re.compile(r"(?:^|&& |`)(?:\.venv/bin/)?(kibubu [^`\n]*?)(?= &&|`|\n|$)", re.MULTILINE)
+_RUN_ON_HOSTS = re.compile(r"^```sh\n# on .*?^```$", re.MULTILINE | re.DOTALL)  # by a real shell, in tests/hosts
 _FOREIGN = {"--data-urlencode", "--help"}  # curl's; every command's
 
 
@@ -86,7 +90,8 @@ def _wrong_in_command(line: str) -> Iterator[str]:
     if not words or words[0] == "--help":
         return  # named, not called
     try:
-        command.make_context(line, words)
+        with patch.dict(os.environ), output.of_one_command():  # --cluster and --output act while they are parsed
+            command.make_context(line, words)
     except click.UsageError as error:
         if "does not exist" not in error.message:
             yield f"{line}: {error.message}"
@@ -100,7 +105,9 @@ def _pin(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("page", [page for page in MANUAL if page.name not in WHOLLY_MADE], ids=lambda page: page.name)
 def test_what_a_page_names_is_there(page: Path) -> None:
-    assert wrong_in(page.read_text(encoding="utf-8"), page.parent) == []
+    text = page.read_text(encoding="utf-8")
+    is_run = page.parent.name == "hosts" and page.name != "containers.md"
+    assert wrong_in(_RUN_ON_HOSTS.sub("", text) if is_run else text, page.parent) == []
 
 
 @pytest.mark.parametrize("name", PAGES)
