@@ -1,0 +1,96 @@
+# Three nodes, sidecar, USSD edge, Prometheus and Grafana on one machine: docs/hosts/containers.md.
+name: kibubu
+
+x-confined: &confined
+  init: true
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  ulimits: {nofile: 65536, core: 0}
+  pull_policy: never  # under these names a registry may have a stranger's images
+  restart: unless-stopped
+  stop_grace_period: 60s
+
+x-node: &node
+  <<: *confined
+  image: kibubu-node:0.2.0
+  command: [python, -m, node, --config, /etc/kibubu/node/config.toml]
+  healthcheck:
+    test: [CMD, python, -m, cluster.host.ready]
+    interval: 10s
+    timeout: 10s
+    start_period: 5m
+
+services:
+  node-0:
+    <<: *node
+    build: {context: .., dockerfile: deploy/Dockerfile, args: {EXTRAS: node}}
+    volumes: ["node-0-config:/config", "node-0-data:/var/lib/kibubu"]
+  node-1:
+    <<: *node
+    volumes: ["node-1-config:/config", "node-1-data:/var/lib/kibubu"]
+  node-2:
+    <<: *node
+    volumes: ["node-2-config:/config", "node-2-data:/var/lib/kibubu"]
+
+  fraud:
+    <<: *confined
+    image: kibubu-fraud:0.2.0
+    build: {context: .., dockerfile: deploy/Dockerfile, args: {EXTRAS: fraud}}
+    command: [python, -m, fraud.serve, --config, /etc/kibubu/fraud/config.toml]
+    volumes: ["fraud-config:/config", "fraud-data:/var/lib/kibubu"]
+
+  edge:
+    <<: *confined
+    image: kibubu-edge:0.2.0
+    build: {context: .., dockerfile: deploy/Dockerfile, args: {EXTRAS: edge}}
+    command: [python, -m, ussd_edge, --config, /etc/kibubu/edge/config.toml]
+    volumes: ["edge-config:/config"]
+    ports: ["127.0.0.1:7151:7151"]
+    healthcheck:
+      test: [CMD, python, -c, "import urllib.request; urllib.request.urlopen('http://127.0.0.1:7151/healthz')"]
+      interval: 10s
+
+  # The `kibubu` command within the cluster's network. Only `docker compose run desk ...` starts it.
+  desk:
+    <<: *confined
+    image: kibubu-node:0.2.0
+    profiles: [desk]
+    restart: "no"
+    user: ${KIBUBU_USER:?the owner of the plan, as UID:GID}
+    working_dir: /plan
+    environment: {KIBUBU_CLUSTER: /plan/cluster.toml, HOME: /tmp}
+    volumes: ["${KIBUBU_PLAN:?the folder of the plan}:/plan"]
+
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    restart: unless-stopped
+    volumes: ["${KIBUBU_PLAN:?the folder of the plan}/prometheus:/etc/prometheus:ro", "prometheus:/prometheus"]
+    ports: ["127.0.0.1:7190:9090"]
+
+  grafana:
+    image: grafana/grafana:12.1.0
+    restart: unless-stopped
+    environment:  # anybody on this machine may look; nobody can log in with the well-known password
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_AUTH_BASIC_ENABLED: "false"
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+    volumes:
+      - ./grafana/datasource.yaml:/etc/grafana/provisioning/datasources/kibubu.yaml:ro
+      - ./grafana/dashboards.yaml:/etc/grafana/provisioning/dashboards/kibubu.yaml:ro
+      - ../cluster/grafana/kibubu.json:/etc/grafana/kibubu/kibubu.json:ro
+    ports: ["127.0.0.1:3000:3000"]
+
+volumes:
+  node-0-config:
+  node-0-data:
+  node-1-config:
+  node-1-data:
+  node-2-config:
+  node-2-data:
+  fraud-config:
+  fraud-data:
+  edge-config:
+  prometheus:
