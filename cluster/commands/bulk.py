@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster import output, progress
+from cluster.called import command_name
 from cluster.commands.brought import ERRORS, FILE, as_saved, check_lines, hand_back
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, ask_to, confirm_at_terminal
@@ -79,7 +80,9 @@ def submit(
     if repeats:
         click.echo(views.repeat_lines(batch, repeats))
     output.result(
-        f"somebody else approves it: kibubu bulk approve {chosen} --as NAME", notes=salaries.notes, repeats=repeats
+        f"somebody else approves it: {command_name()} bulk approve {chosen} --as NAME",
+        notes=salaries.notes,
+        repeats=repeats,
     )
 
 
@@ -223,7 +226,7 @@ def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
         try:
             tally = batches.run(caller, batch, lambda so_far: bar.advance(so_far.rows - bar.done), left_out)
         except batches.StoppedError as error:
-            raise CommandError(f"{error}\n  to go on: kibubu bulk resume {batch_id}", id=batch_id) from error
+            raise CommandError(f"{error}\n  to go on: {command_name()} bulk resume {batch_id}", id=batch_id) from error
     views.print_tally(batch, tally)
 
 

@@ -14,6 +14,7 @@ from rich.table import Table
 from rich.text import Text
 
 from cluster import output
+from cluster.called import command_name
 from cluster.json_fields import fields_of
 from cluster.money import currency_named, money, plain
 from cluster.operations import bulk as batches
@@ -60,9 +61,11 @@ def print_tally(batch: bulk_pb2.Batch, tally: batches.Tally) -> None:
             output.result(f"  {count:,} {status}")
     unpaid = batch.rows - tally.paid - tally.statuses[batches.PAID_ELSEWHERE]
     if unpaid and batch.state == bulk_pb2.BATCH_STATE_APPROVED:
-        output.result(f"  once nothing is in the way of these any more: kibubu bulk resume {batch.batch_id}")
+        output.result(f"  once nothing is in the way of these any more: {command_name()} bulk resume {batch.batch_id}")
     if unpaid > tally.statuses[batches.NOT_PAID_YET]:
-        output.result(f"  what is wrong itself, as a new file: kibubu bulk show {batch.batch_id} --errors FILE.csv")
+        output.result(
+            f"  what is wrong itself, as a new file: {command_name()} bulk show {batch.batch_id} --errors FILE.csv"
+        )
 
 
 def row_fields(one: bulk_pb2.RowOutcome) -> dict[str, Any]:
@@ -139,7 +142,7 @@ def _print_differences(review: Review, shown: int) -> None:
 
 
 def _cut(count: int, shown: int) -> str:
-    return f" ({shown:,} are shown; for more: kibubu bulk review --rows, --csv):" if count > shown else ":"
+    return f" ({shown:,} are shown; for more: {command_name()} bulk review --rows, --csv):" if count > shown else ":"
 
 
 def repeat_lines(batch: bulk_pb2.Batch, repeats: Iterable[bulk_pb2.Repeat]) -> str:

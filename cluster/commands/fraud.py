@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from cluster import output, progress
+from cluster.called import command_name
 from cluster.commands.fraud_models import change_mode, change_model, show_impact
 from cluster.commands.fraud_training import choose_band, evaluate_model, simulate_town, train_model, try_model
 from cluster.commands.imports import import_labels
@@ -106,7 +107,7 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
                 with caller_as(OPERATOR) as caller:
                     output.result(refused_certificates.withdraw(caller, f"analyst/{name}", since, OPERATOR))
             except click.ClickException as error:
-                again = f"kibubu certificate withdraw analyst/{name}"
+                again = f"{command_name()} certificate withdraw analyst/{name}"
                 raise click.ClickException(f"{error.message}\n  nodes still take the certificate: {again}") from error
             return
         token = new_token(path, name)

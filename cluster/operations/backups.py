@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.errors import CommandError
+from cluster.extras import lacking
 
 USER = "kibubu-node"
 VARIABLES = Path("/etc/kibubu/backup.env")
@@ -44,6 +45,8 @@ def call_as_node(action: str, *options: str) -> dict[str, Any]:
 
 
 def failure_of(done: subprocess.CompletedProcess[str]) -> str:
+    if "ModuleNotFoundError" in done.stderr and (advice := lacking("node")):
+        return advice
     last_line = done.stderr.strip().rpartition("\n")[2].removeprefix("kibubu backup: ")
     return last_line or f"it ended with code {done.returncode}"
 

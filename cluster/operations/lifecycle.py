@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Callable, Collection, Mapping
 
 from cluster import extras
+from cluster.called import command_name
 from cluster.calls import Caller, CallError, operator_caller
 from cluster.layout import API, EDGE, FRAUD, GRAFANA, NODE_IDS, PROJECT_ROOT, PROMETHEUS, REVIEW, SMS, Layout
 from cluster.operations import fraud_mode, processes
@@ -60,7 +61,7 @@ def up(
         if start_service(layout, name):
             say(f"started {name}")
     for node_id in filter(lambda name: processes.is_paused(layout.pid_file(name)), NODE_IDS):
-        raise ClusterError(f"{node_id} is paused: `kibubu resume {node_id}`")
+        raise ClusterError(f"{node_id} is paused: `{command_name()} resume {node_id}`")
     with operator_caller(layout, deadline_s=SEED_DEADLINE_S) as caller:
         _wait(layout, names, checks(layout, caller, prometheus=prometheus, sms=with_sms))
         if seed:

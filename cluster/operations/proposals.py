@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
+from cluster.called import command_name
 from cluster.calls import Caller, CallError
 from cluster.json_fields import fields_of
 from cluster.output import Report
@@ -23,8 +24,8 @@ def waits(what: str, proposal_id: str) -> Report:
     """The line that tells the proposer that a second person must approve."""
     return Report(
         f"{what} waits for another person: proposal {proposal_id}\n"
-        f"  any other operator looks at it with: kibubu proposal show {proposal_id}\n"
-        f"  and decides with: kibubu proposal approve {proposal_id} --as NAME (or refuse)",
+        f"  any other operator looks at it with: {command_name()} proposal show {proposal_id}\n"
+        f"  and decides with: {command_name()} proposal approve {proposal_id} --as NAME (or refuse)",
         status="waits",
         proposal_id=proposal_id,
     )

@@ -9,6 +9,7 @@ import time
 from collections.abc import Sequence
 
 from cluster import progress
+from cluster.called import command_name
 from cluster.calls import DEADLINE_S, Caller
 from cluster.layout import Layout
 from cluster.operations import processes
@@ -43,7 +44,7 @@ def restart(layout: Layout, caller: Caller, nodes: Sequence[str], say: Say, comm
                 processes.stop(layout.pid_file(node_id))
                 start_service(layout, node_id)
         except KeyboardInterrupt:
-            say(f"{node_id} was being restarted, and may not run: `{line or f'kibubu start {node_id}'}`")
+            say(f"{node_id} was being restarted, and may not run: `{line or f'{command_name()} start {node_id}'}`")
             raise
         _wait_all_well(layout, caller, f"{node_id} was restarted, and no other one after it", say)
         if line and not _started_since(caller, addresses[node_id], began_s):

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from kibubu.admin.v1.admin_pb2 import GetStatusResponse
 
+from cluster.called import command_name
 from cluster.calls import Caller
 from cluster.layout import Layout
 from cluster.operations import processes
@@ -84,9 +85,9 @@ def _of_process(layout: Layout, node_id: str) -> Ailment:
         return Ailment(f"{node_id} does not answer at {address}: see `journalctl -u kibubu-node` on its host")
     pid_file = layout.pid_file(node_id)
     if processes.find_process(pid_file) is None:
-        return Ailment(f"{node_id} does not run: `kibubu start {node_id}`", passes=False)
+        return Ailment(f"{node_id} does not run: `{command_name()} start {node_id}`", passes=False)
     if processes.is_paused(pid_file):
-        return Ailment(f"{node_id} is paused: `kibubu resume {node_id}`", passes=False)
+        return Ailment(f"{node_id} is paused: `{command_name()} resume {node_id}`", passes=False)
     return Ailment(f"{node_id} runs, and does not answer yet ({layout.log_file(node_id)})")
 
 
