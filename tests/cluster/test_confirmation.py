@@ -1,0 +1,68 @@
+"""Dangerous commands say what they will do, and do nothing unless the answer is yes."""
+
+from __future__ import annotations
+
+import pytest
+from click.testing import CliRunner
+from kibubu.bulk.v1 import bulk_pb2
+from kibubu.business.v1 import keys_pb2
+from kibubu.payments.v1 import payments_pb2
+from kibubu.review.v1 import review_pb2
+
+from cluster import confirmation
+from cluster.calls import NotAppliedError
+from cluster.cli import main
+from cluster.errors import CommandError, ExitCode
+from tests.cluster.scripted import ScriptedCaller, answer_commands
+from tests.cluster.test_without_cents import ACCOUNTS, ID
+
+MONEY = {"amount_minor": 5_000, "currency": "UGX", "payer": {"name": "Nakato"}}
+BATCH = bulk_pb2.Batch(batch_id="may", rows=2, total_minor=5_000, currency="UGX", payer="till:1")
+READINGS = {
+    "LookupAccounts": ACCOUNTS,
+    "LookupPayment": payments_pb2.LookupPaymentResponse(found=True),
+    "ListReversals": review_pb2.ListReversalsResponse(reversals=[{**MONEY, "receiver": {"name": "Otim"}}]),
+    "GetHeldPayment": review_pb2.GetHeldPaymentResponse(found=True, payment={**MONEY, "payee": {"name": "Ot\rim"}}),
+    "GetBatch": bulk_pb2.GetBatchResponse(status=bulk_pb2.BULK_STATUS_OK, batch=BATCH),
+    "GetKey": keys_pb2.GetKeyResponse(key={"key_id": "k", "business": "duka"}),
+}
+
+
+@pytest.mark.parametrize(
+    ("line", "change", "plan"),
+    [
+        ("transfer #12 #12 5000", "CreateTransfers", "moves UGX 5,000 from Nakato"),
+        *(
+            (f"account {action} #12", "UpdateAccounts", "the account of Nakato #12 (UGX 90,000)")
+            for action in ("close", "freeze", "block", "reset-pin --pin 1357")
+        ),
+        (f"reversal approve {ID}", "DecideReversal", "takes UGX 5,000 from Otim and gives it back to Nakato"),
+        (f"reversal refuse {ID}", "DecideReversal", "leaves UGX 5,000 with Otim"),
+        (f"fraud release {ID}", "DecideHeldPayment", "releases UGX 5,000 from Nakato to Otim"),
+        (f"fraud refuse {ID}", "DecideHeldPayment", "refuses UGX 5,000 from Nakato to Otim"),
+        ("fraud mode watch", "PutDocument", "only rules stop payments"),
+        ("bulk reject may", "DecideBatch", "may: 2 rows, UGX 5,000 from till:1"),
+        ("api key withdraw k", "PutKey", "duka"),
+    ],
+)
+def test_a_person_is_asked_and_a_script_is_not(
+    monkeypatch: pytest.MonkeyPatch, line: str, change: str, plan: str
+) -> None:
+    def shows_and_sends(*more: str, answer: str = "") -> tuple[bool, bool]:
+        answer_commands(monkeypatch, caller := ScriptedCaller(**READINGS, **{change: NotAppliedError()}))
+        result = CliRunner().invoke(main, [*line.split(), *more], input=answer, catch_exceptions=False)
+        return plan in result.stderr, change in caller.asked
+
+    assert shows_and_sends() == (False, True)
+    monkeypatch.setattr(confirmation, "somebody_is_there", lambda: True)
+    assert shows_and_sends(answer="\n") == (True, False)
+    assert shows_and_sends(answer="y\n") == (True, True)
+    assert shows_and_sends("--yes") == (False, True)
+
+
+def test_other_commands_refuse_a_script_that_does_not_say_yes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(confirmation, "somebody_is_there", lambda: False)
+    confirmation.confirm("This replaces n3.", yes=True)
+    with pytest.raises(CommandError, match=r"This replaces n3.\n.*--yes") as refusal:
+        confirmation.confirm("This replaces n3.", yes=False)
+    assert refusal.value.code is ExitCode.USAGE
