@@ -26,6 +26,7 @@ def prepare(cluster: Layout, folder: Path) -> None:
 @contextmanager
 def pasted(line: str, cluster: Layout, folder: Path) -> Iterator[subprocess.Popen[str]]:
     own = {"no_proxy": "*", "PYTHONPATH": f"{PROJECT_ROOT}:{PROJECT_ROOT / 'proto' / 'gen'}"}
+    own["PATH"] = f"{sys.prefix}/bin:{os.environ['PATH']}"
     with subprocess.Popen(
         ["sh", "-c", line], cwd=folder, env=os.environ | environment(cluster) | own, stdout=subprocess.PIPE, text=True,
         start_new_session=True,

@@ -45,6 +45,7 @@ WITHOUT_CLUSTER = {
     ("fraud", "simulate"), ("fraud", "train"), ("fraud", "analyst"), ("kill",), ("pause",), ("resume",),
     ("backups", "init"), ("backups", "list"), ("backups", "restore"),
 }  # fmt: skip
+OF_A_PLAN = {"host"}  # they work on a plan's folder or on a host, never on the local cluster
 
 
 def commands(of: click.Group = main, path: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], click.Command]]:
@@ -55,8 +56,8 @@ def commands(of: click.Group = main, path: tuple[str, ...] = ()) -> Iterator[tup
             yield (*path, name), command
 
 
-ASKING = [(path, command) for path, command in commands() if path not in WITHOUT_CLUSTER]
-RIGHT = {"amount": "5", "id": "ab" * 16, "uuid": "ab" * 16, "integer range": "1"}
+ASKING = [(path, command) for path, command in commands() if path not in WITHOUT_CLUSTER and path[0] not in OF_A_PLAN]
+RIGHT = {"amount": "5", "id": "ab" * 16, "uuid": "ab" * 16, "integer range": "1", "datetime": "2026-11-24"}
 
 
 def right(parameter: click.Parameter, file: Path) -> str:
@@ -65,11 +66,13 @@ def right(parameter: click.Parameter, file: Path) -> str:
         return str(next(iter(parameter.type.choices)))
     if isinstance(parameter.type, click.Path):
         return str(file)
-    return "5" if parameter.name == "amount" else RIGHT.get(parameter.type.name, "x")
+    return "5" if parameter.name in ("amount", "number") else RIGHT.get(parameter.type.name, "x")
 
 
 def required(command: click.Command, file: Path) -> list[str]:
-    options = [p for p in command.params if isinstance(p, click.Option) and (p.required or p.prompt)]
+    options = [
+        p for p in command.params if isinstance(p, click.Option) and (p.required or p.prompt or p.name == "before")
+    ]
     arguments = [right(p, file) for p in command.params if isinstance(p, click.Argument)]
     return [word for p in options for word in (p.opts[0], right(p, file))] + arguments
 

@@ -14,6 +14,7 @@ from cluster.calls import NotAppliedError
 from cluster.cli import main
 from cluster.errors import CommandError, ExitCode
 from tests.cluster.scripted import ScriptedCaller, answer_commands
+from tests.cluster.test_cli import commands
 from tests.cluster.test_without_cents import ACCOUNTS, ID
 
 MONEY = {"amount_minor": 5_000, "currency": "UGX", "payer": {"name": "Nakato"}}
@@ -66,3 +67,33 @@ def test_other_commands_refuse_a_script_that_does_not_say_yes(monkeypatch: pytes
     with pytest.raises(CommandError, match=r"This replaces n3.\n.*--yes") as refusal:
         confirmation.confirm("This replaces n3.", yes=False)
     assert refusal.value.code is ExitCode.USAGE
+
+
+# They only read, only add, are undone by another command, or refuse by themselves what would do harm.
+WITHOUT_A_QUESTION = {
+    "": "backup balance bench chaos completion down feed receipt repeat-rule restart resume simulate start statement "
+    "status stop-payment trial-balance up verify",
+    "account": "open record-id register registration show sim-swap thaw tier",
+    "api": "listen",
+    "api approval": "list",
+    "api callback": "list show switch-on",
+    "api key": "change create list",
+    "archive": "check status",
+    "backups": "init list",
+    "bulk": "list review show submit",
+    "certificate": "renew",
+    "certificates": "renew",
+    "document": "list show",
+    "fraud": "bands evaluate impact import-labels label labels queue show simulate train trial",
+    "fraud thresholds": "show",
+    "host": "accept begin check install keys make use",
+    "host authority": "begin hosts staff",
+    "proposal": "list show",
+    "reversal": "list propose",
+    "tariff": "quote show",
+}
+
+
+def test_every_command_asks_or_is_known_not_to() -> None:
+    silent = {path for path, command in commands() if not any("--yes" in param.opts for param in command.params)}
+    assert silent == {(*group.split(), name) for group, names in WITHOUT_A_QUESTION.items() for name in names.split()}
