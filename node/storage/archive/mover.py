@@ -92,12 +92,14 @@ class Mover:
     def _fill(self, draft: _Draft, cutoff: Cutoff) -> bool:
         """Whether there is a whole segment: one is, once the entry behind it is stored."""
         chain, end_ns, size, group_size = draft.previous_hash, cutoff.time_ns, 0, GROUP_BYTES
+        has_day = False
         for position, (batch, value) in enumerate(self._stored(draft.first), draft.first):
-            is_behind = position >= cutoff.position or batch.timestamp_ns >= end_ns
-            if is_behind or batch.position != position or size >= SEGMENT_BYTES:  # A restore leaves positions out.
+            if batch.position != position or size >= SEGMENT_BYTES:  # A restore leaves positions out.
                 return bool(size)
-            if not size:
-                self._check_rules()
+            if position >= cutoff.position or batch.timestamp_ns >= end_ns:
+                return has_day
+            if not has_day and batch.timestamp_ns >= DAY_NS:  # The no-ops that a log begins with have no time.
+                has_day = True
                 end_ns = min(end_ns, (batch.timestamp_ns // DAY_NS + 1) * DAY_NS)
             if (chain := chain_hash(chain, batch)) != batch.chain_hash:
                 raise DamagedDataError(f"batch {position} does not continue the hash chain")
@@ -120,6 +122,7 @@ class Mover:
             raise NotMovedError("a node may still run release 0.1.0, which cannot read an archive: upgrade all first")
 
     def _write(self, draft: _Draft) -> Segment:
+        self._check_rules()
         segment, contents = self._encode(draft)
         self._check_room(sum(map(len, contents)))
         try:
@@ -145,13 +148,13 @@ class Mover:
             tables.add(group)
             self._pause()
         contents = {"entries": entries.content(), **tables.contents()}
-        first, last, time_ns = draft.first, draft.first + len(values) - 1, timestamp_of(values[0])
+        first, last, time_ns = draft.first, draft.first + len(values) - 1, timestamp_of(values[-1])
         made = [files.described(files.name_of(name, time_ns, first, last), data) for name, data in contents.items()]
         segment = Segment(
             first=first,
             last=last,
-            first_time_ns=time_ns,
-            last_time_ns=timestamp_of(values[-1]),
+            first_time_ns=timestamp_of(values[0]),
+            last_time_ns=time_ns,
             chain_hash=chain_hash_of(values[-1]),
             commands_key=key,
             files=tuple(made),

@@ -16,6 +16,7 @@ ALL = Cutoff(1 << 62, 1 << 62)
 
 
 def three_days(node: OneNode, amount_minor: int = 5) -> None:
+    node.write(b"")
     node.put_rules()
     people = node.people()
     for number in range(12):
