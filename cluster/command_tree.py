@@ -84,9 +84,14 @@ def _with_bar(callback: Callable[..., None]) -> Callable[..., None]:
 
 def _common_options(command: click.Command) -> list[click.Option]:
     """A command's own option of the same name keeps its meaning."""
-    taken = {name for param in command.params for name in param.opts}
+    names = frozenset(name for param in command.params for name in param.opts)
+    return _options_beside(names & {"--home", "--cluster", "--output", "-o"}, is_root=isinstance(command, Root))
+
+
+@functools.cache  # making them anew for each command would be a third of `kibubu --help`
+def _options_beside(taken: frozenset[str], *, is_root: bool) -> list[click.Option]:
     option = functools.partial(click.Option, expose_value=False, is_eager=True)
-    place = functools.partial(option, callback=_set_place, hidden=not isinstance(command, Root))
+    place = functools.partial(option, callback=_set_place, hidden=not is_root)
     options = [
         place(["--home"], type=click.Path(file_okay=False), help="The local cluster's folder; or KIBUBU_HOME."),
         place(["--cluster"], type=click.Path(dir_okay=False), help="The file of any cluster; or KIBUBU_CLUSTER."),

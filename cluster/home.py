@@ -24,10 +24,11 @@ def is_checkout(program: Path = PROGRAM_FOLDER) -> bool:
 
 def version() -> str:
     import tomllib
-    from importlib import metadata
 
     if is_checkout():
         return str(tomllib.loads((PROGRAM_FOLDER / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"])
+    from importlib import metadata
+
     try:
         return metadata.version("kibubu-host")
     except metadata.PackageNotFoundError:

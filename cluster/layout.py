@@ -7,8 +7,6 @@ port base, and everything else follows from the two.
 from __future__ import annotations
 
 import os
-import random
-import socket
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -245,6 +243,8 @@ def home_currency() -> str:
 
 
 def _is_free(port: int) -> bool:
+    import socket
+
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -256,6 +256,8 @@ def _is_free(port: int) -> bool:
 
 def free_port_base() -> int:
     """A port base on which nothing listens now; for tests and for temporary clusters."""
+    import random
+
     for _ in range(_FREE_PORT_TRIES_MAX):
         base = random.randrange(_FREE_PORT_LOW, _FREE_PORT_HIGH, PORTS_PER_CLUSTER)
         if all(_is_free(port) for port in Layout(home=Path(), port_base=base).ports):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -127,6 +126,8 @@ def _of_node(layout: Layout, node: str, action: str, folder: Path, *options: str
 
 
 def _node_backup(action: str, folder: Path, *options: str) -> str:
+    import subprocess
+
     from cluster.operations.backups import failure_of
 
     done = subprocess.run(
