@@ -40,6 +40,7 @@ _LINK = re.compile(r"\]\((?!https?://)([^)#]*)(?:#([^)]*))?\)")
 _COMMAND = re.compile(r"(?:^|&& |`)(?:\.venv/bin/)?(kibubu [^`\n]*?)(?= &&|`|\n|$)", re.MULTILINE)
 _RUN_ON_HOSTS = re.compile(r"^```sh\n# on .*?^```$", re.MULTILINE | re.DOTALL)  # by a real shell, in tests/hosts
 _FOREIGN = {"--data-urlencode", "--help"}  # curl's; every command's
+_FOREIGN |= {"--rm", "--from-file", "--dry-run", "--server-side", "--replicas"}  # of docker and kubectl
 
 
 @cache
