@@ -34,6 +34,7 @@ def rules(_rows: Rows, _labels: Labels, _seed: int) -> Scorer:
             + (f("airtime_sum_1d_minor") > 100_000)
             + (f("out_count_1h") > 4)
             + ((f("amount_to_largest") > 2) & (f("payee_is_new") > 0))
+            + ((f("to_new_share_7d") > 0.5) & (f("amount_to_usual") > 3))
         )
         return points + np.clip(f("drained_share_1h"), 0, 1) / 2
 

@@ -2,9 +2,8 @@
 (the same comparisons in float32, the same sums in the same order), without the 65 us that it spends on making a pool;
 so a call of 64 payments takes a third of the time.
 
-And why a row scored as it did: on the way down a tree each split moves the expected value of the leaves below; a
-feature's contribution is the sum of its moves, averaged over the way down and the way that takes the splits in the
-opposite order (two of the orders that SHAP averages over; close to it, and some hundred times cheaper).
+And why a row scored as it did: the Shapley value of each split for each leaf is worked out when the model is read, so
+explaining a row is one look-up a tree. That is exact SHAP, except in a tree that splits on one feature twice.
 """
 
 from __future__ import annotations
@@ -40,8 +39,8 @@ class Trees:
     nan_is_above: npt.NDArray[np.bool_]  # (features,): where a missing value goes
     leaf_offsets: npt.NDArray[np.int64]  # (trees,), into leaves
     leaves: npt.NDArray[np.float64]
-    expected: npt.NDArray[np.float64]  # of the leaves below a node; a tree's begins at twice its leaf offset
-    expected_back: npt.NDArray[np.float64]  # the same where the last splits are fixed first
+    means: npt.NDArray[np.float64]  # (trees,): of the leaves, over the training rows
+    shapley: npt.NDArray[np.float64]  # (leaves, deepest): what each split adds on the way from that mean to the leaf
     scale: float
     bias: float
 
@@ -58,8 +57,8 @@ class Trees:
         """Log-odds that each feature added, (n, features_total)."""
         out = np.zeros((len(rows), self.features_total), dtype=np.float64)
         _explain(
-            rows, self.depths, self.split_features, self.borders, self.nan_is_above, self.leaf_offsets, self.expected,
-            self.expected_back, self.scale, out,
+            rows, self.depths, self.split_features, self.borders, self.nan_is_above, self.leaf_offsets, self.shapley,
+            self.scale, out,
         )  # fmt: skip
         return out
 
@@ -97,7 +96,10 @@ def parse(exported: dict[str, Any]) -> Trees:
     if not np.array_equal(sizes, 1 << depths):
         raise TreesError("a tree's leaves do not fit its depth: one number a leaf is read")
     scale, bias = exported["scale_and_bias"]
-    means = [_expected(tree, int(depth)) for tree, depth in zip(trees, depths, strict=True)]
+    means, shapley = np.zeros(len(trees)), np.zeros((sizes.sum(), width))
+    for depth in np.unique(depths).tolist():
+        alike = [tree for tree in trees if len(tree["splits"]) == depth]
+        means[depths == depth], shapley[np.repeat(depths == depth, sizes), :depth] = _shapley(alike, depth)
     return Trees(
         features_total=len(features),
         depths=depths,
@@ -106,25 +108,30 @@ def parse(exported: dict[str, Any]) -> Trees:
         nan_is_above=nan_is_above,
         leaf_offsets=np.concatenate([[0], np.cumsum(sizes)[:-1]]).astype(np.int64),
         leaves=np.concatenate([np.asarray(tree["leaf_values"], dtype=np.float64) for tree in trees]),
-        expected=np.concatenate([forward for forward, _ in means]),
-        expected_back=np.concatenate([back for _, back in means]),
+        means=means,
+        shapley=shapley,
         scale=float(scale),
         bias=float(bias[0] if isinstance(bias, list) else bias),
     )
 
 
-def _expected(tree: dict[str, Any], depth: int) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.float64]]:
-    """Mean leaf below each node, weighted by the training rows there. The node that fixes the first d splits as the low
-    bits of b is at 2^d + b; in the second table the one that fixes the last d splits as the high bits. A leaf that no
-    row reached counts a little, so that no mean is undefined."""
-    values = np.asarray(tree["leaf_values"], dtype=np.float64)
-    weights = np.asarray(tree.get("leaf_weights") or np.ones(len(values)), dtype=np.float64) + 1e-9
-    forward, back = np.zeros(2 << depth, dtype=np.float64), np.zeros(2 << depth, dtype=np.float64)
-    for level in range(depth + 1):
-        nodes, weighted = 1 << level, values * weights
-        forward[nodes : 2 * nodes] = weighted.reshape(-1, nodes).sum(axis=0) / weights.reshape(-1, nodes).sum(axis=0)
-        back[nodes : 2 * nodes] = weighted.reshape(nodes, -1).sum(axis=1) / weights.reshape(nodes, -1).sum(axis=1)
-    return forward, back
+def _shapley(trees: list[dict[str, Any]], depth: int) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.float64]]:
+    """Means and Shapley values of trees of one depth, by Owen's integral: a split's gain when each other split is
+    known with some chance, over all chances. It is a polynomial, so a few of Gauss's points give it exactly. A leaf
+    that no row reached counts a little, so that no mean is undefined."""
+    values = np.array([tree["leaf_values"] for tree in trees], np.float64).T.copy()
+    weights = np.array([tree.get("leaf_weights") or np.ones(1 << depth) for tree in trees], np.float64).T + 1e-9
+    shapley = np.zeros((depth, *values.shape))
+    for point, point_weight in zip(*np.polynomial.legendre.leggauss(depth // 2 + 1), strict=True):
+        chance, tables = (point + 1) / 2, values[None]  # the expected value, then the gain of each split so far
+        for level in range(depth):  # CatBoost's root is the last split
+            shape = (len(values) >> level + 1, 2, 1 << level, len(trees))
+            covers, sides = weights.reshape(shape).sum(axis=2, keepdims=True), tables.reshape(-1, *shape)
+            unknown = (sides * (covers / covers.sum(axis=1, keepdims=True))).sum(axis=2, keepdims=True)
+            gains = sides - unknown
+            tables = np.concatenate([unknown + chance * gains, gains[:1]])
+        shapley += point_weight / 2 * tables[1:].reshape(shapley.shape)
+    return np.average(values, axis=0, weights=weights), shapley.T.reshape(values.size, depth)
 
 
 @njit
@@ -177,22 +184,14 @@ def _evaluate(
 
 @njit
 def _explain(
-    rows: Any, depths: Any, split_features: Any, borders: Any, nan_is_above: Any, leaf_offsets: Any, expected: Any,
-    expected_back: Any, scale: float, out: Any,
+    rows: Any, depths: Any, split_features: Any, borders: Any, nan_is_above: Any, leaf_offsets: Any, shapley: Any,
+    scale: float, out: Any,
 ) -> None:  # fmt: skip
-    half = scale / 2
-    for i in range(rows.shape[0]):
-        for t in range(depths.shape[0]):
-            begin, bits, depth = 2 * leaf_offsets[t], 0, depths[t]
-            before = expected[begin + 1]
-            for level in range(depth):
+    for t in range(depths.shape[0]):
+        for i in range(rows.shape[0]):
+            leaf = leaf_offsets[t]
+            for level in range(depths[t]):
                 feature = split_features[t, level]
-                bits |= _up(rows[i, feature], borders[t, level], nan_is_above[feature]) << level
-                here = expected[begin + (2 << level) + bits]
-                out[i, feature] += (here - before) * half
-                before = here
-            before = expected_back[begin + 1]
-            for level in range(depth - 1, -1, -1):
-                here = expected_back[begin + (1 << (depth - level)) + (bits >> level)]
-                out[i, split_features[t, level]] += (here - before) * half
-                before = here
+                leaf += _up(rows[i, feature], borders[t, level], nan_is_above[feature]) << level
+            for level in range(depths[t]):
+                out[i, split_features[t, level]] += shapley[leaf, level] * scale

@@ -20,7 +20,7 @@ from node.ledger.features import FEATURE_NAMES
 @pytest.mark.timeout(300)
 def test_the_command_compares_and_draws(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fraud.commands.EVALUATION_BUDGET", QUICK)
-    arguments = ["--customers", "1000", "--days", "15", "--no-leave-one-out", "--output", str(tmp_path)]
+    arguments = ["--customers", "1000", "--days", "15", "--seed", "7", "--no-leave-one-out", "--output", str(tmp_path)]
     result = CliRunner().invoke(main, ["fraud", "evaluate", *arguments])
     assert result.exit_code == 0, result.output
     for name in (*RIVALS, "CatBoost"):

@@ -89,7 +89,7 @@ def test_contributions_add_up_and_agree_with_exact_shap(model: Model) -> None:
     raw = model.raw(history.features)
     risky = history.features[np.argsort(-raw)[:100]]
     mine = model.trees.contributions(risky)
-    start = model.trees.expected[2 * model.trees.leaf_offsets + 1].sum() * model.trees.scale + model.trees.bias
+    start = model.trees.means.sum() * model.trees.scale + model.trees.bias
     assert np.allclose(mine.sum(axis=1) + start, model.raw(risky))
     exact = model._classifier.get_feature_importance(Pool(risky), type="ShapValues", thread_count=1)[:, :-1]
     assert np.corrcoef(mine.ravel(), exact.ravel())[0, 1] > 0.93
