@@ -20,7 +20,16 @@ from fraud.drift import RANGES
 from fraud.evaluate import platt, prior_shift
 from fraud.trees import Trees, TreesError, trees_of
 from node.ledger import features
-from node.ledger.fraud_costs import STOP_LOG_ODDS, Costs, CostsError, challenges, costs_from, decisions, second_chances
+from node.ledger.fraud_costs import (
+    FIRST_COSTS,
+    STOP_LOG_ODDS,
+    Costs,
+    CostsError,
+    challenges,
+    costs_from,
+    decisions,
+    second_chances,
+)
 from node.ledger.statuses import FraudDecision
 
 MODEL_FILE, CARD_FILE, CARD_TEXT, METRICS_FILE = "model.cbm", "card.json", "CARD.md", "metrics.json"
@@ -35,8 +44,6 @@ _STOPS, _FROM_NEW, _SHARE = map(
     features.FEATURE_NAMES.index, ("payer_stops", "from_new_share_1d", "share_of_available")
 )
 _ALLOW = int(FraudDecision.ALLOW)
-_FIRST_COSTS = {"challenge_friction_minor": 500.0, "challenge_leaks_share": 0.5, "challenge_from": 0.03}
-"""What release 0.1.0 took where a card does not say."""
 _NEEDED = ("model_sha256", "feature_schema", "platt", "costs", "golden", "drift", "report")
 
 Floats = npt.NDArray[np.float32]
@@ -196,7 +203,7 @@ def load_model(folder: Path, trees: Trees | None = None) -> Model:
     try:
         costs = costs_from(card["costs"])
         if card["feature_schema"] != features.FEATURE_SCHEMA:
-            costs = costs_from(_FIRST_COSTS | card["costs"])
+            costs = costs_from(FIRST_COSTS | card["costs"])
     except CostsError as error:
         raise ModelError(f"{CARD_FILE}: {error}") from error
     classifier = CatBoostClassifier()

@@ -20,7 +20,7 @@ BUDGET = Budget(
     trees_max=680, seeds=1, settings=((6, 0.12, 10.0, 0.4),), threads=1, leaf_steps=2, is_monotone=False,
     is_settled=True,
 )  # fmt: skip
-FRAUD_SHARE = 1 / 3_000
+FRAUD_SHARE = 1 / 2_500
 # A history in which nothing is stopped has too many of the payments that follow a theft's first ones. And thieves
 # who are stopped turn to what is quick or hard to see. So rows of fraud are weighted; a trial's incidents are not.
 LATE_FROM_SHARE, LATE_WEIGHT = 0.3, 0.5  # once that share of an incident's money has gone

@@ -16,13 +16,13 @@ from cluster.calls import Caller, CallError
 from cluster.operations import proposals
 from cluster.output import Report
 from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
-from node.ledger.fraud_costs import Costs
+from node.ledger.fraud_costs import FIRST_COSTS, Costs
 
 KIND, KEY = "fraud_thresholds", "all"
 TWO_PERSON = "two_person_above_minor"
 TWO_PERSON_ABOVE_MINOR = 5_000_000
 WORDS = {"challenge_yes": "refuse", "challenge_wrong": "hold"}  # what follows from an answer: hold or refuse
-LATER: dict[str, float | str] = {"fraud_share": 0.0, "pin_cool_down": "ask", "challenge_spares_h": 24}
+LATER: dict[str, float | str] = {"fraud_share": 0.0, "pin_cool_down": "auto", "challenge_spares_h": 24}
 """Written only where they differ from these defaults, since nodes of release 0.1.0 cannot read them."""
 
 
@@ -74,5 +74,5 @@ def _read(caller: Caller) -> tuple[int, dict[str, float | str], str]:
     answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, request)
     table: dict[str, float | str] = {**asdict(Costs()), TWO_PERSON: TWO_PERSON_ABOVE_MINOR, **WORDS, **LATER}
     if answer.found:
-        table |= tomllib.loads(answer.document.body.decode())
+        table |= FIRST_COSTS | tomllib.loads(answer.document.body.decode())
     return answer.document.version, table, answer.document.author

@@ -29,6 +29,7 @@ from fraud.simulate.town import (
     Town,
 )
 from fraud.simulate.town import KIND as EVENT_KIND
+from node.ledger import doubts
 from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
 from node.ledger.statuses import TransferCode
@@ -38,7 +39,7 @@ ROUND_UNITS_MINOR = (100, 100, 1_000, 1_000, 5_000, 5_000, 10_000, 10_000, 10_00
 TARIFF = Path(__file__).parents[2] / "node" / "payments" / "tariffs" / "kenya-2023-07-29.toml"
 _KINDS = ("send_money", "pay_till", "pay_bill", "buy_airtime")
 PRINCIPAL, AIRTIME_CODE, ISSUE = int(TransferCode.PRINCIPAL), int(TransferCode.AIRTIME), int(TransferCode.ISSUE)
-CUSTOMER = int(AccountKind.CUSTOMER)
+CUSTOMER, AGENT, OPEN = int(AccountKind.CUSTOMER), int(AccountKind.AGENT), int(doubts.Standing.OPEN)
 D_POSTED, C_POSTED, KIND, FLAGS, CREATED, PIN_SET = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED, f.PIN_SET
 
 
@@ -47,7 +48,6 @@ class Sieve(NamedTuple):
     decides nothing. The trees are a model's, calibrated; by default nothing is picked."""
 
     from_ns: int = 1 << 62
-    doubted_until_ns: Ints = np.zeros(0, np.int64)  # by account
     odds_min: float = 0.0
     stake_min_minor: float = 0.0  # odds times amount
     bias: float = 0.0
@@ -154,9 +154,9 @@ def _sum_of_leaves(depths: Any, features: Any, borders: Any, leaf_offsets: Any, 
 @njit
 def _needs_a_decision(sieve: Any, columns: Any, payment: Any, row: Any) -> bool:
     payer, now_ns = payment[PAYER], payment[TIME]
-    if now_ns < sieve.from_ns:
+    if now_ns < sieve.from_ns or columns[payer, KIND] == AGENT:
         return False
-    if now_ns < sieve.doubted_until_ns[payer]:
+    if doubts.stops(columns[payer], now_ns) or doubts.standing(columns[payer], now_ns) >= OPEN:
         return True
     if now_ns < columns[payer, PIN_SET] + COOL_DOWN_NS and payment[AMOUNT] >= COOL_DOWN_FROM_MINOR:
         return True

@@ -16,6 +16,7 @@ from fraud.simulate.replay import History
 from fraud.simulate.town import (
     AIRTIME,
     AMOUNT,
+    BILL,
     COOL_DOWN_FROM_MINOR,
     COOL_DOWN_NS,
     HOUR_NS,
@@ -23,6 +24,7 @@ from fraud.simulate.town import (
     PAYEE,
     PAYER,
     SECOND_NS,
+    SEND,
     TILL,
     TIME,
     Ints,
@@ -55,11 +57,11 @@ class Answers:
 ASSUMED = Answers()
 
 
-def sieve_of(model: Model, costs: Costs, accounts: int, from_ns: int) -> Sieve:
+def sieve_of(model: Model, costs: Costs, from_ns: int) -> Sieve:
     trees, slope = model.trees, model.card["platt"][0]
     cheapest_minor = min(costs.challenge_friction_minor, costs.wrong_hold_minor, costs.wrong_refusal_minor)
     return Sieve(
-        from_ns, np.zeros(accounts, np.int64), _ROUNDING * min(costs.alert_from, costs.challenge_from),
+        from_ns, _ROUNDING * min(costs.alert_from, costs.challenge_from),
         _ROUNDING * cheapest_minor, slope * trees.bias + model.shift(costs), trees.depths.astype(np.uint64),
         trees.split_features.astype(np.uint8), trees.borders, trees.leaf_offsets.astype(np.uint64),
         slope * trees.scale * trees.leaves,
@@ -68,7 +70,7 @@ def sieve_of(model: Model, costs: Costs, accounts: int, from_ns: int) -> Sieve:
 
 class FraudCheck:
     def __init__(self, proofs: Proofs, model: Model, costs: Costs, answers: Answers, from_ns: int) -> None:
-        self.sieve = sieve_of(model, costs, proofs.accounts, from_ns)
+        self.sieve = sieve_of(model, costs, from_ns)
         self._proofs, self._model, self._costs, self._answers = proofs, model, costs, answers
         self._held: list[int] = []  # payments, each known by time + payer
         self._challenged: list[int] = []
@@ -89,7 +91,6 @@ class FraudCheck:
         key = now_ns + int(payment[PAYER])
         owner_luck, analyst_luck = np.random.default_rng(key).random(2)
         doubts.note_stop(payer, decision is _CHALLENGE, now_ns)
-        self.sieve.doubted_until_ns[payment[PAYER]] = now_ns + (doubts.REMEMBERED_S + 1) * SECOND_NS
         if decision is _CHALLENGE:
             self._challenged.append(key)
             if hand is Hand.DECEIVED and luck >= self._answers.deceived_goes_on_share:
@@ -123,14 +124,16 @@ def as_a_node(columns: Ints, payment: Ints, decision: FraudDecision, proof: Proo
     if would_ask and (decision is _ALLOW or proof is Proof.SECRET):
         largest_minor = relations.largest_minor(relations.find(payer, payment[PAYEE]))
         is_familiar = 2 * largest_minor >= payment[AMOUNT] and columns[payment[PAYEE], f.KIND] != AccountKind.AGENT
+        is_familiar &= payment[KIND] != BILL
         spares_h = SPARES_H if is_familiar else SPARES_ANYBODY_H if decision is _ALLOW else 0
         decision = _ALLOW if _is_proven(payer, now_ns, spares_h) else _CHALLENGE
     if decision not in (_ALLOW, _CHALLENGE):
         return decision
-    standing, cools_down = doubts.standing(payer, now_ns), _cools_down(payer, payment)
+    standing, cools_down = doubts.standing(payer, now_ns), _cools_down(columns, payment)
+    is_open = standing == Standing.OPEN or (standing == Standing.OVERDUE and proof is Proof.SECRET)
     if standing == Standing.FAILED:
         return _HOLD
-    if standing == Standing.OPEN or (cools_down and not _is_proven(payer, now_ns, SPARES_H)):
+    if is_open or (cools_down and not _is_proven(payer, now_ns, SPARES_H)):
         return _CHALLENGE
     return decision
 
@@ -140,6 +143,11 @@ def _is_proven(payer: Ints, now_ns: int, within_h: int) -> bool:
     return bool(doubts.standing(payer, now_ns) == Standing.PROVEN and doubts.changed_ns(payer) > since_ns)
 
 
-def _cools_down(payer: Ints, payment: Ints) -> bool:
-    was_reset = payer[f.PIN_SET] > max(payer[f.CREATED] + f.FIRST_PIN_NS, payment[TIME] - COOL_DOWN_NS)
-    return bool(was_reset and payment[AMOUNT] >= COOL_DOWN_FROM_MINOR)
+def _cools_down(columns: Ints, payment: Ints) -> bool:
+    payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
+    was_reset = payer[f.PIN_SET] > max(payer[f.CREATED] + f.FIRST_PIN_NS, now_ns - COOL_DOWN_NS)
+    if not was_reset or payment[AMOUNT] < COOL_DOWN_FROM_MINOR:
+        return False
+    known_h = relations.age_h(relations.find(payer, payment[PAYEE]), now_ns) - (now_ns - payer[f.PIN_SET]) // HOUR_NS
+    is_to_person = payment[KIND] == SEND and columns[payment[PAYEE], f.KIND] != AccountKind.AGENT
+    return not (is_to_person and known_h >= relations.YOUNG_H)

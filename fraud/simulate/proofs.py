@@ -21,7 +21,6 @@ class Proof(Enum):
 class Proofs:
     def __init__(self, town: Town, events: Ints) -> None:
         """From what people meant to pay, of which a few payments fail for want of money."""
-        self.accounts = len(town.joined_ns)
         self._to_people = events[(events[:, KIND] == SEND) & (events[:, [PAYER, PAYEE]] <= town.customers).all(axis=1)]
         self._payers = self._to_people[:, PAYER].copy()
 

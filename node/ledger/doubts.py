@@ -32,9 +32,10 @@ class Standing(IntEnum):
     PROVEN = 1  # the payer knew what only the owner knows
     OPEN = 2  # was asked for it, and has not given it
     FAILED = 3  # gave something else
+    OVERDUE = 4  # open for longer than REMEMBERED_S; never stored
 
 
-_NONE, _PROVEN, _OPEN, _FAILED = map(int, Standing)
+_NONE, _PROVEN, _OPEN, _FAILED, _OVERDUE = map(int, Standing)
 
 
 @njit
@@ -56,6 +57,8 @@ def stops(row: Any, now_ns: int) -> int:
 @njit
 def standing(row: Any, now_ns: int) -> int:
     found = _remembered(row, now_ns) >> 2
+    if found == _NONE and is_packed(row) and row[IN_WORD] >> (DOUBT + 2) & 3 >= _OPEN:
+        return _OVERDUE
     return _OPEN if found == _FAILED and now_ns >= changed_ns(row) + FAILED_S * _NS else found
 
 
@@ -77,15 +80,16 @@ def note_stop(row: Any, asks_proof: bool, now_ns: int) -> None:
     """Stops that follow from the doubt itself must not keep it alive for ever."""
     before, count = standing(row, now_ns), stops(row, now_ns)
     if before != _FAILED and (asks_proof or count < STOPS_MAX):
-        _put(row, count + 1, _OPEN if asks_proof or before == _OPEN else _NONE, now_ns)
+        _put(row, count + 1, _OPEN if asks_proof or before >= _OPEN else _NONE, now_ns)
 
 
 @njit
 def note_answer(row: Any, is_proof: bool, is_right: bool, now_ns: int) -> None:
-    """After a wrong proof no answer counts, and what anybody can answer settles no open proof."""
-    before = standing(row, now_ns)
+    """After a wrong proof no answer counts, and what anybody can answer settles no open proof. A right proof takes
+    back only its own question's stop: the owner has not vouched for what somebody else tried before."""
+    before, count = standing(row, now_ns), stops(row, now_ns)
     if is_proof and before != _FAILED:
-        _put(row, 0 if is_right else stops(row, now_ns), _PROVEN if is_right else _FAILED, now_ns)
+        _put(row, max(count - 1, 0) if is_right else count, _PROVEN if is_right else _FAILED, now_ns)
     elif is_right and before == _NONE:
         _put(row, 0, _NONE, now_ns)
 

@@ -30,6 +30,11 @@ class Costs:
     fraud_share: float = 0.0  # of all payments, which probabilities are shifted to; 0 = as in the model's training
 
 
+FIRST_COSTS = {
+    "alert_from": 0.05, "challenge_friction_minor": 500.0, "challenge_leaks_share": 0.5, "challenge_from": 0.03,
+}  # fmt: skip
+"""The defaults of release 0.1.0. They hold where a card or a document leaves a cost out, so neither changes its meaning
+with an upgrade."""
 STOP_LOG_ODDS = 5.0
 """Added while the payer has a recent stop that no right answer has cleared. A stopped thief tries a smaller amount,
 which a history where nothing was stopped cannot teach."""

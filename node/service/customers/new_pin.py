@@ -12,6 +12,7 @@ from node.ledger.statuses import PaymentStatus
 from node.payments import pin as pin_rules
 from node.service.customers.decisions import Decision, refused
 from node.service.customers.permits import Permit, Purpose
+from node.service.customers.pin_origin import note_of_change
 from node.service.customers.records import Answer, Customer, Notice
 from node.service.customers.standing import Phone, Standings
 from node.service.customers.statuses import CustomerStatus
@@ -47,7 +48,8 @@ def change(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Deci
         or row[Column.FLAGS] & (AccountFlag.PIN_LOCKED | AccountFlag.CLOSED)
     ):
         return refused(CustomerStatus.PERMIT_NOT_VALID)
-    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), commands=[setting(standings, phone, pin)])
+    commands = [setting(standings, phone, pin), note_of_change(standings.store, phone.account)]
+    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), commands=commands)
 
 
 def setting(standings: Standings, phone: Phone, pin: str) -> raft_pb2.Command:

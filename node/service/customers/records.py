@@ -86,6 +86,13 @@ class PinReset(Record, frozen=True):
     cancel_time_ns: int = 0
 
 
+class PinChange(Record, frozen=True):
+    """By account number. It counts only for the PIN that was set in the same entry."""
+
+    KIND = "customer_pin_change"
+    last_reset_ns: int
+
+
 class Tally(Record, frozen=True):
     """Registrations of one local day, by who made them."""
 

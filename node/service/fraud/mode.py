@@ -4,9 +4,26 @@ watch; without any, as in a cluster that an earlier release began, the model dec
 from __future__ import annotations
 
 import tomllib
+from typing import NamedTuple
+
+from node.ledger.columns import Column
+from node.ledger.history import Document
+from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "fraud_mode", "all"
 WATCH = b'mode = "watch"\n'
+
+
+class Mode(NamedTuple):
+    is_watching: bool = False
+    is_upgraded: bool = True  # the ledger had accounts before it had a mode
+
+
+def mode_of(store: LedgerStore, document: Document) -> Mode:
+    """Raises ValueError."""
+    (first,) = store.document_versions(KIND, KEY, before_version=2)
+    is_upgraded = store.accounts_total > 0 and int(store.columns[1, Column.CREATED_NS]) < first.timestamp_ns
+    return Mode(is_watching(document.body), is_upgraded)
 
 
 def is_watching(body: bytes) -> bool:

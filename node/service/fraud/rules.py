@@ -78,6 +78,11 @@ class FraudRules:
         cool_downs = min(self.pin_cool_down_from_minor, self.sim_cool_down_from_minor)
         return min(cool_downs, self.cap_minor or cool_downs)
 
+    @property
+    def has_own_pin_cool_down(self) -> bool:
+        default = (NO_LISTS.pin_cool_down_h, NO_LISTS.pin_cool_down_from_minor)
+        return (self.pin_cool_down_h, self.pin_cool_down_from_minor) != default
+
     def decide(
         self, decision: FraudDecision, *, amount_minor: int, created_ns: int, pin_set_ns: int,
         listed: tuple[Listed, ...], now_ns: int, sim_swapped_ns: int = 0,

@@ -11,7 +11,8 @@ from node.ledger.features import HOUR_NS
 from node.ledger.statuses import Answer, FraudDecision, PaymentKind, Question
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
-from node.service.fraud.thresholds import ASK, Thresholds
+from node.service.fraud.rules import FraudRules
+from node.service.fraud.thresholds import Thresholds
 from node.service.payments.order import Order
 from node.service.payments.proofs import Proof, proof_for
 from node.service.payments.view import LedgerView
@@ -51,17 +52,24 @@ class Asking:
         return _ALLOW if self._is_proven(spares_h) else _CHALLENGE
 
     def in_doubt(self, decision: FraudDecision) -> FraudDecision:
-        """Neither a smaller amount nor another guess gets round a proof."""
+        """Neither a smaller amount, nor another guess, nor waiting gets round a proof. Where it cannot be asked for,
+        it stops payments for some days only."""
         if self._standing < Standing.OPEN or decision not in _MILD or self._is_harmless() or self._is_by_key():
             return decision
+        if self._standing == Standing.OVERDUE:
+            is_there = self._thresholds.asks_anybody and not self._order.signing.is_authorised
+            return _CHALLENGE if is_there and self.proof.lifts_hold else decision
         return _CHALLENGE if self._standing == Standing.OPEN and self.proof.question else _HOLD
 
-    def in_cool_down(self, decision: FraudDecision, *, is_scored: bool) -> FraudDecision:
-        """After a new PIN, of a payment that would not be held otherwise. The ID is enough only where a model that
-        was set to decide has let it pass: many owners have no other proof."""
-        is_trusted = self._thresholds.has_mode and not self._thresholds.is_watching
-        is_vouched = is_scored and is_trusted and self.proof.question is Question.ID_DIGITS
-        if self._thresholds.pin_cool_down != ASK or not (self.proof.lifts_hold or is_vouched):
+    def in_cool_down(self, decision: FraudDecision, rules: FraudRules, *, is_scored: bool) -> FraudDecision:
+        """After a new PIN, of a payment that would not be held otherwise. Where a model that decides has let it pass,
+        an old acquaintance needs no question, and for others the ID is enough: many owners have no other proof."""
+        if not self._thresholds.asks_in_cool_down(rules):
+            return _HOLD
+        is_vouched = is_scored and not self._thresholds.is_watching
+        if is_vouched and self._is_to_old_acquaintance():
+            return decision
+        if not (self.proof.lifts_hold or (is_vouched and self.proof.question is Question.ID_DIGITS)):
             return _HOLD
         is_right = self._order.signing.answer is Answer.RIGHT
         return decision if is_right or self._is_proven(self._thresholds.challenge_spares_h) else _CHALLENGE
@@ -75,9 +83,17 @@ class Asking:
         )
         return bool(self._standing == Standing.PROVEN and doubts.changed_ns(self._row) > since_ns)
 
+    def _is_to_old_acquaintance(self) -> bool:
+        """A person who was first paid at least a week before the new PIN."""
+        age_h = relations.age_h(relations.find(self._row, self._order.payee_account), self._now_ns)
+        pin_age_h = (self._now_ns - int(self._row[Column.PIN_SET_NS])) // HOUR_NS
+        return self._order.terms.kind is PaymentKind.SEND_MONEY and bool(age_h >= pin_age_h + relations.YOUNG_H)
+
     def _was_paid_as_much(self) -> bool:
-        """At least half: a thief must not ride on the owner's answer to a mule that got ten shillings, or to cash."""
-        if self._order.terms.kind is PaymentKind.CASH_OUT:
+        """At least half: a thief must not ride on the owner's answer to a mule that got ten shillings, to cash, or to
+        an account behind which the reference says who gets the money."""
+        terms = self._order.terms
+        if terms.kind is PaymentKind.CASH_OUT or terms.reference_needed or terms.reference_is_payee:
             return False
         relation = relations.find(self._row, self._order.payee_account)
         return bool(2 * relations.largest_minor(relation) >= self._order.amount_minor)

@@ -12,6 +12,7 @@ from node.ledger.ruleset import RELATIONS
 from node.ledger.statuses import PaymentKind, Question, TransferCode
 from node.payments.questions import DIGITS
 from node.service.customers import records
+from node.service.customers.pin_origin import last_reset_ns
 from node.service.limits import PROOF_NUMBERS_MAX, RECENT_WALK_MAX
 from node.service.payments.habits.payees import Payees
 from node.service.payments.habits.trails import Trails
@@ -29,12 +30,12 @@ class Proof(NamedTuple):
 
 
 def proof_for(view: LedgerView, order: Order, now_ns: int) -> Proof:
-    """The ID comes first, since the phone's contacts and receipts do not have it. But it also gets a new PIN, so in
-    the week after one it proves little."""
-    row = view.store.columns[order.payer_account]
-    has_new_pin = row[Column.PIN_SET_NS] > max(row[Column.CREATED_NS] + FIRST_PIN_NS, now_ns - OLD_NS)
+    """The ID comes first, since the phone's contacts and receipts do not have it. But it also resets a PIN, so in the
+    week after a reset it proves little."""
+    created_ns = view.store.columns[order.payer_account, Column.CREATED_NS]
+    was_reset = last_reset_ns(view.store, order.payer_account) > max(created_ns + FIRST_PIN_NS, now_ns - OLD_NS)
     has_id = order.question_max >= Question.ID_DIGITS and view.store.rules >= RELATIONS and id_endings(view, order)
-    if has_id and not has_new_pin:
+    if has_id and not was_reset:
         return Proof(Question.ID_DIGITS, lifts_hold=True)
     if payee_endings(view, order, now_ns).secret:
         return Proof(Question.RECENT_DIGITS, lifts_hold=True)

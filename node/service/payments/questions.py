@@ -13,6 +13,7 @@ import json
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
+from node.ledger import doubts
 from node.ledger.records import answered_id
 from node.ledger.statuses import Answer, FraudDecision, Question
 from node.payments.plan import derived_id
@@ -56,6 +57,16 @@ def with_answer(view: LedgerView, order: Order, challenged: StoredPayment, text:
         numbers = id_endings(view, order) if question is Question.ID_DIGITS else [_receiver(view, order)]
         answer = worth(question, text, numbers=numbers)
     return replace(order, question_max=question, signing=replace(order.signing, question=question, answer=answer))
+
+
+def without_second_guess(view: LedgerView, order: Order, now_ns: int) -> Order:
+    """In the order's turn. After a wrong proof, digits count as no answer: if right ones ended otherwise than wrong
+    ones in any way, a thief would try them all on questions that were left open."""
+    signing = order.signing
+    is_guess = signing.question in doubts.PROOFS and signing.answer in (Answer.RIGHT, Answer.WRONG)
+    if is_guess and doubts.standing(view.store.columns[order.payer_account], now_ns) == doubts.Standing.FAILED:
+        return replace(order, signing=replace(signing, answer=Answer.WAIT))
+    return order
 
 
 def _receiver(view: LedgerView, order: Order) -> str:

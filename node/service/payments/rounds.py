@@ -16,11 +16,13 @@ from node.ledger.records import TRANSFER
 from node.ledger.statuses import PaymentStatus, PinVerdict
 from node.service.business.bills.keys import BillNotes
 from node.service.calls.admission import Admission
+from node.service.customers.pin_origin import note_of_change
 from node.service.fraud.client import SCORED_STEPS
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
 from node.service.metrics import NodeMetrics
 from node.service.payments.order import OK, Order
+from node.service.payments.questions import without_second_guess
 from node.service.payments.stages.clearance import Clearance, clear_all
 from node.service.payments.stages.legs import NOT_LOGGED, Chain, chain_of, command_of, record_of
 from node.service.payments.stages.outcome import Legs, outcome_of, refusal
@@ -59,6 +61,7 @@ class Rounds:
         """The orders have different ids and different signers. One that is cleared but `must_wait` for its payee goes
         no further, and has no outcome. In another term than `term` nothing is proposed."""
         view, now_ns = self._view, self._view.time_ns()
+        orders = [without_second_guess(view, one, now_ns) if one.signing.answer else one for one in orders]
         prices = price_all(view, orders, now_ns)
         clearances = clear_all(view, orders, prices, pins, now_ns)
         goes_on = [one.refusal is not OK or not must_wait(one.order) for one in clearances]
@@ -111,6 +114,8 @@ class Rounds:
             records += record_of(clearance, risk, chain, part)
             if (command := command_of(clearance)) is not None:
                 commands.append(command)
+                if command is clearance.order.signing.if_right and command.HasField("set_pin_verifier"):
+                    commands.append(note_of_change(self._view.store, clearance.order.payer_account))
             if not chain.transfers and (noting := clearance.order.signing.if_refused) is not None:
                 commands += filter(None, [noting(chain.status)])
             if clearance.order.posting.command is not None and chain.transfers:

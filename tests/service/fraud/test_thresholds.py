@@ -1,6 +1,8 @@
-"""Thresholds as a document: what is left out is as by default, and what is wrong is named."""
+"""Thresholds as a document: what is left out means what it meant in release 0.1.0, and what is wrong is named."""
 
 from __future__ import annotations
+
+from dataclasses import replace
 
 import pytest
 
@@ -8,14 +10,16 @@ from node.ledger.fraud_costs import Costs
 from node.service.documents.kinds import KINDS
 from node.service.fraud.thresholds import KIND, Thresholds, check_document, thresholds_from
 
+RELEASED = Costs(alert_from=0.05, challenge_friction_minor=500, challenge_leaks_share=0.5, challenge_from=0.03)
+
 
 def test_a_document_changes_what_it_names() -> None:
     read = thresholds_from(b"alert_from = 0.2\ntwo_person_above_minor = 100", 4)
-    assert read == Thresholds(4, Costs(alert_from=0.2), 100)
+    assert read == Thresholds(4, replace(RELEASED, alert_from=0.2), 100)
     assert (read.analysts_needed(100), read.analysts_needed(101)) == (1, 2)
     assert thresholds_from(read.to_toml().encode(), 4) == read
     assert thresholds_from(b"challenge_spares_h = 72").challenge_spares_h == 72
-    assert thresholds_from(b"") == Thresholds()
+    assert thresholds_from(b"") == Thresholds(costs=RELEASED)
 
 
 @pytest.mark.parametrize(

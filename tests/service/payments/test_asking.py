@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 from typing import Any
 
@@ -9,10 +10,14 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from node.ledger import doubts
 from node.ledger.columns import Column
 from node.ledger.features import HOUR_NS
+from node.ledger.fraud_costs import Costs
 from node.ledger.statuses import FraudDecision, Question
+from node.payments.pin import stored_verifier
 from node.service.customers import records
+from node.service.customers.pin_origin import note_of_change
 from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import PROOF_NUMBERS_MAX
@@ -158,16 +163,81 @@ async def test_the_id_passes_the_cool_down_only_behind_a_model(she: Wanjiku, is_
     she.now_ns += 60 * 24 * HOUR_NS
     she.gets_a_new_pin()
     she.alarm(False)
-    she.rules, she.thresholds = FraudRules(pin_cool_down_from_minor=1), Thresholds(is_watching=is_watching)
+    she.rules, she.thresholds = (
+        FraudRules(pin_cool_down_from_minor=1),
+        Thresholds(is_watching=is_watching, pin_cool_down="ask"),
+    )
     assert (await she.tries(ID_ENDING), bool(she.question)) == (status, status == OK)
 
 
-async def test_an_upgrade_does_not_open_the_cool_down_to_who_knows_the_id(she: Wanjiku) -> None:
-    she.now_ns += 2 * HOUR_NS
+@pytest.mark.parametrize(
+    ("thresholds", "rules", "asks"),
+    [
+        (Thresholds(), FraudRules(), True),
+        (Thresholds(is_upgraded=True), FraudRules(), False),
+        (Thresholds(), FraudRules(pin_cool_down_h=48), False),
+        (Thresholds(costs=Costs(challenge_from=1)), FraudRules(), False),
+        (Thresholds(is_upgraded=True, pin_cool_down="ask"), FraudRules(pin_cool_down_h=48), True),
+    ],
+)
+async def test_a_cool_down_that_an_operator_counts_on_holds(
+    she: Wanjiku, thresholds: Thresholds, rules: FraudRules, asks: bool
+) -> None:
+    she.node.store.columns[she.account, Column.OVERDRAFT_LIMIT] = 100_000
+    she.now_ns += 60 * 24 * HOUR_NS
     she.gets_a_new_pin()
     she.alarm(False)
-    she.rules, she.thresholds = FraudRules(pin_cool_down_from_minor=1), Thresholds(has_mode=False)
-    assert await she.tries(ID_ENDING) == HELD
+    she.rules, she.thresholds = rules, thresholds
+    assert await she.tries(ID_ENDING, amount_minor=rules.pin_cool_down_from_minor) == (OK if asks else HELD)
+
+
+@pytest.mark.parametrize(("days", "is_watching", "status"), [(8, False, OK), (6, False, ASKED), (8, True, HELD)])
+async def test_the_cool_down_lets_an_old_acquaintance_be_paid(
+    she: Wanjiku, days: int, is_watching: bool, status: str
+) -> None:
+    she.alarm(False)
+    await she.tries()
+    she.now_ns += days * 24 * HOUR_NS
+    she.gets_a_new_pin()
+    she.rules = FraudRules(pin_cool_down_from_minor=1)
+    she.thresholds = Thresholds(is_watching=is_watching, pin_cool_down="ask")
+    assert await she.tries() == status
+
+
+async def test_changing_the_pin_gets_no_question_that_the_receipts_answer(she: Wanjiku) -> None:
+    await she.pays_friends(range(100, 104))
+    she.now_ns += 60 * 24 * HOUR_NS
+    verifier = stored_verifier(she.node.store.columns[she.account].tolist())
+    change = raft_pb2.SetPinVerifier(account_number=she.account, pin_verifier=verifier)
+    commands = [raft_pb2.Command(request_id=b"c" * 16, set_pin_verifier=change)]
+    await she.admission.submit(commands=[*commands, note_of_change(she.node.store, she.account)])
+    assert (await she.tries("100"), she.question) == (HELD, Question.ID_DIGITS)
+
+
+async def test_waiting_gets_round_no_question_but_locks_nobody_out(she: Wanjiku) -> None:
+    assert await she.tries() == ASKED
+    she.alarm(False)
+    she.now_ns += 100 * 24 * HOUR_NS
+    assert await she.tries(question_max=0) == OK  # there is nothing that this caller could ask for
+    assert (await she.tries(ID_ENDING), she.question) == (OK, Question.ID_DIGITS)
+    assert await she.tries(payee=ANOTHER) == OK
+
+
+@pytest.mark.parametrize("tries_of_a_thief", [0, 1])
+async def test_the_owners_answer_does_not_vouch_for_earlier_tries(she: Wanjiku, tries_of_a_thief: int) -> None:
+    for _ in range(tries_of_a_thief):
+        await she.tries(payee=ANOTHER)
+    assert await she.tries(ID_ENDING) == OK
+    assert doubts.stops(she.node.store.columns[she.account], she.now_ns) == tries_of_a_thief
+
+
+@pytest.mark.parametrize("changes", [{}, {"kind": payments_pb2.PAYMENT_KIND_BUY_AIRTIME, "payee": "0712000001"}])
+async def test_after_a_wrong_guess_the_right_one_cannot_be_told(she: Wanjiku, changes: dict[str, Any]) -> None:
+    she.thresholds = Thresholds(challenge_wrong="refuse")
+    assert [await she.tries(**changes) for _ in range(3)] == [ASKED] * 3
+    guesses = [she.answer(number, digits, **changes) for number, digits in enumerate(("111", "222", ID_ENDING), 1)]
+    _, wrong, right = await asyncio.gather(*guesses)
+    assert (right.status_name, right.decision) == (wrong.status_name, wrong.decision)
 
 
 async def test_while_the_model_watches_only_rules_stop(she: Wanjiku) -> None:

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import pytest
+from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import ruleset
+from node.service.fraud import mode
+from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import thresholds_in_force
 from node.service.runners.rules import RulesRunner
 from tests.service.leader import Leader
@@ -36,4 +39,8 @@ async def test_a_new_ledger_begins_by_watching_and_an_upgraded_one_goes_on(node:
         node.people()
     await RulesRunner(node, node.store, Leader(node).admission, lambda: ruleset.NEWEST).look()
     thresholds = thresholds_in_force(node.store)()
-    assert thresholds.is_watching == thresholds.has_mode == is_new
+    assert (thresholds.is_watching, thresholds.is_upgraded) == (is_new, not is_new)
+    node.account("msisdn", "254713000001")
+    node.command(put_document=raft_pb2.PutDocument(kind=mode.KIND, key=mode.KEY, body=b'mode = "decide"', author="a"))
+    thresholds = thresholds_in_force(node.store)()
+    assert (thresholds.is_watching, thresholds.asks_in_cool_down(FraudRules())) == (False, is_new)

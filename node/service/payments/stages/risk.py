@@ -167,7 +167,7 @@ class RiskCheck:
             return risk
         asking = Asking(self.view, order, self.thresholds(), now_ns)
         if rule is Rule.PIN_COOL_DOWN and not 0 < rules.cap_minor <= order.amount_minor:
-            decision = asking.in_cool_down(risk.decision, is_scored=bool(risk.model_version))
+            decision = asking.in_cool_down(risk.decision, rules, is_scored=bool(risk.model_version))
         return _decided(_for_rule(risk, rule), decision, asking)
 
     def _with_status(self, order: Order, risk: Risk) -> Risk:
