@@ -9,6 +9,7 @@ import signal
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -200,6 +201,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
             feature_names=features.FEATURE_NAMES,
             model_sha256=champion.sha256,
             hold_threshold=hold_probability(100_000, champion.costs),
+            costs=fraud_pb2.Costs(**asdict(champion.costs)),
             challenger_sha256=challenger.sha256 if challenger else "",
             previous_sha256=previous.sha256 if previous else "",
         )

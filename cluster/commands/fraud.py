@@ -162,13 +162,20 @@ def thresholds() -> None:
     """Costs and thresholds of the fraud check: the same on every node, every version kept."""
 
 
+def _sidecars() -> tuple[str, ...]:
+    try:
+        return existing_layout().fraud_addresses
+    except LayoutError:  # a cluster's file need not name any
+        return ()
+
+
 @thresholds.command("show")
 def show_thresholds() -> None:
     """What is in force, and who set it."""
     from cluster.operations import thresholds as settings
 
     with caller_as(OPERATOR) as caller:
-        output.result(settings.show(caller))
+        output.result(settings.show(caller, _sidecars()))
 
 
 @thresholds.command("set", short_help="Change some, as NAME=VALUE.")
@@ -182,7 +189,7 @@ def set_thresholds(*, changes: tuple[str, ...], author: str, person: str, yes: b
 
     with caller_as(person) as caller:
         confirm_at_terminal(f"This sets {', '.join(changes)} for every payment from now on.", yes=yes)
-        output.result(settings.change(caller, changes, author or person))
+        output.result(settings.change(caller, changes, author or person, _sidecars()))
 
 
 fraud.add_command(evaluate_model)

@@ -59,6 +59,13 @@ def champion(caller: Caller, address: str) -> str:
     return str(_ask(caller, address, "GetModel", fraud_pb2.GetModelRequest()).model_sha256)
 
 
+def card_costs(caller: Caller, address: str) -> dict[str, float]:
+    """Of the model in use; a sidecar of release 0.1.0 names none. Raises CallError."""
+    model = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest())
+    names = model.costs.DESCRIPTOR.fields_by_name if model.HasField("costs") else ()
+    return {name: getattr(model.costs, name) for name in names}
+
+
 def probabilities(caller: Caller, address: str, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
     """By the sidecar itself: the folder of its model may have been overwritten since."""
     model, packed = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest()), bytearray()

@@ -17,6 +17,7 @@ from fraud.ledger.learning import FRAUDS_MIN
 from fraud.model import Model, ModelError
 from fraud.paysim.errors import DataError
 from fraud.reading_apart import load_apart
+from node.ledger.features import FIRST_FEATURE_COUNT
 
 MATURITY_DAYS = 30.0  # for a model whose card does not say
 
@@ -30,6 +31,10 @@ def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, s
         raise CallError(f"model_dir: {error}") from error
     if model.sha256 == models.champion(caller, layout.fraud_address):
         models.load(caller, layout, folder, as_challenger=False)  # its card may have other costs
+        return
+    if model.feature_count == FIRST_FEATURE_COUNT:
+        say("not compared: a model of release 0.1.0 does not say which payments it has learned from")
+        models.load(caller, layout, folder, as_challenger=False)
         return
     try:
         is_better = _is_better(caller, layout, model, history, say)

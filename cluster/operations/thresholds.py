@@ -4,6 +4,7 @@ The version that was read is the one that is replaced: of two who change it at o
 
 from __future__ import annotations
 
+import contextlib
 import json
 import secrets
 import tomllib
@@ -13,7 +14,7 @@ from dataclasses import asdict
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.calls import Caller, CallError
-from cluster.operations import proposals
+from cluster.operations import models, proposals
 from cluster.output import Report
 from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from node.ledger.fraud_costs import FIRST_COSTS, Costs
@@ -26,8 +27,8 @@ LATER: dict[str, float | str] = {"fraud_share": 0.0, "pin_cool_down": "auto", "c
 """Written only where they differ from these defaults, since nodes of release 0.1.0 cannot read them."""
 
 
-def show(caller: Caller) -> Report:
-    version, table, author = _read(caller)
+def show(caller: Caller, sidecars: Sequence[str] = ()) -> Report:
+    version, table, author = _read(caller, sidecars)
     head = f"version {version} by {author}" if version else "none was set; these are the defaults, and a model's costs"
     return Report(
         "\n".join([head, *(f"  {name} = {value}" for name, value in table.items())]),
@@ -37,9 +38,9 @@ def show(caller: Caller) -> Report:
     )
 
 
-def change(caller: Caller, changes: Sequence[str], author: str) -> Report:
+def change(caller: Caller, changes: Sequence[str], author: str, sidecars: Sequence[str] = ()) -> Report:
     """One line that says what is in force now. Raises CallError with name and rule."""
-    version, table, _ = _read(caller)
+    version, table, _ = _read(caller, sidecars)
     for one in changes:
         name, equals, text = one.partition("=")
         if not equals or name not in table:
@@ -68,11 +69,21 @@ def change(caller: Caller, changes: Sequence[str], author: str) -> Report:
     )
 
 
-def _read(caller: Caller) -> tuple[int, dict[str, float | str], str]:
+def _read(caller: Caller, sidecars: Sequence[str]) -> tuple[int, dict[str, float | str], str]:
     """(version, table with the defaults filled in, author); version 0 = never set."""
     request = config_pb2.GetDocumentRequest(kind=KIND, key=KEY)
     answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, request)
     table: dict[str, float | str] = {**asdict(Costs()), TWO_PERSON: TWO_PERSON_ABOVE_MINOR, **WORDS, **LATER}
     if answer.found:
         table |= FIRST_COSTS | tomllib.loads(answer.document.body.decode())
+    else:
+        table |= _costs_in_use(caller, sidecars)
     return answer.document.version, table, answer.document.author
+
+
+def _costs_in_use(caller: Caller, sidecars: Sequence[str]) -> dict[str, float]:
+    """The first document takes the place of the model's card, and must not change what nobody named."""
+    for address in sidecars:
+        with contextlib.suppress(CallError):  # a cluster may run without a sidecar
+            return FIRST_COSTS | models.card_costs(caller, address)
+    return {}

@@ -19,13 +19,13 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from cluster.calls import Caller
 from cluster.ids import new_id
 from cluster.layout import Layout
-from cluster.operations import fraud_mode, labels
+from cluster.operations import fraud_mode, labels, models
 from cluster.operations.fraud_history import ClusterLog
 from cluster.setup import demo
 from fraud.config import load_config
 from fraud.ledger.learning import FRAUDS_MIN
 from fraud.ledger.replay import PAID, Replay
-from fraud.model import SHIPPED, load_model
+from fraud.model import FIRST, SHIPPED, load_model
 from node.ledger import features as f
 from tests.cluster.command import result_of
 from tests.cluster.phone import Customer
@@ -151,6 +151,11 @@ def test_an_operators_own_history_becomes_a_model_in_use(
     finally:
         assert fraud(cluster, "model", "--roll-back").exit_code == 0
     assert load_config(cluster.config_file("fraud")).model_dir == cluster.fraud_model_dir
+    released = fraud(cluster, "model", "--use", str(FIRST), "--history", str(folder))
+    assert (released.exit_code, "not compared" in released.output) == (0, True), released.output
+    costs = models.card_costs(operator, cluster.fraud_address)
+    assert fraud(cluster, "model", "--roll-back").exit_code == 0
+    assert (costs["alert_from"], costs["challenge_from"]) == (0.05, 0.03)
 
 
 def test_features_of_the_log_give_the_scores_that_the_nodes_gave(

@@ -175,6 +175,7 @@ class GetModelResponse(_message.Message):
     REFUSE_THRESHOLD_FIELD_NUMBER: _builtins.int
     CHALLENGER_SHA256_FIELD_NUMBER: _builtins.int
     PREVIOUS_SHA256_FIELD_NUMBER: _builtins.int
+    COSTS_FIELD_NUMBER: _builtins.int
     model_version: _builtins.int
     feature_schema: _builtins.int
     model_sha256: _builtins.str
@@ -188,6 +189,10 @@ class GetModelResponse(_message.Message):
     """what a roll-back takes into use; empty = none"""
     @_builtins.property
     def feature_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def costs(self) -> Global___Costs:
+        """of the champion's card, which decide while the ledger has no thresholds"""
+
     def __init__(
         self,
         *,
@@ -199,10 +204,11 @@ class GetModelResponse(_message.Message):
         refuse_threshold: _builtins.float = ...,
         challenger_sha256: _builtins.str = ...,
         previous_sha256: _builtins.str = ...,
+        costs: Global___Costs | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["costs", b"costs"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["challenger_sha256", b"challenger_sha256", "feature_names", b"feature_names", "feature_schema", b"feature_schema", "hold_threshold", b"hold_threshold", "model_sha256", b"model_sha256", "model_version", b"model_version", "previous_sha256", b"previous_sha256", "refuse_threshold", b"refuse_threshold"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["challenger_sha256", b"challenger_sha256", "costs", b"costs", "feature_names", b"feature_names", "feature_schema", b"feature_schema", "hold_threshold", b"hold_threshold", "model_sha256", b"model_sha256", "model_version", b"model_version", "previous_sha256", b"previous_sha256", "refuse_threshold", b"refuse_threshold"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
