@@ -16,7 +16,8 @@ from tests.hosts.machines import HOSTS, WORKSTATION, Machine
 MANUAL = Path(__file__).resolve().parents[2] / "docs" / "hosts"
 _PART = re.compile(r"^## (?P<heading>[^\n]*)|^ *```(?P<kind>[^\n]*)\n(?P<body>.*?)^ *```$", re.MULTILINE | re.DOTALL)
 _WHERE = re.compile(
-    r"# on (the workstation|each host|host[123](?:(?:, | and )host[123])*)(, one after the other)?(: this is refused)?\n"
+    r"# on (the workstation|each host|host[123](?:(?:, | and )host[123])*)"
+    r"(, one after the other)?(: this is refused)?\n"
 )
 
 

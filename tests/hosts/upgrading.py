@@ -13,6 +13,7 @@ python3 -m venv /opt/kibubu/0.1.0
 ln -s 0.1.0 /opt/kibubu/current
 """
 _PYTHON = "/opt/kibubu/current/bin/python"
+_HURRY = "read pid < /srv/compiler.pid; renice 0 $pid; echo 0 > /proc/$pid/autogroup"
 # That release keeps its kernels in the installation, and reads them only where it may write.
 _START = """
 cd /etc/kibubu
@@ -35,10 +36,11 @@ def compile_release(site: Site) -> None:
     script = "\n".join(software.WARM_UP.values())
     lowest = "{ echo 19 > /proc/self/autogroup; } 2> /dev/null || true"
     compiling = f"exec 9> /srv/compiling; flock 9; nice -n 19 {_PYTHON} -c '{script}' &> /srv/compiler.log &"
-    site.workstation.run(f"{_INSTALL}{lowest}\n{compiling}", "root")
+    site.workstation.run(f"{_INSTALL}{lowest}\n{compiling} echo $! > /srv/compiler.pid", "root")
 
 
 def by_hand(site: Site) -> None:
+    site.workstation.call(_HURRY, "root")  # It fails if the compiler has finished.
     site.bring_wheels()
     install = site.page("install.md")
     install.run(install.left[0])

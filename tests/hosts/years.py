@@ -2,7 +2,8 @@
 
 import json
 
-from tests.hosts.inside.providers import SMS_PORT
+from tests.hosts.inside.customers import PHONES
+from tests.hosts.inside.providers import SMS_PORT, TRACES_PORT
 from tests.hosts.machines import ADDRESSES
 from tests.hosts.sites import Site, until
 from tests.install.environments import ROOT
@@ -22,13 +23,34 @@ def install(site: Site) -> None:
         assert host.call(f"grep -rqF -e '{authority_key}' /etc /root /var")[0] == 1
         assert "Permission denied" in host.call("cat /etc/kibubu/node/pin.key", "kibubu-edge")[1]
         assert host.run("stat -c %U /var/lib/kibubu/node/ledger/data.mdb") == "kibubu-node\n"
-        assert "127.0.0.1" not in host.run("ss -Htan")
+        assert "127.0.0.1" not in host.run("ss -Htn state established")
         assert "Main process exited" not in host.journal()
 
 
 def watching(site: Site) -> None:
+    def targets_up() -> int:
+        code, answer = site.workstation.call("curl -fs workstation:9090/api/v1/targets")
+        return 0 if code else sum(one["health"] == "up" for one in json.loads(answer)["data"]["activeTargets"])
+
+    def logged_by_node_and_sidecar() -> bool:
+        payment_id = site.paid()[-1]["id"]
+        return all(any(payment_id in host.journal(unit) for host in site.hosts) for unit in ("*-node", "*-fraud"))
+
+    prometheus = site.workstation.run("prometheus --config.file=kibubu/prometheus/prometheus.yml &> /dev/null & echo $!")
     with site.load(dials_may_fail=True), site.page("watching.md") as page:
-        page.follow()
+        shown = page.follow()
+        until(logged_by_node_and_sidecar, "a payment's lines")
+        trace_id = bytes.fromhex(site.paid()[-1]["id"]).decode("latin-1")
+        until(lambda: any(trace_id in post["body"] for post in site.posts(TRACES_PORT)), "its trace")
+    assert shown.count("kibubu_sms_sending_info 1") == 1
+    assert json.loads((site.home / "kibubu/grafana/kibubu.json").read_text())["panels"]
+    assert not [phone for host in site.hosts for phone in PHONES if phone[3:] in host.journal()]
+    until(lambda: targets_up() >= len(_files(site, "*/config.toml")), "Prometheus to reach every service")
+    site.workstation.run(f"kill {prometheus}")
+
+
+def _files(site: Site, pattern: str) -> list[bytes]:
+    return [path.read_bytes() for host in site.hosts for path in host.path("/etc/kibubu").glob(pattern)]
 
 
 def replace(site: Site) -> None:
@@ -59,9 +81,21 @@ def replace(site: Site) -> None:
 
 
 def keys(site: Site) -> None:
+    def secrets() -> set[bytes]:
+        return {content for name in ("ca.crt", "tls.crt", "pin.key") for content in _files(site, f"*/{name}")}
+
+    services = "pgrep -f ^/opt/kibubu/current/bin/python"
+    before, processes = secrets(), site.on_each_host(services)
+    site.workstation.run("cp -r kibubu/staff/baraka former; kibubu --cluster former/cluster.toml status --check")
     with site.load(), site.page("keys.md") as page:
         page.follow()
+    assert not secrets() & before
+    assert site.on_each_host(services) == processes
+    # With the new authority's certificate it trusts the nodes, so it is they who refuse.
+    site.workstation.run("cp -f kibubu/certificates/ca.crt former")
+    assert site.workstation.call("kibubu --cluster former/cluster.toml status --check")[0]
     site.audit()
+    site.await_texts(site.paid())
 
 
 def growth(site: Site) -> None:
