@@ -36,7 +36,8 @@ def watching(site: Site) -> None:
         payment_id = site.paid()[-1]["id"]
         return all(any(payment_id in host.journal(unit) for host in site.hosts) for unit in ("*-node", "*-fraud"))
 
-    prometheus = site.workstation.run("prometheus --config.file=kibubu/prometheus/prometheus.yml &> /dev/null & echo $!")
+    options = "--config.file=kibubu/prometheus/prometheus.yml --storage.tsdb.path=/tmp/prometheus"
+    prometheus = site.workstation.run(f"prometheus {options} &> /dev/null & echo $!")
     with site.load(dials_may_fail=True), site.page("watching.md") as page:
         shown = page.follow()
         until(logged_by_node_and_sidecar, "a payment's lines")
