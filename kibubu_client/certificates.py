@@ -11,6 +11,7 @@ from typing import Any
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 ROLES_PROVED = b"# Every server proves its role."  # a line of the authorities' file, outside its certificates
 ANY_SERVER = "kibubu"  # in every server's certificate
@@ -108,11 +109,11 @@ def _check_holder(old: x509.Certificate, new: x509.Certificate, *, roles_proved:
     if new_role != role or (role == NODE and new_name != name):
         raise ValueError(f"tls.cert: is that of {new_role or 'no role'}/{new_name}, and this process is {role}/{name}")
     usages = _extension(new, x509.ExtendedKeyUsage)
-    if role != FRAUD and usages and x509.ExtendedKeyUsageOID.CLIENT_AUTH not in usages:
+    if role != FRAUD and usages and ExtendedKeyUsageOID.CLIENT_AUTH not in usages:
         raise ValueError("tls.cert: must allow client usage")
     if role not in (NODE, FRAUD):
         return
-    if usages and x509.ExtendedKeyUsageOID.SERVER_AUTH not in usages:
+    if usages and ExtendedKeyUsageOID.SERVER_AUTH not in usages:
         raise ValueError("tls.cert: must allow server usage")
     if (server := name_of(role) if roles_proved else ANY_SERVER) not in _names(new, x509.DNSName):
         raise ValueError(f"tls.cert: must have the DNS name {server}")

@@ -21,6 +21,7 @@ from kibubu_client.errors import (
 from kibubu_client.rescue import Rescue
 
 RELOAD_EVERY_S = 1.0  # a call looks at the certificate's files if none has for so long
+HANDSHAKE_S_MAX = 2.0  # after that look was due, until which calls may use the former files
 REPLACED_OPEN_S = 15.0  # longer than an attempt, and than a feed waits for its next page
 # A node ends the connection, or refuses the call, when the caller's certificate has expired or was withdrawn.
 _MAYBE_ITS_CERTIFICATE = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.PERMISSION_DENIED)
@@ -34,6 +35,8 @@ class LeaderCaller:
         self._shown = Shown(tls, key)
         self._addresses = tuple(addresses)
         self._channels = self._connected()
+        self._next: dict[str, grpc.aio.Channel] = {}  # of newer files, and still connecting
+        self._move_by_s = 0.0
         self._replaced: dict[grpc.aio.Channel, asyncio.Task[None]] = {}  # kept open for calls in flight
         self._reload_at_s = time.monotonic() + RELOAD_EVERY_S
         self._methods: dict[tuple[str, type[Any], str], Any] = {}
@@ -56,7 +59,8 @@ class LeaderCaller:
     async def close(self) -> None:
         for closing in self._replaced.values():
             closing.cancel()
-        await asyncio.gather(*(channel.close() for channel in (*self._replaced, *self._channels.values())))
+        channels = (*self._replaced, *self._channels.values(), *self._next.values())
+        await asyncio.gather(*(channel.close() for channel in channels))
 
     def _connected(self) -> dict[str, grpc.aio.Channel]:
         credentials, options = self._shown.channel_credentials(), self._shown.options(TO_NODE)
@@ -64,12 +68,34 @@ class LeaderCaller:
 
     def renewed(self) -> dict[str, grpc.aio.Channel]:
         """The channels, made anew where the certificate's files have been replaced."""
-        self._reload_at_s = time.monotonic() + RELOAD_EVERY_S
-        if self._shown.renew():
-            self._replaced |= {one: asyncio.create_task(self._close_later(one)) for one in self._channels.values()}
-            self._channels = self._connected()
-            self._methods.clear()
+        self._reload()
+        self._move_over()
         return self._channels
+
+    def _follow_files(self, now_s: float) -> None:
+        """A busy caller stays on its channels until the next ones have reached the leader, so that no call waits for a
+        handshake."""
+        if now_s >= self._reload_at_s or self._shown.is_outdated:
+            self._reload()
+        if self._next:
+            state = self._next[self._route.address].get_state(try_to_connect=True)
+            if state is grpc.ChannelConnectivity.READY or now_s >= self._move_by_s:
+                self._move_over()
+
+    def _reload(self) -> None:
+        if self._shown.renew():
+            self._retire(self._next)
+            self._next, self._move_by_s = self._connected(), self._reload_at_s + HANDSHAKE_S_MAX
+        self._reload_at_s = time.monotonic() + RELOAD_EVERY_S
+
+    def _move_over(self) -> None:
+        if self._next:
+            self._retire(self._channels)
+            self._channels, self._next = self._next, {}
+            self._methods.clear()
+
+    def _retire(self, channels: dict[str, grpc.aio.Channel]) -> None:
+        self._replaced |= {one: asyncio.create_task(self._close_later(one)) for one in channels.values()}
 
     async def _close_later(self, channel: grpc.aio.Channel) -> None:
         await asyncio.sleep(REPLACED_OPEN_S)
@@ -83,7 +109,8 @@ class LeaderCaller:
         while True:
             now_s = time.monotonic()
             address, timeout_s = self._route.address, attempts.timeout_s(now_s)
-            channels = self.renewed() if now_s >= self._reload_at_s or self._shown.is_outdated else self._channels
+            self._follow_files(now_s)
+            channels = self._channels
             call = self._method(address, stub, method)(request, timeout=timeout_s)
             rescue = self._rescue(call, address, stub, method, request, timeout_s)
             if waits:

@@ -11,6 +11,7 @@ from typing import Annotated, Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from kibubu_process.config import ConfigError, Table
 from kibubu_process.settings import OptionalPath
@@ -105,5 +106,5 @@ def _check_usable(certificate: x509.Certificate) -> None:
     if not begins <= datetime.datetime.now(datetime.UTC) <= ends:
         raise ValueError(f"cert is good only from {begins:%Y-%m-%d %H:%M} to {ends:%Y-%m-%d %H:%M} UTC")
     for one in certificate.extensions:
-        if isinstance(one.value, x509.ExtendedKeyUsage) and x509.ExtendedKeyUsageOID.SERVER_AUTH not in one.value:
+        if isinstance(one.value, x509.ExtendedKeyUsage) and ExtendedKeyUsageOID.SERVER_AUTH not in one.value:
             raise ValueError("cert must allow server usage")

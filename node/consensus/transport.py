@@ -26,6 +26,8 @@ from node.consensus.seams import ConsensusConfig, TlsFiles, TransportEvents
 
 DIRECT_BYTES_MAX = 16 << 10
 RETRY_MIN_S, RETRY_MAX_S = 0.05, 0.5
+HANDSHAKE_S_MAX = 3.0  # for a new channel, while the stream on the former one goes on
+_NO_METHOD = "/kibubu.raft.v1.RaftService/None"
 OUTDATED_CHECK_S = 0.25  # between checks whether a stream was opened with another certificate or other settings
 
 
@@ -139,6 +141,7 @@ class _Link:
         self._open_channel()
         self._outbox: _Outbox | None = None  # None = not connected
         self._call: grpc.Call | None = None
+        self._is_moving = False  # the stream was ended only to be opened anew
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name=f"link-{self._peer}", daemon=True)
 
@@ -178,13 +181,13 @@ class _Link:
     def _run(self) -> None:
         epoch, pause_s = 0, RETRY_MIN_S
         while not self._stopping.is_set():
-            epoch += 1
+            epoch, self._is_moving = epoch + 1, False
             if self._shown.renew():
                 self._channel.close()
                 self._open_channel()
             connected = self._connect_once(epoch)
             pause_s = RETRY_MIN_S if connected else min(pause_s * 2, RETRY_MAX_S)
-            self._stopping.wait(0 if self._shown.is_outdated else pause_s)
+            self._stopping.wait(0 if self._is_moving else pause_s)
 
     def _connect_once(self, epoch: int) -> bool:
         """Runs until the stream ends; True when it had been accepted."""
@@ -229,8 +232,23 @@ class _Link:
         if not call.add_callback(ended.set):
             return
         while not ended.wait(OUTDATED_CHECK_S):
-            if self._shown.is_outdated or self._config.settings.metadata != settings:
+            if self._shown.is_outdated:
+                self._move_to_new_channel(ended)
+            elif self._config.settings.metadata != settings:
+                self._is_moving = True
                 self.renew()
+
+    def _move_to_new_channel(self, ended: threading.Event) -> None:
+        """The handshake comes first, or its silence could start an election. Any answer shows that it is done."""
+        with self._channel:
+            self._shown.renew()
+            self._open_channel()
+            method: Any = self._channel.unary_unary(_NO_METHOD)
+            probe = method.future(b"", timeout=HANDSHAKE_S_MAX, wait_for_ready=True)
+            probe.add_done_callback(lambda _: ended.set())
+            ended.wait()
+            self._is_moving = True
+            self.renew()
 
     def _may_take_part(self, metadata: Metadata) -> bool:
         """Check a peer that has accepted this node, because an older release does not make these checks itself."""

@@ -145,8 +145,8 @@ async def test_calls_and_the_feed_move_to_new_channels_and_the_former_ones_are_c
             pages, former = aiter(client.pages()), client._leader.channels[0]
             first = await anext(pages)
             books.authority.issue("operator", "amina")
-            assert await client.language("254712000001", "KES", deadline_s=60) == ""
-            assert former.get_state() is grpc.ChannelConnectivity.SHUTDOWN
+            while former.get_state() is not grpc.ChannelConnectivity.SHUTDOWN:
+                assert await client.language("254712000001", "KES", deadline_s=60) == ""
             second = await anext(pages)
             assert (second.next_position, len(second.events)) == (first.next_position, 0)
             await pages.aclose()

@@ -165,7 +165,8 @@ class ConsentBook:
         """Empty for a mandate or link. It never begins with a zero, which a program might drop."""
         if stored.consent.kind != pb.CONSENT_KIND_CODE:
             return ""
-        return self._view.key_ring.as_before(partial(_code, stored), partial(self._is_code_of, stored))
+        code: str = self._view.key_ring.as_before(partial(_code, stored), partial(self._is_code_of, stored))
+        return code
 
     def _is_code_of(self, stored: StoredConsent, code: str) -> bool:
         owner = self.by_code(code)
