@@ -37,7 +37,7 @@ _PATH = re.compile(rf"`((?:{_ANY})/[\w./*-]+|[\w*]+\.py)`")
 _MODULE = re.compile(rf"python -m ((?:{_ANY})[\w.]*)")
 _OPTION = re.compile(r"(?<![\w-])(--[a-z]+(?:-[a-z]+)*)\b(?!-)")
 _LINK = re.compile(r"\]\((?!https?://)([^)#]*)(?:#([^)]*))?\)")
-_COMMAND = re.compile(r"(?:^|&& |`)(?:\.venv/bin/)?(kibubu [^`\n]*?)(?= &&|`|\n|$)", re.MULTILINE)
+_COMMAND = re.compile(r"(?:^|&& |`)(?:\.venv/bin/)?(kibubu [^`\n]*?)(?= &&| \||`|\n|$)", re.MULTILINE)
 _RUN_ON_HOSTS = re.compile(r"^```sh\n# on .*?^```$", re.MULTILINE | re.DOTALL)  # by a real shell, in tests/hosts
 _FOREIGN = {"--data-urlencode", "--help"}  # curl's; every command's
 _FOREIGN |= {"--rm", "--from-file", "--dry-run", "--server-side", "--replicas"}  # of docker and kubectl

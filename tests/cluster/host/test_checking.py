@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import socket
 import sys
 import time
 from email.utils import formatdate
 from pathlib import Path
+from subprocess import PIPE, Popen
 from typing import Any
 
 import pytest
@@ -16,6 +18,7 @@ from msgspec.structs import replace
 from cluster.host import machine, program
 from cluster.host.bundle import Manifest
 from cluster.host.findings import OK, PROBLEM, WARNING
+from cluster.host.services import NODE
 from cluster.layout import free_port_base
 from tests.cluster.host.plans import PLAN, install, made, run
 
@@ -91,3 +94,17 @@ def test_the_link_moves_only_to_a_release_that_can_run(tmp_path: Path, monkeypat
     for version, reason in {"old": "version 3 is in force", "strict": "log: unknown", "current": "VERSION"}.items():
         assert reason in run("host", "use", version, "--root", tmp_path, fails=True)
     assert (tmp_path / "opt/kibubu/current").readlink() == Path("good")
+
+
+def test_a_port_may_be_held_by_its_own_service(tmp_path: Path) -> None:
+    (tmp_path / "listener.py").write_text(
+        "import socket, sys\n"
+        "server = socket.create_server(('127.0.0.1', 0))\n"
+        "print(server.getsockname()[1], flush=True)\n"
+        "sys.stdin.read()\n"
+    )
+    with Popen([sys.executable, "-m", "listener"], cwd=tmp_path, stdin=PIPE, stdout=PIPE) as process:
+        assert process.stdout is not None
+        address = f"127.0.0.1:{int(process.stdout.readline())}"
+        assert not machine.port(dataclasses.replace(NODE, module="listener"), address)
+        assert machine.port(NODE, address)

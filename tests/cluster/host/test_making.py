@@ -127,4 +127,4 @@ def test_prometheus_takes_its_file_with_the_jobs_that_the_rules_know(tmp_path: P
         set(re.findall(r"job_name: (\w+)", one.read_text()))
         for one in (file, PROMETHEUS_SOURCES / "prometheus.yml.template")
     )
-    assert jobs ^ local == {"prometheus", "smpp"}
+    assert jobs ^ local == {"prometheus"}
