@@ -23,4 +23,4 @@ def decisions(layout: Layout, node_id: str) -> Counter[str]:
             for one in family.samples:
                 if word and one.name == f"{family.name}_total":
                     found[f"{word}: {one.labels[label]}"] += int(one.value)
-    return found
+    return +found

@@ -18,7 +18,8 @@ from cluster.setup.config_files import OPERATOR, SERVICE_CODE, WATCHING_FILE
 from cluster.vocabulary import AccountKind
 
 PHONES = [f"25472{number:07d}" for number in range(64)]
-WARM_UP_SHILLINGS, MEASURED_SHILLINGS = range(10, 15), range(15, 95)  # each phone pays each amount once
+WARM_UP_SHILLINGS, MEASURED_SHILLINGS = range(10, 15), range(15, 75)  # each phone pays each amount once
+TRIES_MAX = 5
 SETTINGS = {
     "off": "",
     "JSON lines": '[log]\nformat = "json"\npayments = true',
@@ -28,6 +29,15 @@ SETTINGS = {
 _GROUPS = {"edge": (EDGE,), "three nodes": NODE_IDS, "sidecar": (FRAUD,)}
 
 
+async def _dial(http: aiohttp.ClientSession, url: str, form: dict[str, str]) -> None:
+    """Asks again as a gateway does, since a busy machine may lose its leader for a moment."""
+    for _ in range(TRIES_MAX):
+        async with http.post(url, data=form) as answer:
+            if "Sent" in (screen := await answer.text()):
+                return
+    raise RuntimeError(f"a payment was not made: {screen}")
+
+
 async def _pay_all(layout: Layout, amounts: range) -> None:
     async def pay(http: aiohttp.ClientSession, payer: str, payee: str) -> None:
         for amount in amounts:
@@ -35,9 +45,7 @@ async def _pay_all(layout: Layout, amounts: range) -> None:
                 "sessionId": uuid.uuid4().hex, "serviceCode": SERVICE_CODE, "phoneNumber": f"+{payer}",
                 "networkCode": "63902", "text": f"1*{payee}*{amount}*{demo.DEMO_PIN}",
             }  # fmt: skip
-            async with http.post(f"http://{layout.edge_address}/ussd/africastalking", data=form) as answer:
-                if "Sent" not in (screen := await answer.text()):
-                    raise RuntimeError(f"a payment was not made: {screen}")
+            await _dial(http, f"http://{layout.edge_address}/ussd/africastalking", form)
 
     async with aiohttp.ClientSession() as http:
         await asyncio.gather(*(pay(http, payer, PHONES[at - 1]) for at, payer in enumerate(PHONES)))

@@ -195,7 +195,7 @@ groups:
           summary: >-
             An edge's certificate sends too many wrong PINs or asks about too many phones, and is refused for now: the
             nodes' logs name it; if it was stolen, withdraw it
-          runbook: "The leader's log names the edge. Stolen: withdraw its certificate (docs/hosts/keys.md). Honest load: raise its allowance in the nodes' settings"
+          runbook: "The leader's log names the edge. Stolen: `kibubu certificate withdraw`. Honest load: raise its allowance in the nodes' settings"
       - alert: KibubuSmsDown
         expr: up{job="sms"} == 0
         for: 30s

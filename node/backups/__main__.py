@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import logging
 import os
 import sys
 import time
@@ -13,6 +14,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from kibubu_process.logs import log_refusal
+from kibubu_process.watching import begin_watching
 from node.backup import FAILURES, store_config
 from node.backups.catalog import LATEST, Catalog, Copy, Retention
 from node.backups.loss import age_of
@@ -31,11 +34,16 @@ def main() -> int:
     parser.add_argument("action", choices=("store", "init", "list", "plan", "restore"))
     arguments = parser.parse_args()
     try:
+        if arguments.action == "store":  # by the timer; the other actions answer a command
+            begin_watching("backup", arguments.config)
         config = load_config(arguments.config)
         site = Site(store_config(config), config.data_dir, arguments.work.absolute(), Restic())
-        print(_store(site) if arguments.action == "store" else json.dumps(_answer(site, arguments)))  # noqa: T201
+        if arguments.action == "store":
+            logging.getLogger("kibubu.backup").info("%s", _store(site))
+        else:
+            print(json.dumps(_answer(site, arguments)))  # noqa: T201
     except FAILURES as error:
-        print(f"kibubu backup: {error}", file=sys.stderr)  # noqa: T201
+        log_refusal("backup", error)
         return 2
     return 0
 
