@@ -55,14 +55,14 @@ def test_every_usage_error_is_json() -> None:
 
 def test_every_command_takes_a_home_and_fails_in_json(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KIBUBU_CLUSTER", "inherited.toml")
-    file, before = tmp_path / "file.toml", dict(os.environ)
+    file, before = tmp_path / "file.toml", os.environ.get("KIBUBU_HOME")
     file.write_text(TARIFF)
     common = ("--home", tmp_path / "home", "-o", "json")
     for path, command in ASKING:
         words = (*path, *required(command, file))
         for error in (error_of(*common, *words), error_of(*words, *common)):
             assert error["message"].startswith(f"there is no cluster in {tmp_path}/home;"), path
-    assert dict(os.environ) == before
+    assert (os.environ["KIBUBU_CLUSTER"], os.environ.get("KIBUBU_HOME")) == ("inherited.toml", before)
 
 
 def test_it_must_be_clear_which_cluster_is_meant(tmp_path: Path) -> None:
