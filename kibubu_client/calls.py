@@ -28,7 +28,7 @@ class Calls:
 
     def reload_certificates(self) -> None:
         """Takes up replaced TLS files at once, as for `loop.add_signal_handler(SIGHUP, ...)`. Calls do so by themselves
-        within seconds."""
+        a little later."""
         self._leader.renewed()
 
     async def close(self) -> None:

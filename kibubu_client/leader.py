@@ -21,7 +21,7 @@ from kibubu_client.errors import (
 from kibubu_client.rescue import Rescue
 
 RELOAD_EVERY_S = 1.0  # a call looks at the certificate's files if none has for so long
-HANDSHAKE_S_MAX = 2.0  # after that look was due, until which calls may use the former files
+HANDSHAKE_S_MAX = 30.0  # after that look was due, until which calls may use the former files
 REPLACED_OPEN_S = 15.0  # longer than an attempt, and than a feed waits for its next page
 # A node ends the connection, or refuses the call, when the caller's certificate has expired or was withdrawn.
 _MAYBE_ITS_CERTIFICATE = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.PERMISSION_DENIED)

@@ -181,7 +181,7 @@ class _Link:
     def _run(self) -> None:
         epoch, pause_s = 0, RETRY_MIN_S
         while not self._stopping.is_set():
-            epoch, self._is_moving = epoch + 1, False
+            epoch += 1
             if self._shown.renew():
                 self._channel.close()
                 self._open_channel()
@@ -196,7 +196,7 @@ class _Link:
         life = me.life
         mine = replace(hello, epoch=epoch, since=life.since, starts=life.starts, voter=me.voter, began=me.began)
         outbox = _Outbox(self._config.send_queue_bytes_max)
-        connected = False
+        connected, was_moving, self._is_moving = False, self._is_moving, False
         try:
             settings = self._config.settings.metadata
             metadata = (*RULES_KNOWN, *settings, *self._events.data_age().metadata())
@@ -222,7 +222,8 @@ class _Link:
             outbox.close()
             if self._call is not None:
                 self._call.cancel()
-            if connected:
+            # A follower takes a lost link to its leader for the leader's end, so a move counts only if it fails.
+            if (connected or was_moving) and not self._is_moving:
                 self._events.disconnected(self._peer)
         return connected
 

@@ -126,9 +126,12 @@ def test_a_peer_of_the_dropped_authority_is_cut_off_and_one_that_changed_is_not(
     second.heard.wait(lambda heard: heard.connections[1:] == [("a", False)])
     mounted(folder, "node-b", "new", "old")
     second.heard.wait(lambda heard: heard.connections[2:] == [("a", True)])
-    mounted(folder, "node-b", "new")  # an open stream is made anew, too
-    second.heard.wait(lambda heard: heard.connections[3:] == [("a", False), ("a", True)])
+    mounted(folder, "node-b", "new")  # an open stream is made anew, and is never reported as lost
+    second.heard.wait(lambda heard: heard.connections[3:] == [("a", True)])
     assert len(source_of(own).callers()) == 1
+    monkeypatch.setattr("node.consensus.transport.HANDSHAKE_S_MAX", 0.01)
+    mounted(folder, "node-b", "old")  # unless the new one fails
+    second.heard.wait(lambda heard: heard.connections[4:] == [("a", False)])
     for node in (first, second):
         node.transport.stop()
 
