@@ -48,9 +48,12 @@ def prepare_this_version(shelf: Path) -> None:
                 built.run(folder / "bin" / "python", "-c", script, env={"KIBUBU_CACHE": str(cache)})
 
 
+def own_packages(site: Path) -> list[Path]:
+    return [path for pattern in ("kibubu*", "*_edge", "node", "fraud", "cluster") for path in site.glob(pattern)]
+
+
 def _install(shelf: Path, wheel: Path, extras: str) -> Path:
     folder = built.make_environment(shelf / environment_name(wheel, extras), f"{wheel}{extras}")
-    site = built.site_packages(folder)
-    own = [path for pattern in ("kibubu*", "*_edge", "node", "fraud", "cluster") for path in site.glob(pattern)]
+    own = own_packages(built.site_packages(folder))
     built.run(folder / "bin" / "python", "-m", "compileall", "-q", *own)  # as pip does; no service may write there
     return folder

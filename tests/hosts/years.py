@@ -124,23 +124,29 @@ def backups(site: Site) -> None:
         assert "The ledger of host1 goes on to" in page.follow()
     _pay_a_while(site)
     given_up = site.paid()[kept:]
-
-    for host in site.hosts:
-        host.destroy()
-        host.power_on()
-    site.workstation.run("rm -r ~/kibubu ~/.local; tar -xzf ~/kibubu-keys-*.tar.gz")
-    for section in ("Install the program", "Install the bundles"):
-        site.page("install.md").follow_only(section)
-    for section in ("Tell the hosts", "Restore"):
-        site.page("backups.md").follow_only(section)
+    _restore_on_new_hosts(site)
     _pay_a_while(site)
     site.audit(given_up)
     site.workstation.run("kibubu verify")
     assert [_archive_of(host) for host in site.hosts] == [archive] * 3
 
 
+def _restore_on_new_hosts(site: Site) -> None:
+    """Nothing is left but the store, and the keys in the safe."""
+    for host in site.hosts:
+        host.destroy()
+        host.power_on()
+    site.workstation.run("rm -rf /home/engineer/{kibubu,.local}", "root")
+    site.workstation.run("tar -xzf ~/kibubu-keys-*.tar.gz")
+    for section in ("Install the program", "Install the bundles"):
+        site.page("install.md").follow_only(section)
+    for section in ("Tell the hosts", "Restore"):
+        site.page("backups.md").follow_only(section)
+
+
 _S3_SERVER = """
-PYTHONPATH=/media/libraries python3 -m moto.server -H services -p 9000 &> /srv/s3.log &
+export PYTHONPATH=/media/libraries S3_IGNORE_SUBDOMAIN_BUCKETNAME=true
+python3 -m moto.server -H services -p 9000 &> /srv/s3.log &
 until curl -s http://services:9000/moto-api/ > /dev/null; do kill -0 $!; sleep 0.2; done
 """
 

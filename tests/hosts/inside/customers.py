@@ -65,8 +65,8 @@ def dial():
         form = {"sessionId": os.urandom(8).hex(), "serviceCode": "*384*100#", "phoneNumber": f"+{payer}"}
         body = urllib.parse.urlencode({**form, "text": f"1*0{payee[3:]}*300"}).encode()
         try:
-            url = f"http://host{host}.example.org:7151/ussd/africastalking/{secret}"
-            with urllib.request.urlopen(url, body, timeout=10) as answer:
+            url = f"http://host{host}.example.org:7151/ussd/africastalking"
+            with urllib.request.urlopen(urllib.request.Request(url, body, {"x-kibubu-gateway-secret": secret}), timeout=10) as answer:
                 screen = answer.read().decode()
         except OSError as error:
             screen = repr(error)
