@@ -10,6 +10,7 @@ from tests.install.environments import ROOT, bring_bytecode, make_environment, r
 from tests.install.person import PROJECT, Person, other_pythons
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+COMPILE = "python -c 'from node.warm_up import warm_up; warm_up()'"
 
 
 def git_url():
@@ -43,9 +44,9 @@ def files_in(environment):
 @pytest.mark.unhurried
 @pytest.mark.parametrize("python", other_pythons(), ids=lambda python: python.rpartition("/")[2])
 def test_the_kernels_compile_and_run_with_every_python(tmp_path, python):
-    """This takes a minute of idle time, which the clusters below then need not wait for."""
+    """This takes a minute or two of idle time, which the clusters below then need not wait for."""
     person = person_with(make_environment(tmp_path / "environment", wheel("kibubu"), python=python), python)
-    person.types("python -c 'from node.warm_up import warm_up; warm_up()'")
+    person.types(COMPILE)
 
 
 @pytest.mark.cluster
@@ -57,6 +58,8 @@ def test_up_a_payment_down(tmp_path, source):
     assert f"Successfully installed kibubu-{PROJECT['version']}\n" in pip
     bring_bytecode(environment)
     installed, person = files_in(environment), person_with(environment, python)
+    if python != sys.executable:  # whichever lane comes first, `up` does not spend its time limit in the compiler
+        person.types(COMPILE)
     try:
         up = person.types("kibubu up --no-prometheus")
         assert "END Sent KES 500.00 to Otieno" in person.types(re.search(r"curl .*/ussd/.*", up)[0])
