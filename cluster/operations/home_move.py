@@ -115,6 +115,10 @@ def _copy(old: Path, new: Path, say: Callable[[str], None]) -> None:
 def _finish(new: Path, say: Callable[[str], None]) -> None:
     """Each step may have been done by a command that was killed."""
     old = Path(os.fsdecode((new / MOVED_FROM).read_bytes()))
+    if old.exists() and not old.is_symlink() and old.samefile(new):
+        # After a move that failed, somebody has linked or mounted the old home here. It is the only copy.
+        (new / MOVED_FROM).unlink()
+        return
     retired = old.with_name(f"{old.name}.moved")
     _sync(new.resolve().parent)
     if old.exists() and not old.is_symlink():

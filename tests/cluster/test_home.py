@@ -207,3 +207,11 @@ def test_what_cannot_move_is_used_where_it_is(upgraded, two_disks, monkeypatch, 
 def test_an_operators_own_link_is_followed(upgraded, capsys):
     upgraded.old.symlink_to(upgraded.old.rename(upgraded.folder / "disk"))
     upgraded.assert_stays(capsys, f"KIBUBU_HOME={upgraded.folder}/disk")
+
+
+def test_a_link_to_a_home_that_could_not_move_is_no_copy_of_it(upgraded, two_disks, monkeypatch, capsys):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
+    upgraded.assert_stays(capsys, "MiB are free")
+    upgraded.new.symlink_to(upgraded.old)
+    for _ in range(2):
+        assert (upgraded.home() / LEDGER).read_text() == "money"
