@@ -6,21 +6,23 @@ ledger every hour.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from urllib.parse import parse_qsl, urlencode
 
 import msgspec
 
-from node.backups.restic import Snapshot
+from node.backups.restic import UNREADABLE, Snapshot
 from node.ledger.generation import Generation, parse_generation
+from node.storage.backup import CLOCK_BEHIND_S_MAX
 from node.storage.ledger_end import LedgerEnd
 from node.storage.manifest import BackupError
 
 FORMAT = 1
 LATEST = "latest"
 NEWEST_KEPT = 3  # however close they are to each other
+RIVAL_S = 86_400  # A ledger that ran on after a restore gave it up counts until the restored one is so much further.
 
 
 class _Record(msgspec.Struct, frozen=True, tag_field="kibubu"):
@@ -73,8 +75,9 @@ def tag_of(record: Record) -> str:
 
 
 class Catalog:
-    def __init__(self, snapshots: Iterable[Snapshot], cluster: str) -> None:
+    def __init__(self, snapshots: Sequence[Snapshot], cluster: str) -> None:
         self._cluster = cluster
+        self.unreadable = ", ".join(sorted(one.id for one in snapshots if one.tag == UNREADABLE))
         self._records = {one.id: record for one in snapshots if (record := _record_in(one, cluster))}
         records = self._records.values()
         copies = [one for one in records if isinstance(one, Copy) and one.id in self._records]
@@ -98,15 +101,33 @@ class Catalog:
         if found is None:
             named = "" if copy_id == LATEST else f" {copy_id!r}"
             raise BackupError(f"the store has no checked copy{named} of the cluster {self._cluster!r}")
-        if copy_id == LATEST and (generation := self.given_up_by(found)):
-            raise BackupError(
-                f"the newest copy, {found.id}, holds payments that the restore of {generation.time} gave up: "
-                "name a copy by its id"
-            )
+        if copy_id == LATEST and (doubt := self._doubt_of_newest(found)):
+            raise BackupError(f"{doubt}: name a copy by its id")
         return found
+
+    def youngest(self) -> Copy:
+        """By the time of its last entry, in whichever generation."""
+        return max(self.copies, key=lambda one: one.timestamp_ns)
+
+    def _doubt_of_newest(self, newest: Copy) -> str:
+        if self.unreadable:
+            return f"snapshot {self.unreadable} cannot be read, and may be newer than copy {newest.id}"
+        for copy in self.copies:
+            generation = self.given_up_by(copy)
+            if generation and copy is newest:
+                return f"the newest copy, {copy.id}, holds payments that the restore of {generation.time} gave up"
+            is_rival = copy.end.time_s > newest.end.time_s - RIVAL_S
+            if generation and is_rival and copy.end.time_s > generation.restored_at_s + CLOCK_BEHIND_S_MAX:
+                return (
+                    f"the ledger of copy {copy.id} went on to {copy.end.time}, though the restore of "
+                    f"{generation.time} gave it up, so two clusters have used this store"
+                )
+        return ""
 
     def outdated(self, retention: Retention, node: str) -> list[str]:
         """Ids of the snapshots that may go. An unchecked upload of another node stays: its check may be under way."""
+        if self.unreadable:  # It may be the note by which a good copy counts, or is kept.
+            raise BackupError(f"no old copy is removed while snapshot {self.unreadable} cannot be read")
         dropped = {one.id for one in self.copies} - self._kept(retention)
         unchecked = {key for key, one in self._records.items() if one == Upload(self._cluster, node)}
         unchecked -= {one.id for one in self.copies}

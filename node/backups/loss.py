@@ -18,7 +18,7 @@ def loss_of(backup: LedgerEnd, others: Mapping[str, LedgerEnd], now_s: float) ->
     """`others` are the ledgers that are known besides, by what a sentence calls them."""
     lines = [f"The backup ends at {backup.time}, {age_of(backup, now_s)} ago. Every later payment is lost."]
     for name, end in others.items():
-        if end.position > backup.position and end.timestamp_ns > backup.timestamp_ns:
+        if end.timestamp_ns > backup.timestamp_ns:
             more = end.transfers_total - backup.transfers_total
             counted = f", with at least {more:,} more transfer{'s' * (more > 1)}" if more > 0 else ""
             lines.append(f"{name} goes on to {end.time}{counted}.")

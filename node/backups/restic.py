@@ -4,6 +4,7 @@ S3-like stores alike. restic's own variables say where it is."""
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import time
 from collections.abc import Sequence
@@ -14,6 +15,8 @@ from node.storage.manifest import BackupError
 
 LOCKED_PAUSE_S = 10.0
 LOCKED_TRIES_MAX = 180  # for half an hour, while another host removes old copies
+UNREADABLE = "kibubu-unreadable"  # in the place of a tag
+_SKIPPED = re.compile(r'(?:could not load snapshot |Ignoring ")([0-9a-f]{8})')
 
 
 class StoreLockedError(BackupError):
@@ -31,8 +34,11 @@ class Restic:
         _run("init")
 
     def snapshots(self) -> list[Snapshot]:
-        listed = json.loads(_run("snapshots", "--json", "--no-lock")) or ()
-        return [Snapshot(one["short_id"], tag) for one in listed for tag in one.get("tags") or ()]
+        """restic leaves out a snapshot that it cannot load, with a warning, and still succeeds."""
+        done = _run("snapshots", "--json", "--no-lock")
+        listed = json.loads(done.stdout) or ()
+        skipped = [Snapshot(one, UNREADABLE) for one in _SKIPPED.findall(done.stderr)]
+        return [Snapshot(one["short_id"], tag) for one in listed for tag in one.get("tags") or ()] + skipped
 
     def upload(self, folder: Path, tag: str) -> str:
         """Returns the id of the new snapshot."""
@@ -54,14 +60,14 @@ class Restic:
 def _run_in_turn(*words: str, folder: Path | None = None, text: str = "", tries: int = LOCKED_TRIES_MAX) -> str:
     for _ in range(tries - 1):
         try:
-            return _run(*words, folder=folder, text=text)
+            return _run(*words, folder=folder, text=text).stdout
         except StoreLockedError:
             _run("unlock")  # This removes only the locks of processes that have died.
             time.sleep(LOCKED_PAUSE_S)
-    return _run(*words, folder=folder, text=text)
+    return _run(*words, folder=folder, text=text).stdout
 
 
-def _run(*words: str, folder: Path | None = None, text: str = "") -> str:
+def _run(*words: str, folder: Path | None = None, text: str = "") -> subprocess.CompletedProcess[str]:
     # Without a cache, all that a check reads comes from the store.
     command = ["restic", "--no-cache", *words]
     try:
@@ -71,4 +77,4 @@ def _run(*words: str, folder: Path | None = None, text: str = "") -> str:
     if done.returncode:
         reason = " ".join(done.stderr.split())[-600:] or f"it ended with code {done.returncode}"
         raise (StoreLockedError if "already locked" in done.stderr else BackupError)(f"restic {words[0]}: {reason}")
-    return done.stdout
+    return done

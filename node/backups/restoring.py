@@ -38,8 +38,8 @@ def plan_restore(site: Site, copy_id: str, *, joins: bool) -> RestorePlan:
     begun = None
     if joins:
         copy_id, begun = _open_restore(catalog, site.config.node_id)
-    copy, newest = catalog.find(copy_id), catalog.copies[0]
-    others = {f"Copy {newest.id}": newest.end}
+    copy = catalog.find(copy_id)
+    others = {f"Copy {one.id}": one.end for one in (catalog.copies[0], catalog.youngest())}
     if own := end_of(site.data_folder / "ledger"):
         others[f"The ledger of {site.config.node_id}"] = own
     loss = loss_of(copy.end, others, time.time())

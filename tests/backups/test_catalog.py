@@ -4,7 +4,7 @@ import pytest
 
 from node.backups.__main__ import retention_in
 from node.backups.catalog import Catalog, Copy, Restore, Retention, Upload, tag_of
-from node.backups.restic import Snapshot
+from node.backups.restic import UNREADABLE, Snapshot
 from node.ledger.generation import Generation
 from node.storage.manifest import BackupError
 from tests.backups.sites import START_NS, START_S
@@ -47,6 +47,16 @@ def test_a_note_is_no_copy_and_a_newer_format_is_not_guessed_at():
         Catalog([note], CLUSTER).find("1")
     with pytest.raises(BackupError, match="of a newer release"):
         Catalog([Snapshot("x", note.tag.replace("format=1", "format=2"))], CLUSTER)
+
+
+def test_a_note_that_cannot_be_read_neither_drops_its_copy_nor_makes_an_older_one_the_latest():
+    upload, note = checked(2)
+    catalog = Catalog([*checked(1), upload, Snapshot(note.id, UNREADABLE)], CLUSTER)
+    with pytest.raises(BackupError, match="no old copy is removed"):
+        catalog.outdated(Retention(), "n1")
+    with pytest.raises(BackupError, match="may be newer than copy 1"):
+        catalog.find("latest")
+    assert catalog.find("1").id == "1"
 
 
 def test_retention_is_whole_numbers():

@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from node.backups.catalog import Retention
 from node.backups.restic import Restic, StoreLockedError
 from node.storage.manifest import BackupError
 from tests.backups.sites import site_with_people, stored
@@ -29,4 +30,8 @@ def test_a_folder_as_the_store(tmp_path, monkeypatch, clock):
             site.store.remove([copy.id])
     assert site.catalog().copies == [copy]
     site.store.remove([copy.id])
-    assert site.catalog().copies == []
+    (tmp_path / "store" / "snapshots" / ("ab" * 32)).write_bytes(bytes(100))
+    catalog = site.catalog()
+    assert catalog.copies == []
+    with pytest.raises(BackupError, match="snapshot abababab cannot be read"):
+        catalog.outdated(Retention(), "n1")

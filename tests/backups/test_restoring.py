@@ -90,3 +90,17 @@ def test_after_half_a_move_the_node_waits_for_the_next_restore(site, monkeypatch
         start(site)
     clock.now_s += 1
     assert restored(site).position == start(site)[0]
+
+
+def test_a_rehearsal_on_the_real_store_does_not_become_the_latest(site, tmp_path, clock):
+    stored(site)
+    rehearsal = empty_site(tmp_path / "rehearsal", site.store)
+    restored(rehearsal)
+    start(rehearsal)
+    clock.now_s += 86_400
+    stale = stored(rehearsal)
+    go_on(site, hour=20)
+    real = stored(site)
+    with pytest.raises(BackupError, match=f"the ledger of copy {real.id} went on"):
+        plan_restore(site, "latest", joins=False)
+    assert f"Copy {real.id} goes on to" in plan_restore(rehearsal, stale.id, joins=False).loss
