@@ -5,6 +5,7 @@ from __future__ import annotations
 from node.ledger.records import BATCH_TRANSFERS_MAX
 
 TRANSFERS_IN_CALL_MAX = BATCH_TRANSFERS_MAX
+ARCHIVED_ENTRIES_MAX = 16  # that the ids of one new entry lead to: every node reads them while its log stands still
 QUEUED_TRANSFERS_MAX = 64 * 1_024  # beyond it a call is answered RESOURCE_EXHAUSTED at once
 QUEUED_COMMANDS_MAX = 16 * 1_024
 QUEUED_PAYMENTS_MAX = 8 * 1_024

@@ -41,6 +41,7 @@ from node.service.limits import (
     SCORING_ROUNDS_MAX,
 )
 from node.service.metrics import NodeMetrics
+from node.service.transfers.archived_ids import ArchivedIds
 from node.service.transfers.ends import RawEnds, Statuses, may_be_refused, whole_chains
 from node.storage.books.ledger_store import LedgerStore
 
@@ -107,6 +108,7 @@ class TransferPipeline:
         self._codes = np.array(policy.codes, dtype=np.int64)
         self._scored_codes = frozenset(policy.codes)
         self._ends = RawEnds(store, admission.on_their_way)
+        self._archived = ArchivedIds(store, self._judge_and_create)
         self._in_flight = in_flight or InFlight()
         self._listed = listed
         self._thread = thread
@@ -123,7 +125,12 @@ class TransferPipeline:
         return self._queued_transfers
 
     async def create(self, packed: bytes) -> Records:
-        """REPLY records for packed transfers. Raises a ServiceError."""
+        """REPLY records for packed transfers. Raises a ServiceError or ArchiveError."""
+        if parts := self._archived.parts_of(packed):
+            return await self._archived.create(parts)
+        return await self._judge_and_create(packed)
+
+    async def _judge_and_create(self, packed: bytes) -> Records:
         if not may_be_refused(packed):
             return await self._create(packed)
         transfers = np.frombuffer(packed, TRANSFER)

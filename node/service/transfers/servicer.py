@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -36,6 +37,7 @@ from node.service.documents.key_ring import KeyRing, KeySource
 from node.service.documents.proposals import Proposals
 from node.service.documents.two_persons import TwoPersonRules
 from node.service.limits import (
+    ARCHIVED_ENTRIES_MAX,
     COMMANDS_IN_CALL_MAX,
     LOOKUPS_IN_CALL_MAX,
     STATEMENT_PAGE_DEFAULT,
@@ -217,9 +219,10 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             _check_count("ids", len(request.ids), LOOKUPS_IN_CALL_MAX)
             ids = [id_from_bytes(raw, f"ids[{i}]") for i, raw in enumerate(request.ids)]
             position = await self._read_position(request.stale_ok)
-            found = [stored_message(self._store.lookup_transfer(number)) for number in ids]
+            found = (stored_message(self._store.lookup_transfer(number)) for number in ids)
+            may_be_slow = self._store.database.archived_position and len(ids) > ARCHIVED_ENTRIES_MAX
             return ledger_pb2.LookupTransfersResponse(
-                transfers=found,
+                transfers=await asyncio.to_thread(lambda: list(found)) if may_be_slow else list(found),
                 as_of_position=position,
                 as_of_timestamp_ns=self._store.last_timestamp_ns,
                 term=self._barrier.term,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from node.storage.archive.entries import Group
 
 GROUPS_KEPT_MAX = 32
-BATCHES_KEPT_MAX = 4  # A retry of thousands of transfers asks for the same batch once for each.
+BATCHES_KEPT_MAX = 16  # A retry of thousands of transfers asks for the same few batches once for each.
 
 
 class ArchiveReader:
@@ -32,6 +32,12 @@ class ArchiveReader:
 
     def _batch(self, segment: Segment, position: int) -> bytes:
         return self._kept_group(segment, bisect_right(segment.group_firsts, position) - 1).batch(position)
+
+    def check(self, catalog: Catalog, positions: Iterable[int]) -> None:
+        """Reads these entries from their files, whatever is kept in memory."""
+        groups = {(one, bisect_right(one.group_firsts, at) - 1) for at in positions if (one := catalog.holding(at))}
+        for segment, number in groups:
+            self.group(segment, number)
 
     def batches(self, catalog: Catalog, first: int) -> Iterator[tuple[int, bytes]]:
         """(position, stored batch) from this position on."""

@@ -220,6 +220,8 @@ class LedgerDb:
         self._check_identity(cluster_id, node_id)
         with self._env.begin(buffers=True) as txn:
             self._runs = {name: id_runs.load(txn, index) for name, index in self._indexes.items()}
+            newest = self._catalog(txn).newest()
+        self.archived_position = newest.last if newest is not None else 0
 
     def _check_identity(self, cluster_id: str, node_id: str) -> None:
         wanted = {b"format": FORMAT, b"cluster": cluster_id.encode(), b"node": node_id.encode()}
@@ -431,6 +433,12 @@ class LedgerDb:
         with self._env.begin(write=True) as txn:
             self._catalog(txn).add(segment)
             txn.put(b"format", seal(b"format", WITH_ARCHIVE), db=self._db["meta"])
+        self.archived_position = segment.last
+
+    def check_archived(self, positions: Iterable[int]) -> None:
+        """See ArchiveReader.check."""
+        with self._env.begin() as txn:
+            self.archive.check(self._catalog(txn), positions)
 
     def delete_archived(self, count: int) -> None:
         """Deletes up to so many of the batches that the archive holds, oldest first."""

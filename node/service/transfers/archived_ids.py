@@ -1,0 +1,83 @@
+"""Raw transfers whose ids, or the ids that they post or void, lead into the archive.
+
+Applying one makes every node read a file while its log stands still, and a node that cannot must stop. So the leader
+reads the files first, on a thread, and proposes such a call in parts, between which other callers have their turn.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from typing import NamedTuple
+
+import numpy as np
+
+from node.ledger.history import Int64s
+from node.ledger.records import OFFSET_BITS, TRANSFER, TRANSFER_WORDS, Records, TransferFlag
+from node.service.calls.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
+from node.service.limits import ARCHIVED_ENTRIES_MAX
+from node.storage.books.ledger_store import LedgerStore
+
+_ENDS = int(TransferFlag.POST | TransferFlag.VOID)
+
+
+class Part(NamedTuple):
+    packed: bytes
+    positions: set[int]  # of the archived entries that it leads to
+
+
+class ArchivedIds:
+    def __init__(self, store: LedgerStore, create: Callable[[bytes], Awaitable[Records]]) -> None:
+        self._store, self._create = store, create
+        self._turn = asyncio.Lock()  # Parts of several callers must not share an entry.
+
+    def parts_of(self, packed: bytes) -> list[Part]:
+        """Empty where nothing leads into the archive. Raises InvalidRequestError."""
+        if not self._store.database.archived_position:
+            return []
+        transfers = np.frombuffer(packed, TRANSFER)
+        positions = np.zeros((len(transfers), 2), np.int64)
+        positions[:, 0] = self._positions(transfers, "id")
+        if (is_end := transfers["flags"] & _ENDS != 0).any():
+            positions[is_end, 1] = self._positions(transfers[is_end], "pending_id")
+        return list(_cut(transfers, positions.tolist())) if positions.any() else []
+
+    async def create(self, parts: list[Part]) -> Records:
+        """Raises ArchiveError or a ServiceError."""
+        replies: list[Records] = []
+        try:
+            for part in parts:
+                async with self._turn:
+                    await asyncio.to_thread(self._store.database.check_archived, part.positions)
+                    replies.append(await self._create(part.packed))
+        except NotAppliedError as error:
+            if replies:
+                raise UnknownOutcomeError("only a part was applied; ask again with the same ids") from error
+            raise
+        return np.concatenate(replies, dtype=replies[0].dtype)
+
+    def _positions(self, transfers: Records, field: str) -> Int64s:
+        """Where the archive has each id; 0 = it has not."""
+        words, references = np.zeros((len(transfers), TRANSFER_WORDS), np.int64), np.zeros(len(transfers), np.int64)
+        words[:, 0], words[:, 1] = transfers[f"{field}_lo"], transfers[f"{field}_hi"]
+        self._store.database.find_ids(words, references)
+        positions = references >> OFFSET_BITS
+        return np.where(positions <= self._store.database.archived_position, positions, 0)
+
+
+def _cut(transfers: Records, positions: list[list[int]]) -> Iterator[Part]:
+    """Cuts only between chains."""
+    chain_ends = [*(np.flatnonzero(transfers["flags"][:-1] & TransferFlag.LINKED == 0) + 1).tolist(), len(transfers)]
+    first, of_part = 0, set[int]()
+    for begin, end in zip([0, *chain_ends], chain_ends, strict=False):
+        of_chain = {position for pair in positions[begin:end] for position in pair if position}
+        if len(of_chain) > ARCHIVED_ENTRIES_MAX:
+            raise InvalidRequestError(
+                f"transfers: a chain may name ids of at most {ARCHIVED_ENTRIES_MAX} archived entries, "
+                f"the one at {begin} names {len(of_chain)}"
+            )
+        if len(of_part | of_chain) > ARCHIVED_ENTRIES_MAX:
+            yield Part(transfers[first:begin].tobytes(), of_part)
+            first, of_part = begin, set()
+        of_part |= of_chain
+    yield Part(transfers[first:].tobytes(), of_part)
