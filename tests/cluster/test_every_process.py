@@ -115,7 +115,7 @@ OF_THE_OUTBOX = (
 OF_THE_REVIEW_PAGE = ("kibubu_review_answers_total{", "kibubu_fraud_matured_rows 0.0")
 UNITS = (
     "seconds", "bytes", "total", "entries", "position", "transfers", "rows", "length", "term", "role", "info",
-    "connected", "accounts", "psi", "share", "room", "voter", "differs",
+    "connected", "accounts", "psi", "share", "room", "voter", "differs", "refused", "problems", "version",
 )  # fmt: skip
 
 
