@@ -4,16 +4,21 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from pathlib import Path
+from threading import get_ident
 
 import pytest
+from kibubu.ledger.v1.ledger_pb2 import LookupTransfersRequest
 
 from node.ledger.records import OutcomeFlag, Records
 from node.ledger.statuses import Status
 from node.service.calls.errors import InvalidRequestError, UnknownOutcomeError
+from node.service.calls.guard import Guard
+from node.service.calls.reads import ReadBarrier
 from node.service.limits import ARCHIVED_ENTRIES_MAX
+from node.service.transfers.servicer import LedgerServicer
 from node.storage.archive.catalog import ArchiveError
 from tests.ledger.building import joined
-from tests.service.one_node import OneNode
+from tests.service.one_node import PIN_KEY, OneNode, raw
 from tests.service.transfers.test_ends import LINKED, OK, Bank, end
 from tests.storage.archive.moved import assert_proven, move, oldest_file
 
@@ -72,3 +77,14 @@ async def test_after_its_first_part_a_call_is_not_said_to_have_changed_nothing(b
     with pytest.raises(UnknownOutcomeError):
         await bank.create(bank.move(900), *retries(bank))
     assert bank.node.store.lookup_transfer(900) is not None
+
+
+async def test_many_archived_ids_are_looked_up_off_the_event_loop(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
+    node, leader = bank.node, bank.leader
+    lookup, threads = node.store.lookup_transfer, []
+    monkeypatch.setattr(node.store, "lookup_transfer", lambda one: threads.append(get_ident()) or lookup(one))
+    barrier, guard = ReadBarrier(node, str), Guard(node, leader.metrics, str)
+    servicer = LedgerServicer(node.store, leader.admission, barrier, guard, PIN_KEY, bank.pipeline)
+    found = await servicer.LookupTransfers(LookupTransfersRequest(ids=map(raw, OLD)), None)
+    assert len(found.transfers) == len(threads) == len(OLD)
+    assert get_ident() not in threads
