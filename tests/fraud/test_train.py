@@ -32,7 +32,7 @@ def test_training_again_gives_the_same_bytes(history: History, tmp_path: Path) -
     assert cards[0]["model_sha256"] == sha256_of(tmp_path / "b" / "model.cbm")
     report = cards[0]["report"]
     assert report["auprc"] > 20 * report["fraud_share"]
-    assert report["calibration_error"] < report["fraud_share"]
+    assert report["calibration_error"] < history.fraud[Split(history).later].mean()  # both count mules' hops
     model = load_model(tmp_path / "a")
     assert model.version == int(cards[0]["model_sha256"][:8], 16)
     card_text = (tmp_path / "a" / "CARD.md").read_text(encoding="utf-8")

@@ -16,8 +16,8 @@ pytestmark = [pytest.mark.long, pytest.mark.unhurried]
 
 
 def test_the_first_features_are_the_nodes_own() -> None:
-    assert FEATURE_NAMES[: node.FEATURE_COUNT] == node.FEATURE_NAMES
-    assert len(set(FEATURE_NAMES)) == len(FEATURE_NAMES) == node.FEATURE_COUNT + extra.COUNT
+    assert FEATURE_NAMES[: node.FIRST_FEATURE_COUNT] == node.FEATURE_NAMES[: node.FIRST_FEATURE_COUNT]
+    assert len(set(FEATURE_NAMES)) == len(FEATURE_NAMES) == node.FIRST_FEATURE_COUNT + extra.COUNT
 
 
 def ledger(tmp_path: Path, *lines: str) -> list[dict[str, float]]:
