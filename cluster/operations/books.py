@@ -34,10 +34,7 @@ class Line:
     note: str
     receipt: str = ""  # of the payment that it is a part of
     other_handle: str = ""  # today's
-
-    @property
-    def kind(self) -> str:
-        return naming.kind_of(self.code)
+    kind: str = ""
 
     @property
     def other_party(self) -> str:
@@ -72,8 +69,9 @@ def statement(
             ),
         )
         others = naming.accounts_numbered(caller, {_other(stored, account) for stored in page.transfers})
-        for stored, receipt in zip(page.transfers, page.receipts, strict=True):
-            yield _line(stored, account, others[_other(stored, account)], receipt, clock)
+        kinds = page.payment_kinds or [0] * len(page.transfers)  # a node of release 0.1.0 names none
+        for stored, receipt, kind in zip(page.transfers, page.receipts, kinds, strict=True):
+            yield _line(stored, account, others[_other(stored, account)], receipt, kind, clock)
         count += len(page.transfers)
         token = page.next_page_token
         if not token:
@@ -86,7 +84,7 @@ def _other(stored: ledger_pb2.StoredTransfer, account: int) -> int:
 
 
 def _line(
-    stored: ledger_pb2.StoredTransfer, account: int, other: ledger_pb2.Account, receipt: str, clock: Clock
+    stored: ledger_pb2.StoredTransfer, account: int, other: ledger_pb2.Account, receipt: str, kind: int, clock: Clock
 ) -> Line:
     entry, result = stored.transfer, stored.result
     out = entry.debit_account == account
@@ -106,6 +104,7 @@ def _line(
         code=entry.code,
         note=" ".join([*texts, entry.narrative]).strip(),
         receipt=receipt,
+        kind=naming.kind_of(entry.code, kind),
     )
 
 

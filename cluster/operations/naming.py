@@ -11,7 +11,7 @@ from kibubu.payments.v1.payments_pb2 import Payment
 from cluster.calls import Caller
 from cluster.money import currency_named, currency_of
 from cluster.vocabulary import CODE_BENCH, CODE_CHAOS, CODE_OPERATOR
-from node.ledger.statuses import TransferCode
+from node.ledger.statuses import PaymentKind, TransferCode
 
 _KINDS: dict[int, str] = {
     **{code: code.name.lower().replace("_", " ") for code in TransferCode},
@@ -27,11 +27,14 @@ _KINDS: dict[int, str] = {
     CODE_BENCH: "benchmark",
     CODE_CHAOS: "chaos run",
 }
+_PAYMENT_KINDS: dict[int, str] = {kind: kind.name.lower().replace("_", " ") for kind in PaymentKind}
 _HANDLES = ("till", "paybill", "agent", "msisdn", "walletid")  # a shop is known by its till rather than by its phone
 
 
-def kind_of(code: int) -> str:
+def kind_of(code: int, payment_kind: int = 0) -> str:
     """Clients of the raw ledger have codes of their own."""
+    if code == TransferCode.PRINCIPAL and payment_kind in _PAYMENT_KINDS:
+        return _PAYMENT_KINDS[payment_kind]
     return _KINDS.get(code, f"transfer, code {code}")
 
 

@@ -69,7 +69,7 @@ def for_operator(caller: Caller, wanted: Wanted, console: Console) -> int:
         write_pdf(wanted.pdf_file, Heading(found.name, wanted.account, currency, period, *ends), printed)
         return len(printed)
     if output.is_json():
-        legs = [asdict(line) | {"kind": line.kind} for line in lines]
+        legs = [asdict(line) for line in lines]
         output.result(lines=legs)
         return len(legs)
     table = _table_of_legs(party_text(found), lines, currency)

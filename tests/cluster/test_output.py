@@ -30,7 +30,7 @@ def test_a_payment_is_the_same_in_every_report(cluster: Layout, customer: Callab
     assert document(cluster, f"balance {payer}")["balance_minor"] == 979_300
     assert document(cluster, f"account show {payer}")["kind"] == "customer"
     legs = document(cluster, f"statement {payer}")["lines"]
-    assert [leg["kind"] for leg in legs] == ["excise duty", "fee", "payment", "e-money issue"]
+    assert [leg["kind"] for leg in legs] == ["excise duty", "fee", "send money", "e-money issue"]
     assert (legs[2]["other_name"], legs[2]["other_handle"]) == ("Zawadi", payee)
     assert datetime.fromisoformat(legs[2]["time"]) == datetime.fromisoformat(paid["time"]).replace(microsecond=0)
     line = document(cluster, f"statement {payer} --for-customer")["lines"][0]

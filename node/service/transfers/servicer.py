@@ -249,6 +249,7 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
                 as_of_timestamp_ns=self._store.last_timestamp_ns,
                 term=self._barrier.term,
                 receipts=page.receipts,
+                payment_kinds=page.payment_kinds,
             )
 
     async def GetCustomerStatement(  # noqa: N802

@@ -20,6 +20,7 @@ _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 class StatementPage:
     transfers: list[StoredTransfer] = field(default_factory=list)
     receipts: list[str] = field(default_factory=list)
+    payment_kinds: list[int] = field(default_factory=list)
     next_reference: int = 0  # of the last transfer that was looked at; 0 = the end
 
 
@@ -33,7 +34,9 @@ def statement_page(
             break
         if not to_ns or stored.timestamp_ns < to_ns:
             page.transfers.append(stored)
-            page.receipts.append(receipts.of(stored))
+            receipt, kind = receipts.with_kind(stored)
+            page.receipts.append(receipt)
+            page.payment_kinds.append(kind)
         if len(page.transfers) == size or is_over():
             page.next_reference = reference_of(stored.position, stored.offset)
             break
@@ -52,14 +55,14 @@ class Receipts:
 
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
-        self._known = {0: ""}
+        self._known = {0: ("", 0)}
 
-    def of(self, stored: StoredTransfer) -> str:
+    def with_kind(self, stored: StoredTransfer) -> tuple[str, int]:
         group = int(stored.record["group_id_hi"]) << 64 | int(stored.record["group_id_lo"])
         if group not in self._known:
             paid = self._store.lookup_payment(group)
             place = (paid.position, paid.offset, paid.timestamp_ns, int(paid.record["ledger"])) if paid else None
-            self._known[group] = receipt_of(*place) if place else ""
+            self._known[group] = receipt_of(*place) if place else "", int(paid.record["kind"]) if paid else 0
         return self._known[group]
 
 

@@ -82,7 +82,7 @@ def test_a_terminal_cuts_no_amount_and_obeys_no_name(
 def test_an_agent_reads_the_commission_and_the_operator_every_leg(layout: Layout) -> None:
     assert "Commission" in kibubu(layout, "statement", "agent:20001", "--for-customer")
     legs = kibubu(layout, "statement", "0712000001")
-    assert all(text in legs for text in ("KES/fees", "excise duty", " payment ", "agent:20001", "reserved", "[/b]"))
+    assert all(text in legs for text in ("KES/fees", "excise duty", " cash out ", "agent:20001", "reserved", "[/b]"))
     assert "#" not in legs
 
 

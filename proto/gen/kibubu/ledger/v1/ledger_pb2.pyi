@@ -821,6 +821,7 @@ class GetStatementResponse(_message.Message):
     AS_OF_TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
     RECEIPTS_FIELD_NUMBER: _builtins.int
+    PAYMENT_KINDS_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
     """empty = the end"""
     as_of_position: _builtins.int
@@ -833,6 +834,10 @@ class GetStatementResponse(_message.Message):
     def receipts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """of the payment that each transfer is a part of; empty = of none"""
 
+    @_builtins.property
+    def payment_kinds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """of the same payments, as kibubu.payments.v1.PaymentKind; 0 = of none"""
+
     def __init__(
         self,
         *,
@@ -842,10 +847,11 @@ class GetStatementResponse(_message.Message):
         as_of_timestamp_ns: _builtins.int = ...,
         term: _builtins.int = ...,
         receipts: _abc.Iterable[_builtins.str] | None = ...,
+        payment_kinds: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_position", b"as_of_position", "as_of_timestamp_ns", b"as_of_timestamp_ns", "next_page_token", b"next_page_token", "receipts", b"receipts", "term", b"term", "transfers", b"transfers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_position", b"as_of_position", "as_of_timestamp_ns", b"as_of_timestamp_ns", "next_page_token", b"next_page_token", "payment_kinds", b"payment_kinds", "receipts", b"receipts", "term", b"term", "transfers", b"transfers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
