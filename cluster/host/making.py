@@ -18,7 +18,7 @@ from cluster.host.plan import OWN, Plan
 from cluster.host.record import Record, put, read_record, write_record
 from cluster.host.service_files import configuration, files_of
 from cluster.host.services import HostError
-from cluster.host.units import system_files
+from cluster.host.units import PRIVILEGED_PORT_MAX, system_files
 from cluster.layout import OPERATOR
 from cluster.remote import read_cluster_file
 from cluster.setup.authority import alone
@@ -90,7 +90,8 @@ def _unplanned(plan: Plan) -> list[str]:
 
 def _packed(plan: Plan, host: str, record: Record) -> bytes:
     services = plan.services_of(host)
-    files = {path: text.encode() for path, text in system_files(services).items()}
+    privileged = [one for one in services if plan.lowest_port(host, one) <= PRIVILEGED_PORT_MAX]
+    files = {path: text.encode() for path, text in system_files(services, privileged).items()}
     for service in services:
         files |= {service.etc / name: content for name, content in files_of(plan, host, service).items()}
     manifest = Manifest(

@@ -103,6 +103,9 @@ class Plan:
         port = host_and_port(own)[1] if own else SERVICES[service_name].ports[listener]
         return f"{self.file.hosts[host].address}:{port}"
 
+    def lowest_port(self, host: str, service: Service) -> int:
+        return min(host_and_port(self.address(host, service.name, listener))[1] for listener in service.ports)
+
 
 def read_plan(path: Path) -> Plan:
     """Raises HostError."""

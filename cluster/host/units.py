@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from pathlib import Path
 
 from cluster.host.services import DATA, ETC, NODE, PROGRAM, UNITS, Service
@@ -41,6 +41,13 @@ SystemCallErrorNumber=EPERM
 # Numba compiles the ledger's rules and the model's trees into memory, and runs them there.
 MemoryDenyWriteExecute=no
 """
+PRIVILEGED_PORT_MAX = 1_023
+_PRIVILEGED_PORT = """\
+# It listens on a port below 1024, for which no capability counts in a user namespace of its own.
+PrivateUsers=no
+CapabilityBoundingSet=CAP_NET_BIND_SERVICE
+AmbientCapabilities=CAP_NET_BIND_SERVICE
+"""
 _BACKUP_TIMER = f"""{_HEAD}[Unit]
 Description=Kibubu backup, every hour
 
@@ -54,8 +61,11 @@ WantedBy=timers.target
 """
 
 
-def system_files(services: Sequence[Service]) -> dict[Path, str]:
-    files = {UNITS / f"{service.user}.service": _unit(service) for service in services}
+def system_files(services: Sequence[Service], on_privileged_ports: Container[Service] = ()) -> dict[Path, str]:
+    files = {
+        UNITS / f"{one.user}.service": _unit(one) + (_PRIVILEGED_PORT if one in on_privileged_ports else "")
+        for one in services
+    }
     if NODE in services:
         files |= {UNITS / "kibubu-backup.service": _backup_unit(), UNITS / "kibubu-backup.timer": _BACKUP_TIMER}
     return files | {
@@ -91,6 +101,8 @@ ExecReload=/bin/kill -HUP $MAINPID
 SyslogIdentifier={service.user}
 Restart=on-failure
 RestartSec=3
+# A reload ends a process that is still importing, and systemd would take that for a clean end.
+RestartForceExitStatus=SIGHUP
 # 70: it has stopped itself, and somebody must read why.
 RestartPreventExitStatus=70
 LimitNOFILE=65536

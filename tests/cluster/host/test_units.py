@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.host.services import PROGRAM, SERVICES, UNITS
+from cluster.host.services import PROGRAM, SERVICES, UNITS, under
 from cluster.host.units import system_files
 from node.consensus.engine import EXIT_FATAL
+from tests.cluster.host.plans import PLAN, install, made
 
 EXPOSURE_MAX = 1.5  # of 10
 
@@ -34,6 +35,7 @@ def test_verify_finds_nothing_but_a_planted_mistake(units: Path) -> None:
     assert analyze("verify", *units.iterdir()) == ""
     node = units / "kibubu-node.service"
     assert f"RestartPreventExitStatus={EXIT_FATAL}\n" in node.read_text()
+    assert "RestartForceExitStatus=SIGHUP\n" in node.read_text()
     node.write_text(node.read_text() + "ProtectNothing=yes\n")
     assert "ProtectNothing" in analyze("verify", node)
 
@@ -46,3 +48,13 @@ def test_every_unit_is_little_exposed(units: Path) -> None:
     assert scores.pop("plain.service") > 9
     assert len(scores) == len(SERVICES) + 1
     assert max(scores.values()) <= EXPOSURE_MAX
+
+
+def test_only_a_service_on_a_privileged_port_may_bind_one(tmp_path: Path) -> None:
+    ports = 'api.listen.http = "127.0.0.1:1023"\nreview.listen.http = "127.0.0.1:1024"'
+    install(made(tmp_path / "plan", PLAN + ports), "a", tmp_path / "a")
+    for name, may_bind in (("api", True), ("review", False)):
+        report = analyze("security", "--offline=true", under(tmp_path / "a", UNITS) / f"kibubu-{name}.service")
+        assert ("process receives ambient capabilities" in report) == may_bind
+        assert ("Service has access to other users" in report) == may_bind
+        assert re.search(r"exposure level for \S+: 1\.", report)
