@@ -77,11 +77,12 @@ class PinKeyWatch:
     """This node's keys against the ledger's document."""
 
     def __init__(self, store: LedgerStore, keys: KeySource | bytes, path: Path) -> None:
-        self._ring, self._path = KeyRing(store, keys), path
+        self._store, self._ring, self._path = store, KeyRing(store, keys), path
         self._known = InForce(store, KIND, KEY, lambda one: one.body.decode(), "")  # "" = there is none yet
         self._fitting = ""  # the last fingerprint that was found among the keys
         replaces = path.with_name(path.name + REPLACES_LOST)
-        self._replaces_lost = replaces.exists() and self._holds(replaces.read_text(encoding="utf-8").strip())
+        is_named = replaces.exists() and self._holds(replaces.read_text(encoding="utf-8").strip())
+        self._loss_noted_ns = replaces.stat().st_mtime_ns if is_named else None
 
     @property
     def own(self) -> str:
@@ -90,6 +91,13 @@ class PinKeyWatch:
 
     def _holds(self, fingerprint: str) -> bool:
         return fingerprint in map(fingerprint_of, self._ring.all)
+
+    def _replaces_lost(self) -> bool:
+        """A note that has served, and was left lying, says nothing of a key that came into force after it."""
+        if self._loss_noted_ns is None:
+            return False
+        newest, *earlier = self._store.document_versions(KIND, KEY)
+        return newest.timestamp_ns < self._loss_noted_ns or not any(self._holds(one.body.decode()) for one in earlier)
 
     def collect(self) -> Iterable[Metric]:
         held = GaugeMetricFamily(PIN_KEY_METRIC, "Each PIN key that this node holds; 1 = in force", labels=["key"])
@@ -100,7 +108,7 @@ class PinKeyWatch:
     def check(self) -> None:
         """Raises KeyFileError. Asked on the engine's thread after all that is applied, so that no node leads before."""
         known = self._known()
-        if known == self._fitting or self._replaces_lost or self._holds(known):
+        if known == self._fitting or self._holds(known) or self._replaces_lost():
             self._fitting = known
             return
         raise KeyFileError(

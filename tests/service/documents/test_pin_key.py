@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -107,6 +108,18 @@ async def test_a_key_that_is_lost_is_replaced_by_who_says_so(node: OneNode, tmp_
     assert written(node) == [fingerprint_of(key).encode() for key in (OTHER_KEY, PIN_KEY)]
     with pytest.raises(KeyFileError):
         watch(node, b"t" * 32, tmp_path).check()  # what was said is good for that key alone
+
+
+def test_a_forgotten_note_of_a_loss_lets_no_node_run_without_a_later_key(node: OneNode, tmp_path: Path) -> None:
+    for key in (OTHER_KEY, b"t" * 32):
+        put = raft_pb2.PutDocument(kind=KIND, key=KEY, body=fingerprint_of(key).encode(), author="kibubu")
+        node.command(put_document=put)
+    (note := tmp_path / f"pin.key{REPLACES_LOST}").write_text(fingerprint_of(OTHER_KEY))
+    os.utime(note, ns=(0, node.store.last_timestamp_ns - 10**9))
+    with pytest.raises(KeyFileError, match="bring that file"):
+        watch(node, OTHER_KEY, tmp_path).check()
+    os.utime(note, ns=(0, node.store.last_timestamp_ns + 10**9))  # The later key is lost too.
+    watch(node, OTHER_KEY, tmp_path).check()
 
 
 async def test_a_node_whose_key_does_not_fit_does_not_start(tmp_path: Path) -> None:
