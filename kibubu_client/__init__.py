@@ -1,6 +1,6 @@
 """The public Python client: finds the leader, asks again with the same id, joins concurrent calls into batches."""
 
-import importlib
+import importlib.util
 from typing import TYPE_CHECKING
 
 from kibubu_client.channels import TlsFiles
@@ -23,6 +23,8 @@ else:
 
     def __getattr__(name: str) -> object:
         if name not in _MODULES:
+            if name.isidentifier() and importlib.util.find_spec(f"{__name__}.{name}"):
+                return importlib.import_module(f"{__name__}.{name}")
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         globals()[name] = getattr(importlib.import_module(f"{__name__}.{_MODULES[name]}"), name)
         return globals()[name]
