@@ -135,6 +135,8 @@ class Caller:
                 if ending is Ending.DEADLINE:
                     kind = UnknownOutcomeError if unknown else NotAppliedError
                     raise kind(f"no answer within {self._deadline_s:g} s: {error.details()}") from error
+                if unknown and failure.code is grpc.StatusCode.UNIMPLEMENTED:  # a newer node may have applied it
+                    raise UnknownOutcomeError(str(_as_call_error(error, address, request))) from error
                 if ending is not None:
                     raise _as_call_error(error, address, request) from error
             time.sleep(attempts.move_on(address, failure))

@@ -17,6 +17,10 @@ def somebody_is_there() -> bool:
     return sys.stdin is not None and sys.stdin.isatty() and sys.stderr.isatty()
 
 
+def will_ask(*, yes: bool) -> bool:
+    return not yes and somebody_is_there()
+
+
 def confirm(plan: str, *, yes: bool, scripts_go_on: bool = False) -> None:
     """`plan` is whole sentences with names and amounts. `scripts_go_on` is for commands that once did not ask."""
     if yes or (scripts_go_on and not somebody_is_there()):
@@ -31,7 +35,7 @@ def confirm(plan: str, *, yes: bool, scripts_go_on: bool = False) -> None:
 
 def confirm_at_terminal(plan: str | Callable[[], str], *, yes: bool) -> None:
     """Scripts go on, and are spared the calls that look up the plan's names."""
-    if not yes and somebody_is_there():
+    if will_ask(yes=yes):
         confirm(plan if isinstance(plan, str) else plan(), yes=False)
 
 

@@ -44,15 +44,19 @@ def expected(*kinds: type[Exception]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def repeatable_with(request_id: str) -> Iterator[None]:
-    """Around the call that moves money: however it breaks off, the caller learns the id to ask again with."""
-    from cluster.calls import CallError
+def repeatable_with(request_id: str, *, has_begun: bool = False, how: str = "") -> Iterator[None]:
+    """Around the call that moves money: however it breaks off, the caller learns the id to ask again with.
+    `has_begun`: an earlier step has changed something, so the command must not end as "not done"."""
+    from cluster.calls import CallError, NotAppliedError
 
-    advice = f"\n  to ask again: the same command with --id {request_id}"
+    advice = "\n  " + (how or f"to ask again: the same command with --id {request_id}")
     try:
         yield
     except CallError as error:
-        raise CommandError(f"{error}{advice}", id=request_id) from error
+        code = ExitCode.OUTCOME_UNKNOWN if has_begun and isinstance(error, NotAppliedError) else None
+        raise CommandError(f"{error}{advice}", code, id=request_id) from error
+    except click.Abort as error:
+        raise CommandError(f"the question was not answered{advice}", id=request_id) from error
     except KeyboardInterrupt as error:
         raise CommandError(f"interrupted{advice}", ExitCode.OUTCOME_UNKNOWN, id=request_id) from error
 

@@ -12,7 +12,7 @@ from cluster.commands.imports import import_accounts
 from cluster.commands.outlets import open_outlet
 from cluster.commands.person import AS, IN_CURRENCY, caller_as
 from cluster.commands.secret import HOW, SECRET
-from cluster.confirmation import YES, confirm_at_terminal
+from cluster.confirmation import YES, confirm, confirm_at_terminal, will_ask
 from cluster.errors import refused
 from cluster.json_fields import fields_of, name_in
 from cluster.layout import OPERATOR
@@ -146,9 +146,7 @@ def freeze(account: str, *, yes: bool) -> None:
     """Nothing goes in or out."""
     from node.ledger.columns import AccountFlag
 
-    confirm_at_terminal(
-        lambda: f"This freezes {_described(account)}: nothing goes in or out until it is thawed.", yes=yes
-    )
+    account = _confirmed(account, "This freezes {}: nothing goes in or out until it is thawed.", yes=yes)
     _update_flags(account, add=AccountFlag.FROZEN)
 
 
@@ -168,7 +166,7 @@ def close(account: str, *, yes: bool) -> None:
     """For ever; only without money in it."""
     from node.ledger.columns import AccountFlag
 
-    confirm_at_terminal(lambda: f"This closes {_described(account)} for ever.", yes=yes)
+    account = _confirmed(account, "This closes {} for ever.", yes=yes)
     _update_flags(account, add=AccountFlag.CLOSED)
 
 
@@ -185,7 +183,7 @@ def free_number(account: str, *, yes: bool) -> None:
         numbers = [handle for handle in found.handles if handle.key == "msisdn" and named in ("", handle.value)]
         if len(numbers) != 1:
             raise AccountNameError(f"{account}: name it by the one phone number that is to be free")
-        confirm_at_terminal(lambda: f"This takes {numbers[0].value} away from {_described(account)}.", yes=yes)
+        confirm_at_terminal(lambda: f"This takes {numbers[0].value} away from {_described(found)}.", yes=yes)
         _send(caller, found, account, remove_handle=numbers[0])
 
 
@@ -194,7 +192,7 @@ def free_number(account: str, *, yes: bool) -> None:
 @YES
 def block(account: str, *, yes: bool) -> None:
     """As its owner could from any phone: nothing goes out until the PIN is reset."""
-    confirm_at_terminal(lambda: f"This blocks {_described(account)}: nothing goes out until its PIN is reset.", yes=yes)
+    account = _confirmed(account, "This blocks {}: nothing goes out until its PIN is reset.", yes=yes)
     _update(account, block=True)
 
 
@@ -208,9 +206,7 @@ def block(account: str, *, yes: bool) -> None:
 @YES
 def reset_pin(account: str, pin: str, person: str, *, yes: bool) -> None:
     """A temporary PIN, good for nothing but choosing another; unlocks and wakes the account."""
-    confirm_at_terminal(
-        lambda: f"This gives {_described(account, person)} to whoever has its phone and this PIN.", yes=yes
-    )
+    account = _confirmed(account, "This gives {} to whoever has its phone and this PIN.", person, yes=yes)
     _update(account, person, reset_pin=pin)
 
 
@@ -224,12 +220,21 @@ def sim_swap(account: str, at: datetime | None, *, never: bool) -> None:
     _update(account, set_sim_swap_time_ns=0 if never else int(moment.timestamp()) * 10**9)
 
 
-def _described(account: str, person: str = OPERATOR) -> str:
+def _confirmed(account: str, plan: str, person: str = OPERATOR, *, yes: bool) -> str:
+    """Names the account that was shown by its number, since its phone may be somebody else's after the answer."""
     from cluster.operations.accounts import find_account
-    from cluster.operations.naming import party_text
 
+    if not will_ask(yes=yes):
+        return account
     with caller_as(person) as caller:
         found = find_account(caller, account)
+    confirm(plan.format(_described(found)), yes=False)
+    return f"#{found.account_number}"
+
+
+def _described(found: ledger_pb2.Account) -> str:
+    from cluster.operations.naming import party_text
+
     return f"the account of {party_text(found)} ({money(currency_of(found.ledger).letters, found.balance_minor)})"
 
 

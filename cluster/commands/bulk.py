@@ -71,6 +71,7 @@ def submit(
         _check(submission, file, errors)
         with repeatable_with(chosen):
             batch = submission.submit()
+        with repeatable_with(chosen, has_begun=True):
             repeats = batches.repeats_of(caller, chosen)
         views.print_batch(batch)
         table = salaries.table
@@ -165,7 +166,8 @@ def approve(
             pay_again = not (batch.corrects or document_preview.somebody_is_there())
         views.print_batch(_decided(caller, batch, approve=True, refuse_repeats=not pay_again))
         if run:
-            _run(caller, batch_id)
+            with repeatable_with(batch_id, has_begun=True, how=_how_to_go_on(batch_id)):
+                _run(caller, batch_id)
 
 
 @bulk.command()
@@ -206,11 +208,16 @@ def resume(batch_id: str, person: str, *, every: bool, yes: bool) -> None:
     from cluster.commands import bulk_views as views
     from cluster.operations import bulk as batches
 
+    risk = " With --all, whoever is also in a later batch may be paid twice." if every else ""
     with caller_as(person) as caller:
-        confirm_at_terminal(
-            lambda: f"This pays what is unpaid of {views.batch_text(batches.batch_of(caller, batch_id))}.", yes=yes
-        )
-        _run(caller, batch_id, every=every)
+        batch = batches.batch_of(caller, batch_id)
+        confirm_at_terminal(f"This pays what is unpaid of {views.batch_text(batch)}.{risk}", yes=yes)
+        with repeatable_with(batch_id, how=_how_to_go_on(batch_id)):
+            _run(caller, batch_id, every=every)
+
+
+def _how_to_go_on(batch_id: str) -> str:
+    return f"to go on: {command_name()} bulk resume {batch_id}"
 
 
 def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
@@ -226,7 +233,7 @@ def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
         try:
             tally = batches.run(caller, batch, lambda so_far: bar.advance(so_far.rows - bar.done), left_out)
         except batches.StoppedError as error:
-            raise CommandError(f"{error}\n  to go on: {command_name()} bulk resume {batch_id}", id=batch_id) from error
+            raise CommandError(f"{error}\n  {_how_to_go_on(batch_id)}", id=batch_id) from error
     views.print_tally(batch, tally)
 
 

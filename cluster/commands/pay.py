@@ -7,7 +7,7 @@ import click
 from cluster import output, progress
 from cluster.commands.person import AMOUNT, AS, ID, IN_CURRENCY, caller_as
 from cluster.commands.secret import HOW, SECRET
-from cluster.confirmation import YES, ask_to, confirm_at_terminal
+from cluster.confirmation import YES, ask_to, confirm, will_ask
 from cluster.errors import repeatable_with
 from cluster.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
 
@@ -43,12 +43,14 @@ def pay(
     with caller_as("operator") as caller:
         raw_id = payment_id or new_id()
         payment = payments.payment_of(kind, raw_id, payer, payee, currency, amount_minor or 0, reference, original, to)
-        quote = payments.quote(caller, payment)
-        click.echo(payments.quote_line(quote, payment))
+        quote = payments.quote_for_retry(caller, payment) if payment_id else payments.quote(caller, payment)
+        has_earlier = quote is not None and quote.HasField("earlier")
+        click.echo(payments.quote_line(quote, payment) if quote else "this id was used before, and is not paid twice")
         if not yes:
-            ask_to("pay again" if quote.HasField("earlier") else "pay")
-        payment.again = again or (quote.HasField("earlier") and not yes)
-        payment.quote, payment.quoted_fee_minor = quote.quote, quote.fee_minor
+            ask_to("pay again" if has_earlier else "pay")
+        payment.again = again or (has_earlier and not yes)
+        if quote is not None:
+            payment.quote, payment.quoted_fee_minor = quote.quote, quote.fee_minor
         output.result(id=raw_id)
         with repeatable_with(raw_id.hex()):
             output.result(payments.pay(caller, payment, pin, secret, answer, _ask))
@@ -144,5 +146,9 @@ def _decide(payment: str, person: str, *, release: bool, yes: bool) -> None:
     from cluster.operations import payments
 
     with caller_as(person) as caller:
-        confirm_at_terminal(lambda: payments.decision_plan(caller, payment, release=release), yes=yes)
-        output.result(payments.decide(caller, payment, release=release))
+        if will_ask(yes=yes):
+            plan, payment_id = payments.decision_plan(caller, payment, release=release)
+            confirm(plan, yes=False)
+        else:
+            payment_id = payments.id_named(caller, payment)
+        output.result(payments.decide(caller, payment_id, release=release))

@@ -71,6 +71,16 @@ def quote(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.QuotePa
     return answer
 
 
+def quote_for_retry(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse | None:
+    """None = it has no price now, but its id was decided: a payment may itself have used up the limit or voucher."""
+    try:
+        return quote(caller, payment)
+    except RefusedError:
+        if _looked_up(caller, payment_id=payment.payment_id).found:
+            return None
+        raise
+
+
 def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.Payment) -> str:
     amount_minor = answer.amount_minor or payment.amount_minor
     text = currency_named(payment.currency).text
@@ -104,6 +114,8 @@ def pay(
     if outcome.question:
         request.answer = ask(QUESTIONS.get(outcome.question, "9 = have it checked"))
         outcome = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).MakePayment, request).outcome
+    if payment.kind == _P.PAYMENT_KIND_REMITTANCE and outcome.status_name == "payment_id_used_for_another_payment":
+        outcome = _first_remittance(caller, payment) or outcome
     if outcome.gsma_code:
         why = f" ({outcome.transfer_status_name})" if outcome.transfer_status_name else ""
         if outcome.HasField("earlier"):
@@ -118,6 +130,18 @@ def pay(
     if outcome.voucher_secret:
         line += f"; secret {outcome.voucher_secret}"
     return Report(line, currency=payment.currency, **fields_of(outcome))
+
+
+def _first_remittance(caller: Caller, payment: payments_pb2.Payment) -> payments_pb2.Outcome | None:
+    """To the ledger a remittance with another quote is another payment, and each run of the command gets a new one."""
+    from kibubu_client.phones import normalised  # slow to import
+
+    found = _looked_up(caller, payment_id=payment.payment_id)
+    first, fields = found.payment, ("kind", "payer_msisdn", "amount_minor", "currency", "payee_currency")
+    if any(getattr(first, name) != getattr(payment, name) for name in fields):
+        return None
+    found.outcome.duplicate = True
+    return found.outcome if first.payee == normalised(payment.payee, payment.payee_currency) else None
 
 
 def stop(caller: Caller, payer: str, named: str, currency: str) -> Report:
@@ -228,23 +252,29 @@ def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, re
     )
 
 
-def decision_plan(caller: Caller, payment: str, *, release: bool) -> str:
-    payment_id = _named(caller, payment).payment_id
-    for one in _waiting_reversals(caller).reversals:
-        if payment_id in (one.payment_id, one.original_payment_id):
-            amount, receiver, payer = money(one.currency, one.amount_minor), one.receiver.name, one.payer.name
-            plan = (
-                f"takes {amount} from {receiver} and gives it back to"
-                if release
-                else f"leaves {amount} with {receiver}; nothing goes back to"
-            )
-            return "; ".join([f"This {plan} {payer}", *_notes(one)]) + "."
-    return f"This {'approves' if release else 'refuses'} the reversal of {payment}, if one waits."
+def decision_plan(caller: Caller, payment: str, *, release: bool) -> tuple[str, bytes]:
+    """With the id to decide by: another reversal of the same payment may be waiting by the time of the answer."""
+    payment_id = id_named(caller, payment)
+    waiting = [one for one in _waiting_reversals(caller).reversals if payment_id in _ids_of([one])]
+    if len(waiting) != 1:
+        return f"This {'approves' if release else 'refuses'} the reversal of {payment}, if just one waits.", payment_id
+    (one,) = waiting
+    amount, receiver, payer = money(one.currency, one.amount_minor), one.receiver.name, one.payer.name
+    plan = (
+        f"takes {amount} from {receiver} and gives it back to"
+        if release
+        else f"leaves {amount} with {receiver}; nothing goes back to"
+    )
+    return "; ".join([f"This {plan} {payer}", *_notes(one)]) + ".", one.payment_id
 
 
-def decide(caller: Caller, payment: str, *, release: bool) -> Report:
+def id_named(caller: Caller, payment: str) -> bytes:
+    return _named(caller, payment).payment_id
+
+
+def decide(caller: Caller, payment_id: bytes, *, release: bool) -> Report:
     verdict = review_pb2.VERDICT_RELEASE if release else review_pb2.VERDICT_REFUSE
-    request = review_pb2.DecideReversalRequest(payment_id=_named(caller, payment).payment_id, verdict=verdict)
+    request = review_pb2.DecideReversalRequest(payment_id=payment_id, verdict=verdict)
     answer = caller.leader(lambda c: review_pb2_grpc.ReviewServiceStub(c).DecideReversal, request)
     if answer.status:
         raise RefusedError(answer.status_name)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -9,14 +10,16 @@ import pytest
 
 class ScriptedCaller:
     def __init__(self, **answers: Any) -> None:
-        """By the request's name without `Request`."""
+        """By the request's name without `Request`. An iterator gives one answer to each request."""
         self._answers = answers
         self.asked: dict[str, Any] = {}
 
     def leader(self, method: object, request: Any) -> Any:
         name = type(request).__name__.removesuffix("Request")
         self.asked[name] = request
-        if isinstance(answer := self._answers[name], BaseException):
+        if isinstance(answer := self._answers[name], Iterator):
+            answer = next(answer)
+        if isinstance(answer, BaseException):
             raise answer
         return answer
 

@@ -61,6 +61,7 @@ async def test_a_named_leader_is_asked_at_once(nodes: list[ScriptedNode], tls: T
     [
         ([NOT_LEADER], NotAppliedError), ([FULL], NotAppliedError), ([BREAKS], UnknownOutcomeError),
         ([LATE], UnknownOutcomeError), ([BREAKS, NOT_LEADER], UnknownOutcomeError),
+        ([BREAKS, OLDER], UnknownOutcomeError),
     ],
 )  # fmt: skip
 async def test_at_the_deadline_the_ending_is_honest(

@@ -6,11 +6,12 @@ import pytest
 from click.testing import CliRunner
 from kibubu.bulk.v1 import bulk_pb2
 from kibubu.business.v1 import keys_pb2
+from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.review.v1 import review_pb2
 
 from cluster import confirmation
-from cluster.calls import NotAppliedError
+from cluster.calls import CallError, NotAppliedError
 from cluster.cli import main
 from cluster.errors import CommandError, ExitCode
 from tests.cluster.scripted import ScriptedCaller, answer_commands
@@ -43,6 +44,7 @@ READINGS = {
         (f"fraud refuse {ID}", "DecideHeldPayment", "refuses UGX 5,000 from Nakato to Otim"),
         ("fraud mode watch", "PutDocument", "only rules stop payments"),
         ("bulk reject may", "DecideBatch", "may: 2 rows, UGX 5,000 from till:1"),
+        ("bulk resume may --all", "PayRows", "may be paid twice"),
         ("api key withdraw k", "PutKey", "duka"),
     ],
 )
@@ -50,7 +52,7 @@ def test_a_person_is_asked_and_a_script_is_not(
     monkeypatch: pytest.MonkeyPatch, line: str, change: str, plan: str
 ) -> None:
     def shows_and_sends(*more: str, answer: str = "") -> tuple[bool, bool]:
-        answer_commands(monkeypatch, caller := ScriptedCaller(**READINGS, **{change: NotAppliedError()}))
+        answer_commands(monkeypatch, caller := ScriptedCaller(**READINGS, **{change: CallError()}))
         result = CliRunner().invoke(main, [*line.split(), *more], input=answer, catch_exceptions=False)
         return plan in result.stderr, change in caller.asked
 
@@ -59,6 +61,37 @@ def test_a_person_is_asked_and_a_script_is_not(
     assert shows_and_sends(answer="\n") == (True, False)
     assert shows_and_sends(answer="y\n") == (True, True)
     assert shows_and_sends("--yes") == (False, True)
+
+
+def confirmed(monkeypatch: pytest.MonkeyPatch, line: str, **answers: object) -> ScriptedCaller:
+    monkeypatch.setattr(confirmation, "somebody_is_there", lambda: True)
+    answer_commands(monkeypatch, caller := ScriptedCaller(**READINGS | answers))
+    CliRunner().invoke(main, line.split(), input="y\n", catch_exceptions=False)
+    return caller
+
+
+@pytest.mark.parametrize("action", ["close", "freeze", "block", "reset-pin --pin 1357"])
+def test_the_account_that_was_shown_is_changed_whoever_has_its_number_by_then(
+    monkeypatch: pytest.MonkeyPatch, action: str
+) -> None:
+    caller = confirmed(monkeypatch, f"account {action} 256772000001", UpdateAccounts=NotAppliedError())
+    assert caller.asked["LookupAccounts"] == ledger_pb2.LookupAccountsRequest(account_numbers=[12])
+    assert caller.asked["UpdateAccounts"].updates[0].account_number == 12
+
+
+@pytest.mark.parametrize(("waiting", "decided"), [([b"a"], b"a"), ([b"a", b"b"], b"original")])
+def test_the_reversal_that_was_shown_is_decided_and_none_is_chosen_among_several(
+    monkeypatch: pytest.MonkeyPatch, waiting: list[bytes], decided: bytes
+) -> None:
+    reversals = [{**MONEY, "payment_id": one, "original_payment_id": b"original"} for one in waiting]
+    caller = confirmed(
+        monkeypatch,
+        f"reversal approve {ID}",
+        LookupPayment=payments_pb2.LookupPaymentResponse(found=True, payment={"payment_id": b"original"}),
+        ListReversals=review_pb2.ListReversalsResponse(reversals=reversals),
+        DecideReversal=NotAppliedError(),
+    )
+    assert caller.asked["DecideReversal"].payment_id == decided
 
 
 def test_other_commands_refuse_a_script_that_does_not_say_yes(monkeypatch: pytest.MonkeyPatch) -> None:
