@@ -16,8 +16,8 @@ from node.ledger.fraud_costs import Costs
 
 pytestmark = [pytest.mark.long, pytest.mark.unhurried, pytest.mark.timeout(300)]
 # Where a target is missed (docs/fraud.md says why), the bound keeps what is reached from getting worse.
-BOUNDS = TARGETS | {"usual_agent": 0.45, "honest_met": 0.017}
-CARD_BOUNDS = TARGETS | {"usual_agent": 0.45, "take_over": 0.07}
+BOUNDS = TARGETS | {"usual_agent": 0.36, "honest_met": 0.017}
+CARD_BOUNDS = TARGETS | {"usual_agent": 0.312}
 
 
 @pytest.fixture(scope="module")
