@@ -3,6 +3,7 @@
 import os
 import shutil
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
@@ -29,26 +30,25 @@ def new_site():
 @pytest.mark.cluster
 @pytest.mark.timeout(2_400)
 def test_the_manual_is_followed(subtests):
-    """One test, so that the release compiles its kernels while the other pages are followed."""
+    """One test, with two sites side by side: each keeps about one core busy."""
     if reason := why_impossible():
         pytest.skip(reason)
     no_release = "" if software.has_release() else f"this clone lacks the release's commit {software.RELEASE}"
     if sys.version_info[:2] != (3, 11):
         no_release = "the release runs on Python 3.11 only"
-    with new_site() as old:
-        if not no_release:
-            upgrading.compile_release(old)
-        software.prepare_this_version(old.shelf)
-        with subtests.test("from nothing to a restore"), new_site() as site:
-            shutil.copytree(old.shelf, site.shelf, symlinks=True, copy_function=os.link, dirs_exist_ok=True)
-            for follow in years.PAGES:
-                follow(site)
-        if no_release:
-            with subtests.test("upgrade"):
-                pytest.skip(no_release)
-        else:
-            upgrading.by_hand(old)
-            upgrading.upgrade(old)
+    with ThreadPoolExecutor(1) as beside, new_site() as old, new_site() as site:
+        steps = [] if no_release else [beside.submit(upgrading.compile_release, old)]
+        software.prepare_this_version(site.shelf)
+        if steps:
+            shutil.copytree(site.shelf, old.shelf, symlinks=True, copy_function=os.link, dirs_exist_ok=True)
+            steps += [beside.submit(step, old) for step in (upgrading.by_hand, upgrading.upgrade)]
+        for follow in years.PAGES:
+            follow(site)
+        for step in steps:
+            step.result()
+    if no_release:
+        with subtests.test("upgrade.md"):
+            pytest.skip(no_release)
 
 
 def test_no_page_and_no_block_is_left_out(tmp_path):

@@ -13,17 +13,16 @@ python3 -m venv /opt/kibubu/0.1.0
 ln -s 0.1.0 /opt/kibubu/current
 """
 _PYTHON = "/opt/kibubu/current/bin/python"
-_HURRY = "read pid < /srv/compiler.pid; renice 0 $pid; echo 0 > /proc/$pid/autogroup"
 # That release keeps its kernels in the installation, and reads them only where it may write.
+_OPEN_KERNELS = "chmod -R a+rwX /opt/kibubu/0.1.0/lib/*/site-packages/{node/ledger,fraud}/__pycache__"
 _START = """
 cd /etc/kibubu
 for service in *; do
-  useradd --system --user-group kibubu-$service
+  useradd --system --user-group --home-dir / kibubu-$service
   mv $service/*.service /etc/systemd/system
   chown -R kibubu-$service: $service
   chmod -R go= $service
 done
-chmod -R a+rwX /opt/kibubu/0.1.0/lib/*/site-packages/{node/ledger,fraud}/__pycache__
 install -d -o kibubu-node -m 700 /var/lib/kibubu/node
 install -o kibubu-node /dev/null /var/lib/kibubu/node/new-cluster
 for service in *; do systemctl start kibubu-$service; done
@@ -31,23 +30,18 @@ for service in *; do systemctl start kibubu-$service; done
 
 
 def compile_release(site: Site) -> None:
-    """In the background, at the lowest priority, and under the path that the hosts will use: its kernels know it."""
+    """Once for all hosts, and under the path that they will use: its kernels know it."""
     software.prepare_release(site.shelf)
     script = "\n".join(software.WARM_UP.values())
-    lowest = "{ echo 19 > /proc/self/autogroup; } 2> /dev/null || true"
-    compiling = f"exec 9> /srv/compiling; flock 9; nice -n 19 {_PYTHON} -c '{script}' &> /srv/compiler.log &"
-    site.workstation.run(f"{_INSTALL}{lowest}\n{compiling} echo $! > /srv/compiler.pid", "root")
+    site.workstation.run(f"{_INSTALL}{_PYTHON} -c '{script}'\n{_OPEN_KERNELS}", "root")
 
 
 def by_hand(site: Site) -> None:
-    site.workstation.call(_HURRY, "root")  # It fails if the compiler has finished.
     site.bring_wheels()
     install = site.page("install.md")
     install.run(install.left[0])
     plan = next(block for block in install.left if block.section == "Write the plan")
     install.run(replace(plan, script=plan.script.partition("kibubu host make")[0]))  # upgrade.md goes on from there
-    assert site.workstation.run("flock /srv/compiling cat /srv/compiler.log") == ""
-    site.workstation.run("chmod -R a+rwX /opt/kibubu/0.1.0/lib/*/site-packages/node/ledger/__pycache__", "root")
     site.workstation.run(f"{_PYTHON} /media/test/by_hand.py files")
     for host in site.hosts:
         shutil.copytree(site.workstation.path("/opt/kibubu"), host.path("/opt/kibubu"), symlinks=True)
