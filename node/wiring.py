@@ -100,7 +100,7 @@ from node.storage.books.day_maker import BYTES_PER_S, PASS_S_MIN, DayMaker
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.books.scrub import Scrubber
-from node.storage.data_folder import open_data_folder
+from node.storage.data_folder import keep_first_release_out, open_data_folder
 from node.storage.disk.damage import DamagedFolderError
 from node.storage.disk.room import RoomWatch, map_bytes_for
 from node.storage.journal.raft_log import RaftLogError
@@ -215,6 +215,7 @@ class Node:
             await asyncio.to_thread(scrub.stop)
         for end in (days_thread.stop, self._admin.close, self._reports.close):
             await asyncio.to_thread(end)
+        await asyncio.to_thread(keep_first_release_out, self._config.data_dir, self._store.rules)
         await asyncio.to_thread(self._engine.stop)
         await asyncio.to_thread(self._snapshots.close)
         await asyncio.to_thread(self._store.close)

@@ -20,13 +20,16 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
+from node.ledger import ruleset
 from node.storage.archive.copies import unpack_archive
 from node.storage.books.ledger_db import adopt_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.disk.checked import DamagedDataError
 from node.storage.disk.damage import DAMAGE, DamagedFolderError, damage_of, mark_damaged, set_aside
 from node.storage.disk.files import sync_path
+from node.storage.disk.folder import SystemFolder
 from node.storage.disk.kept_away import why_kept_away
+from node.storage.journal.identity import mark_later_rules
 from node.storage.journal.raft_log import RaftLog
 from node.storage.manifest import DATA, crashes_its_reader, has_all_pages
 from node.storage.snapshot_files import Mark, SnapshotError, SnapshotFiles, install_if_marked
@@ -63,6 +66,16 @@ def open_data_folder(folder: Path, config: StoreConfig, *, alone: bool) -> DataF
     (folder / NEW_CLUSTER).unlink(missing_ok=True)
     set_aside(folder)
     return _open(folder, config, alone=alone)
+
+
+def keep_first_release_out(folder: Path, rules: int) -> None:
+    """At a node's stop. Release 0.1.0 counts its start in the journal before it looks at the ledger, so once it cannot
+    read the ledger, the journal must refuse it too."""
+    if rules > ruleset.FIRST:
+        try:
+            mark_later_rules(SystemFolder(folder / "raft"))
+        except (OSError, *DAMAGE) as error:  # The ledger still refuses that release.
+            _log.warning("the journal's format was not raised: %s", error)
 
 
 def _open(folder: Path, config: StoreConfig, *, alone: bool) -> DataFolder:

@@ -71,6 +71,9 @@ def upgrade(site: Site) -> None:
             until(lambda: all(version > 1 for version in rules()), "the new rules")
             site.await_edges()
             page.follow("The bundles and the other services")
+            site.await_edges()
+            page.follow("Only from 0.1.0: servers prove their role")
+            until(lambda: all(site.metric(host, 7153, "kibubu_checks_server_role") for host in site.hosts), "the roles")
             assert "the only way back is a backup" in page.follow()
             assert site.host1.run("readlink /opt/kibubu/current") == "0.2.0\n"
             _start_the_release_all_the_same(site)
@@ -91,7 +94,7 @@ def _start_the_release_all_the_same(site: Site) -> None:
     code, shown = host.call(f"timeout 120 {_PYTHON} -m node --config /etc/kibubu/node/old.toml", "kibubu-node")
     print(shown)
     assert code == 2
-    assert "format" in shown
+    assert "needs release 0.2.0 or later" in shown
     assert [path for path, _ in data().items() ^ before.items()] == []
     host.run("ln -sfn 0.2.0 /opt/kibubu/current; systemctl start kibubu-node")
     site.hand_lead_to(host)

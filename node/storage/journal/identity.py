@@ -19,6 +19,8 @@ from node.storage.journal.errors import RaftLogCorruptError, RaftLogIdentityErro
 IDENTITY = "identity"
 NOTE = "synced"
 _FORMAT = b"kibubu-journal-2"
+# The same layout. Release 0.1.0 prints this name when it refuses the folder.
+_FORMAT_OF_LATER_RULES = b"kibubu-journal-3, a format that needs release 0.2.0 or later"
 _KEY_BYTES = 32
 _CRC = struct.Struct("<I")
 _NOTE = struct.Struct("<QI")
@@ -35,9 +37,20 @@ def key_of(folder: Folder, cluster_id: str, node_id: str, where: str, random_byt
             raise RaftLogCorruptError(f"{where} has segments of a journal, but no {IDENTITY}")
         return _make(folder, random_bytes(_KEY_BYTES), mine)
     body = _checked_body(folder)
-    if body[_KEY_BYTES:] != mine:
+    if body[_KEY_BYTES:] not in (mine, _of_later_rules(mine)):
         raise RaftLogIdentityError(f"{where} belongs to {body[_KEY_BYTES:]!r}, this node is {mine!r}")
     return body[:_KEY_BYTES]
+
+
+def mark_later_rules(folder: Folder) -> None:
+    body = _checked_body(folder)
+    key, owner = body[:_KEY_BYTES], body[_KEY_BYTES:]
+    if owner != _of_later_rules(owner):
+        _make(folder, key, _of_later_rules(owner))
+
+
+def _of_later_rules(owner: bytes) -> bytes:
+    return _FORMAT_OF_LATER_RULES + owner[owner.index(b"\0") :]
 
 
 def read_key(folder: Folder) -> bytes:
