@@ -128,8 +128,11 @@ def _of_node(layout: Layout, node: str, action: str, folder: Path, *options: str
 def _node_backup(action: str, folder: Path, *options: str) -> str:
     import subprocess
 
+    from cluster.extras import lacking
     from cluster.operations.backups import failure_of
 
+    if advice := lacking("node"):
+        raise click.ClickException(advice)
     done = subprocess.run(
         [sys.executable, "-m", "node.backup", *options, action, str(folder.absolute())],
         cwd=PROJECT_ROOT, capture_output=True, text=True, check=False,

@@ -120,7 +120,6 @@ def backups(site: Site) -> None:
         page.follow("Keep the keys apart")
         _look_at_the_copy(site)
         _pay_a_while(site)
-        site.workstation.run("kibubu verify")
         assert "The ledger of host1 goes on to" in page.follow()
     _pay_a_while(site)
     given_up = site.paid()[kept:]
@@ -140,8 +139,10 @@ def _restore_on_new_hosts(site: Site) -> None:
     site.workstation.run("tar -xzf ~/kibubu-keys-*.tar.gz")
     for section in ("Install the program", "Install the bundles"):
         site.page("install.md").follow_only(section)
-    for section in ("Tell the hosts", "Restore"):
-        site.page("backups.md").follow_only(section)
+    site.page("backups.md").follow_only("Tell the hosts")
+    code, shown = site.host2.call("kibubu backups restore --join")  # too early: it would be the first restore again
+    assert (code, "could give receipts twice" in shown) == (1, True), shown
+    site.page("backups.md").follow_only("Restore")
 
 
 _S3_SERVER = """

@@ -66,9 +66,8 @@ def dial():
         body = urllib.parse.urlencode({**form, "text": f"1*0{payee[3:]}*300"}).encode()
         try:
             url = f"http://host{host}.example.org:7151/ussd/africastalking"
-            with urllib.request.urlopen(
-                urllib.request.Request(url, body, {"x-kibubu-gateway-secret": secret}), timeout=10
-            ) as answer:
+            request = urllib.request.Request(url, body, {"x-kibubu-gateway-secret": secret})
+            with urllib.request.urlopen(request, timeout=10) as answer:
                 screen = answer.read().decode()
         except OSError as error:
             screen = repr(error)
