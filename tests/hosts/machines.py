@@ -45,6 +45,13 @@ umount -l /mnt
 hostname -F /etc/hostname
 ip link set lo up
 """
+# Many at once, because a disk that discards freed blocks makes each removal wait.
+_SWEEP = """
+cat
+find "$0" -xdev -type f -print0 | xargs -0 -P 32 -n 100 rm -f
+find "$0" -xdev -mindepth 7 -prune -print0 | xargs -0 -P 32 -n 10 rm -rf --one-file-system
+for try in 1 2 3 4 5; do rm -rf --one-file-system "$0" && break; sleep 1; done
+"""
 
 
 def why_impossible() -> str:
@@ -180,10 +187,9 @@ def machine_room():
     room = Path(tempfile.mkdtemp(prefix="kibubu-hosts-"))
     (room / "environments").mkdir()
     os.mkfifo(room / "lifeline")
-    sweep = 'cat; for try in 1 2 3 4 5; do rm -rf --one-file-system "$0" && break; sleep 1; done'
     held = os.open(room / "lifeline", os.O_RDWR)
     with (room / "lifeline").open() as lifeline:
-        sweeper = subprocess.Popen(["sh", "-c", sweep, room], stdin=lifeline, start_new_session=True)
+        sweeper = subprocess.Popen(["sh", "-c", _SWEEP, room], stdin=lifeline, start_new_session=True)
     try:
         yield room
     finally:
