@@ -55,7 +55,8 @@ def impact_of(folder: HistoryFolder, labels: Mapping[bytes, bool], days: float, 
         for name, (payers, *counts) in zip(_GROUPS, met.sum(axis=2).tolist(), strict=True)
     ]
     columns = [name.replace(" ", "_") for name in ("payers", *_MEETINGS)]
-    figures = dict(zip(("payments", "stopped", "frauds", "frauds_stopped"), totals.tolist(), strict=True))
+    names = ("payments", "stopped", "frauds", "frauds_stopped")
+    figures: dict[str, object] = dict(zip(names, totals.tolist(), strict=True))
     figures["groups"] = [
         {"group": name, **dict(zip(columns, counts, strict=True))}
         for name, counts in zip(_GROUPS, met.sum(axis=2).tolist(), strict=True)
