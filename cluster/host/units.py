@@ -10,6 +10,9 @@ from cluster.host.services import DATA, ETC, NODE, PROGRAM, UNITS, Service
 SYSUSERS = Path("/etc/sysusers.d/kibubu.conf")
 TMPFILES = Path("/etc/tmpfiles.d/kibubu.conf")
 _HEAD = "# Made by `kibubu host make`. Changes of your own belong in a drop-in: `systemctl edit`.\n"
+# From inside its folder Python knows the release's own path, so a running service imports nothing of the next one when
+# `host use` moves the link.
+_PYTHON = f"/usr/bin/env -C {PROGRAM} bin/python"
 _SANDBOX = """\
 UMask=0077
 # A core dump would hold PINs and keys.
@@ -96,7 +99,7 @@ PartOf=kibubu.target
 
 [Service]
 Type=exec
-ExecStart={PROGRAM}/bin/python -m {service.module} --config {service.config_file}
+ExecStart={_PYTHON} -m {service.module} --config {service.config_file}
 ExecReload=/bin/kill -HUP $MAINPID
 SyslogIdentifier={service.user}
 Restart=on-failure
@@ -120,7 +123,7 @@ After=network-online.target
 [Service]
 Type=oneshot
 EnvironmentFile={ETC}/backup.env
-ExecStart={PROGRAM}/bin/python -m node.backups --config {NODE.config_file} --work {DATA}/backup store
+ExecStart={_PYTHON} -m node.backups --config {NODE.config_file} --work {DATA}/backup store
 SyslogIdentifier=kibubu-backup
 Nice=10
 ReadWritePaths={NODE.data} -/var/backups/kibubu

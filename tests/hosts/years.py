@@ -85,7 +85,7 @@ def keys(site: Site) -> None:
     def secrets() -> set[bytes]:
         return {content for name in ("ca.crt", "tls.crt", "pin.key") for content in _files(site, f"*/{name}")}
 
-    services = "pgrep -f ^/opt/kibubu/current/bin/python"
+    services = "pgrep -f ^bin/python"
     before, processes = secrets(), site.on_each_host(services)
     site.workstation.run("cp -r kibubu/staff/baraka former; kibubu --cluster former/cluster.toml status --check")
     with site.load(), site.page("keys.md") as page:

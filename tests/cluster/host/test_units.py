@@ -19,10 +19,9 @@ EXPOSURE_MAX = 1.5  # of 10
 
 @pytest.fixture
 def units(tmp_path: Path) -> Path:
-    """With this Python, since `verify` looks for the program."""
     for path, text in system_files(list(SERVICES.values())).items():
         if path.parent == UNITS:
-            (tmp_path / path.name).write_text(text.replace(f"{PROGRAM}/bin/python", sys.executable))
+            (tmp_path / path.name).write_text(text)
     return tmp_path
 
 
@@ -38,6 +37,14 @@ def test_verify_finds_nothing_but_a_planted_mistake(units: Path) -> None:
     assert "RestartForceExitStatus=SIGHUP\n" in node.read_text()
     node.write_text(node.read_text() + "ProtectNothing=yes\n")
     assert "ProtectNothing" in analyze("verify", node)
+
+
+def test_a_service_imports_from_its_release_and_not_through_the_link(units: Path) -> None:
+    link = units / "current"
+    link.symlink_to(sys.prefix)
+    python = re.findall(r"ExecStart=(.*) -m ", (units / "kibubu-edge.service").read_text())[0]
+    command = [*python.replace(str(PROGRAM), str(link)).split(), "-c", "import click; print(click.__file__)"]
+    assert Path(subprocess.check_output(command, text=True)).is_relative_to(link.resolve())
 
 
 def test_every_unit_is_little_exposed(units: Path) -> None:
