@@ -42,12 +42,12 @@ def _client_folder() -> Path:
     return folder
 
 
-def ready() -> str:
+def ready(folder: Path | None = None) -> str:
     """Installs the packages when they are missing; the reason why the row is left out, or nothing."""
     missing = [name for name in ("node", "npm") if shutil.which(name) is None]
     if missing:
         return f"{' and '.join(missing)} not found: calls from another language are left out"
-    folder = _client_folder()
+    folder = folder or _client_folder()
     stamp, lock = folder / "node_modules" / ".package-lock.json", folder / "package-lock.json"
     if stamp.exists() and stamp.stat().st_mtime >= lock.stat().st_mtime:
         return ""

@@ -124,7 +124,7 @@ async def test_an_agents_key_has_no_hold_on_who_once_registered_at_its_counter(s
     request = customers_pb2.RegisterRequest(msisdn=new.msisdn, currency="KES", name=new.name, identity=new.identity)
     decision = Application(Standings(leader.view), request, shop.agent.account).decided(b"r" * 16)
     await DecisionLog(leader.view, leader.admission, Guard(shop.node, leader.metrics, str)).answer(
-        Fingerprint(b"r" * 16, b""), decision
+        Fingerprint(b"r" * 16, b"", ()), decision
     )
     assert await choose_pin(shop) == "ok"
     assert ending(await change(shop, status=FROZEN)) == "forbidden"
