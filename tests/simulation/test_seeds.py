@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.simulation.plan import make_plan
 from tests.simulation.points import POINTS
 from tests.simulation.profiles import FAULT_KINDS
 from tests.simulation.run import Summary, run_many, run_seed
@@ -18,6 +19,7 @@ from tests.simulation.run import Summary, run_many, run_seed
 ROOT = Path(__file__).resolve().parents[2]
 FIXED_SEEDS = range(1, 261)  # it takes about 250 to die at three quarters of the crash points
 FRESH_SEEDS_COUNT = 300 - len(FIXED_SEEDS)
+ROT_SEEDS = range(261, 500)  # few seeds flip a bit, so those of these that do are played as well
 JOBS = 2
 HARM = (  # what faults lead to, counted where it happens
     "answer_lost", "bit_flipped", "bit_overwritten", "client_cut", "damage_found", "disk_really_lost", "disk_slow",
@@ -77,6 +79,10 @@ def test_fresh_seeds_keep_every_promise(capsys: pytest.CaptureFixture[str]) -> N
 @pytest.mark.unhurried
 def test_fixed_seeds_meet_every_fault_and_keep_every_promise() -> None:
     summary = run_without_violation(FIXED_SEEDS)
+    for seed in ROT_SEEDS:
+        if any(fault.kind == "bit_rot" for fault in make_plan(seed).faults):
+            summary.add(run_seed(seed))
+    assert summary.failed == []
     assert [kind for kind in (*FAULT_KINDS, *HARM) if not summary.faults[kind]] == []
     assert [point for point in POINTS if not summary.reached[point]] == []
     survived = [point for point in POINTS if not summary.died[point]]
