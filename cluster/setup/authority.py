@@ -115,7 +115,7 @@ def write_trusted(folder: Path, certificates: list[x509.Certificate], *, proved:
 
 
 def write_whole(path: Path, content: bytes, mode: int) -> None:
-    """Writes atomically; the file has this mode from the start."""
+    """Writes atomically and durably; the file has this mode from the start."""
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     with os.fdopen(descriptor, "wb") as file:
@@ -123,6 +123,11 @@ def write_whole(path: Path, content: bytes, mode: int) -> None:
         file.flush()
         os.fsync(file.fileno())
     temporary.replace(path)
+    folder = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(folder)  # else a power cut may bring back the former key
+    finally:
+        os.close(folder)
 
 
 def pem_of(key: ec.EllipticCurvePrivateKey, password: bytes = b"") -> bytes:
