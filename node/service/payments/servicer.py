@@ -218,7 +218,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             )
             if outcome.status == PaymentStatus.OK:
                 response.as_of_position = await self._barrier()
-                row = self._view.store.columns[order.payer_account].copy()
+                row = self._view.store.applied_row(order.payer_account)
                 response.balance_minor = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
                 response.available_minor = response.balance_minor - int(row[Column.DEBITS_PENDING])
                 response.name = self._view.parties.name_of(order.payer_account)

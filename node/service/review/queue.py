@@ -220,7 +220,7 @@ class ReviewQueue:
         )
 
     def _party(self, account: int) -> review_pb2.Party:
-        row, profile = self._store.columns[account].copy(), self._store.profile(account)
+        row, profile = self._store.applied_row(account), self._store.profile(account)
         balance_minor = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
         return review_pb2.Party(
             account_number=account,

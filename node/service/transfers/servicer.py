@@ -15,6 +15,7 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu_client.phones import normalised
 from node.ledger.columns import HANDLE_KEYS, Column
 from node.ledger.currencies import BY_NUMBER
+from node.ledger.history import Int64s
 from node.ledger.records import OFFSET_BITS, REPLY, TRANSFER, Records
 from node.ledger.statuses import CommandStatus, Status
 from node.ledger.usage import SIM_SHIFT
@@ -205,8 +206,9 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             position = await self._read_position(request.stale_ok)
             numbers = list(request.account_numbers)
             numbers += [self._by_handle(handle, f"handles[{i}]") for i, handle in enumerate(request.handles)]
+            rows = self._store.applied_rows(numbers)
             return ledger_pb2.LookupAccountsResponse(
-                accounts=[self._account(number) for number in numbers],
+                accounts=[self._account(number, rows.get(number)) for number in numbers],
                 as_of_position=position,
                 as_of_timestamp_ns=self._store.last_timestamp_ns,
                 term=self._barrier.term,
@@ -328,10 +330,9 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
         msisdn = normalised(handle.value, BY_NUMBER[ledger].letters)
         return self._store.account_by_handle(ledger, handle.key, msisdn) if msisdn else 0
 
-    def _account(self, number: int) -> ledger_pb2.Account:
-        if not 0 < number <= self._store.accounts_total:
+    def _account(self, number: int, row: Int64s | None) -> ledger_pb2.Account:
+        if row is None:
             return ledger_pb2.Account()
-        row = self._store.columns[number].copy()
         profile = self._store.profile(number)
         balance = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
         return ledger_pb2.Account(

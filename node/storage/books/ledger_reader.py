@@ -368,6 +368,13 @@ class LedgerReader:
             row: Int64s = self._state.columns[account_number].copy()
         return row
 
+    def applied_rows(self, account_numbers: Sequence[int]) -> dict[int, Int64s]:
+        """Copies of those that exist, all taken between the same two entries."""
+        with self._applying:
+            known = [number for number in account_numbers if 0 < number <= self._state.accounts_total]
+            rows = self._state.columns[known]
+        return dict(zip(known, rows, strict=True))
+
     def newest_move(self, account_number: int) -> tuple[int, int]:
         """(balance, reference of the last transfer, 0 = none)"""
         with self._applying:

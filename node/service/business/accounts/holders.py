@@ -102,7 +102,7 @@ class Holders:
         return self._standings.column(subject.account, Column.TIER) & TIER_MASK
 
     def _balance(self, account: int) -> pb.Balance:
-        row = self._view.store.columns[account].tolist()
+        row = self._view.store.applied_row(account).tolist()
         current_minor, reserved_minor = (
             row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED],
             row[Column.DEBITS_PENDING],
