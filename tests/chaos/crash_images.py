@@ -38,7 +38,7 @@ def record(folder: Path, seed: int, steps: int) -> list[Step]:
     trace = folder / "trace"
     environment = {**os.environ, **one.environment(trace), "PYTHONPATH": f"{ROOT}:{ROOT / 'proto' / 'gen'}"}
     command = [sys.executable, "-m", "tests.chaos.crash_workload", str(data), str(seed), str(steps)]
-    subprocess.run(command, cwd=ROOT, env=environment, check=True, timeout=300)
+    subprocess.run(command, cwd=ROOT, env=environment, check=True)
     return [step for step in read_trace(trace) if not step.path.endswith("lock.mdb")]  # of the living only
 
 

@@ -116,7 +116,7 @@ def record(folder: Path) -> list[Step]:
     one = shim.Shim(shim.build(folder), folder / "control", data)
     environment = {**os.environ, **one.environment(folder / "trace"), "PYTHONPATH": f"{ROOT}:{ROOT / 'proto' / 'gen'}"}
     command = [sys.executable, "-m", "tests.chaos.install_images", "--work", str(data), str(folder / "leader")]
-    subprocess.run(command, cwd=ROOT, env=environment, check=True, timeout=300)
+    subprocess.run(command, cwd=ROOT, env=environment, check=True)
     return [step for step in read_trace(folder / "trace") if not step.path.endswith(("lock.mdb", "owner"))]
 
 

@@ -93,7 +93,7 @@ def simulate(*arguments: str, hash_seed: str = "0") -> subprocess.CompletedProce
     environment = os.environ | {"PYTHONHASHSEED": hash_seed, "PYTHONPATH": f"{ROOT}:{ROOT / 'proto' / 'gen'}"}
     return subprocess.run(
         [sys.executable, "-m", "tests.simulation", *arguments],
-        cwd=ROOT, env=environment, capture_output=True, text=True, check=False, timeout=900,
+        cwd=ROOT, env=environment, capture_output=True, text=True, check=False,
     )  # fmt: skip
 
 

@@ -6,12 +6,12 @@ Its first line is the seed. Each find ends with the command that plays it again.
 from __future__ import annotations
 
 import argparse
-import asyncio
 import secrets
 import sys
 import time
 
 from node.warm_up import warm_up
+from tests.swindler import working_time
 from tests.swindler.acts import parse, text_of
 from tests.swindler.country import Country, in_memory
 from tests.swindler.search import Played, Search, play_all
@@ -26,11 +26,11 @@ def main() -> int:
     asked = parser.parse_args()
     if asked.play:
         warm_up()
-        return asyncio.run(_replay(asked.play))
+        return working_time.run(_replay(asked.play))
     seed = asked.seed if asked.seed is not None else secrets.randbelow(1_000_000)
     print(f"seed {seed}", flush=True)
     warm_up()
-    return asyncio.run(_search(seed, asked.seconds, by_key=asked.by_key))
+    return working_time.run(_search(seed, asked.seconds, by_key=asked.by_key))
 
 
 async def _search(seed: int, seconds: float, *, by_key: bool) -> int:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from pathlib import Path
 
@@ -10,6 +9,7 @@ import pytest
 
 from node.service.business import stored
 from node.warm_up import warm_up
+from tests.swindler import working_time
 from tests.swindler.__main__ import story
 from tests.swindler.acts import parse, text_of
 from tests.swindler.canaries import CANARIES
@@ -32,12 +32,12 @@ async def _found(seed: int, seconds: float, *, by_key: bool = False) -> list[Pla
 
 @pytest.mark.parametrize("seed", [*SEEDS, 4])
 def test_nobody_gains_at_the_cost_of_others(seed: int) -> None:
-    found = asyncio.run(_found(seed, SECONDS))
+    found = working_time.run(_found(seed, SECONDS))
     assert not found, "\n".join(["", *map(story, found)])
 
 
 def test_nobody_gains_by_key_mandate_or_code() -> None:
-    found = asyncio.run(_found(5, SECONDS / 3, by_key=True))
+    found = working_time.run(_found(5, SECONDS / 3, by_key=True))
     assert not found, "\n".join(["", *map(story, found)])
 
 
@@ -52,7 +52,7 @@ def test_it_finds_what_is_known(name: str) -> None:
         return None
 
     with fault():
-        assert any(asyncio.run(first(seed)) for seed in SEEDS)
+        assert any(working_time.run(first(seed)) for seed in SEEDS)
 
 
 def test_a_story_can_be_typed_again() -> None:
@@ -62,12 +62,18 @@ def test_a_story_can_be_typed_again() -> None:
         parse("steal agent1 anna 500")
 
 
-async def test_a_story_may_pay_by_key_mandate_and_code(tmp_path: Path) -> None:
-    country = Country(tmp_path)
+def test_a_story_may_pay_by_key_mandate_and_code(tmp_path: Path) -> None:
     acts = parse(
         "by-key - - 0; deposit agent1 anna 5000; bill anna business 2500; give-part business - 0;"
         "by-key - - 1; withdraw anna agent2 1000"
     )
-    (played,) = await play_all(country, [acts], read_texts=True)
-    assert (played.said.count("ok"), played.faults, len(country.node.store.documents(stored.KIND))) == (4, (), 5)
-    country.node.store.close()
+
+    async def play() -> tuple[Played, int]:
+        country = Country(tmp_path)
+        (played,) = await play_all(country, [acts], read_texts=True)
+        operations = len(country.node.store.documents(stored.KIND))
+        country.node.store.close()
+        return played, operations
+
+    played, operations = working_time.run(play())
+    assert (played.said.count("ok"), played.faults, operations) == (4, (), 5)
