@@ -28,6 +28,7 @@ from kibubu_process.certificates import TlsSource, note_certificate
 from kibubu_process.config import ConfigError
 from kibubu_process.https import ServerContext
 from kibubu_process.logs import log_refusal
+from kibubu_process.metrics_page import MetricsPage
 from kibubu_process.reloading import Reloader, survive_sighup
 from kibubu_process.watching import begin_watching
 
@@ -87,8 +88,10 @@ def _follow_files(tls: TlsSource | None, https: ServerContext | None, registry: 
 def serve_metrics(
     address: tuple[str, int], registry: CollectorRegistry, *, call_s: float = METRICS_CALL_S_MAX
 ) -> WSGIServer:
-    """Each connection has a thread, so a silent caller holds up nobody. Raises OSError."""
+    """Each connection has a thread, so a silent caller holds up nobody. The server's app is a MetricsPage. Raises
+    OSError."""
     server: Any = start_http_server(address[1], address[0], registry=registry)[0]
+    server.set_app(MetricsPage(registry))
     server.RequestHandlerClass.timeout = call_s
     server.handle_error = lambda request, caller: None  # no traceback for a caller that timed out
     return cast(WSGIServer, server)

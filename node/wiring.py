@@ -8,7 +8,7 @@ import signal
 import sys
 from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
+from typing import Any, cast
 
 import grpc
 import uvloop
@@ -30,6 +30,7 @@ from kibubu_client.tls_source import source_of
 from kibubu_process.certificates import note_certificate
 from kibubu_process.config import ConfigError
 from kibubu_process.logs import log_refusal
+from kibubu_process.metrics_page import MetricsPage
 from kibubu_process.reloading import Reloader
 from kibubu_process.settings import host_and_port
 from kibubu_process.small_calls import rest_collector
@@ -180,7 +181,7 @@ class Node:
         return self._config.api_address_of(self._engine.status().leader_id)
 
     async def run(self) -> None:
-        loop = asyncio.get_running_loop()
+        loop, metrics_page = asyncio.get_running_loop(), self._serve_metrics()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopping.set)
         Reloader(tls=self._tls, pin=self._pin_key).start(self._registry)
@@ -213,7 +214,7 @@ class Node:
             await fraud.close()
         for scrub in scrubs:
             await asyncio.to_thread(scrub.stop)
-        for end in (days_thread.stop, self._admin.close, self._reports.close):
+        for end in (metrics_page.close, days_thread.stop, self._admin.close, self._reports.close):
             await asyncio.to_thread(end)
         await asyncio.to_thread(keep_first_release_out, self._config.data_dir, self._store.rules)
         await asyncio.to_thread(self._engine.stop)
@@ -377,10 +378,10 @@ class Node:
             await self._health.set("", state)
             await asyncio.sleep(_RATE_SAMPLE_S)
 
-    def serve_metrics(self) -> None:
+    def _serve_metrics(self) -> MetricsPage:
         for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
             self._registry.register(collector)
-        serve_metrics(host_and_port(self._config.metrics_address), self._registry)
+        return cast(MetricsPage, serve_metrics(host_and_port(self._config.metrics_address), self._registry).get_app())
 
 
 def _service_names() -> tuple[str, ...]:
@@ -416,7 +417,6 @@ def run(config: NodeConfig) -> int:
 async def _run(config: NodeConfig) -> int:
     node = Node(config)
     warm_up()
-    node.serve_metrics()
     rest_collector()
     await node.run()
     return 0

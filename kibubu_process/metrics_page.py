@@ -1,0 +1,36 @@
+"""What answers at /metrics. Its collectors run on the server's threads, and some of them read the ledger."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Iterable
+from wsgiref.types import StartResponse, WSGIEnvironment
+
+from prometheus_client import CollectorRegistry, make_wsgi_app
+
+_log = logging.getLogger("kibubu.process")
+
+
+class MetricsPage:
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._page = make_wsgi_app(registry)
+        self._collecting = threading.Lock()
+        self._is_closed = False
+
+    def __call__(self, request: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        with self._collecting:
+            if self._is_closed:
+                start_response("503 Service Unavailable", [])
+                return [b"this process stops"]
+            try:
+                return list(self._page(request, start_response))
+            except Exception:  # The server would print a traceback of many lines, past the log.
+                _log.exception("the metrics could not be collected")
+                start_response("500 Internal Server Error", [])
+                return [b"the metrics could not be collected"]
+
+    def close(self) -> None:
+        """Once it returns, no collector runs any more."""
+        with self._collecting:
+            self._is_closed = True
