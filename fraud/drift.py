@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from fraud.compiled import njit
+from fraud.compiled import as_received, njit
 
 RANGES = 10
 WINDOW_ROWS = 20_000  # PSI is of the last one to two windows
@@ -55,7 +55,7 @@ class Drift:
         if self._rows[1] >= WINDOW_ROWS:
             self._counts[0], self._missing[0], self._rows[0] = self._counts[1], self._missing[1], self._rows[1]
             self._counts[1], self._missing[1], self._rows[1] = 0, 0, 0
-        _count(rows, probabilities, self._edges, self._counts[1], self._missing[1])
+        _count(as_received(rows), as_received(probabilities), self._edges, self._counts[1], self._missing[1])
         self._rows[1] += len(rows)
 
     def psi(self) -> dict[str, float]:

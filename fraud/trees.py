@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from fraud.compiled import njit
+from fraud.compiled import as_received, njit
 from node.ledger.prefetch import prefetch_item
 
 DEPTH_MAX = 16
@@ -48,8 +48,8 @@ class Trees:
         """Log-odds, (n,), of rows float32 (n, features_total)."""
         out = np.empty(len(rows), dtype=np.float64)
         _evaluate(
-            rows, self.depths, self.split_features, self.borders, self.nan_is_above, self.leaf_offsets, self.leaves,
-            self.scale, self.bias, out,
+            as_received(rows), self.depths, self.split_features, self.borders, self.nan_is_above, self.leaf_offsets,
+            self.leaves, self.scale, self.bias, out,
         )  # fmt: skip
         return out
 
@@ -57,8 +57,8 @@ class Trees:
         """Log-odds that each feature added, (n, features_total)."""
         out = np.zeros((len(rows), self.features_total), dtype=np.float64)
         _explain(
-            rows, self.depths, self.split_features, self.borders, self.nan_is_above, self.leaf_offsets, self.shapley,
-            self.scale, out,
+            as_received(rows), self.depths, self.split_features, self.borders, self.nan_is_above, self.leaf_offsets,
+            self.shapley, self.scale, out,
         )  # fmt: skip
         return out
 

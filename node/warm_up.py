@@ -15,7 +15,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_process.config import ConfigError
 from node.consensus.contract import LogEntry
-from node.ledger import doubts, relations, sight, tiers
+from node.ledger import doubts, relations, sight, tables, tiers
 from node.ledger.columns import AccountKind
 from node.ledger.compiled import cache
 from node.ledger.entry import encode_entry
@@ -26,6 +26,7 @@ from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import TransferCode
 from node.payments.limits import limit_broken
 from node.service.payments.usage import usage_of
+from node.storage.books import id_kernels
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 
 _LEDGER = 404
@@ -57,13 +58,14 @@ def _use_all(folder: Path) -> None:
     """Runs a ledger of two accounts through every kernel once."""
     store = LedgerStore(folder, StoreConfig("warm-up", "n", map_bytes=16 << 20))
     entries = [_accounts(), _transfers(1, TransferFlag(0)), _transfers(3, TransferFlag.PENDING)]
-    for data in (*entries, _ends(5, 3), _ends(6, 4)):
+    for data in (*entries, _ends(5, 3)):  # the other reservation expires with the day
         store.apply([LogEntry(store.applied_position + 1, 1, data)])
     store.checkpoint(wait=True)
     store.apply([LogEntry(store.applied_position + 1, 1, entries[1])])  # a retry: looked for in the index of ids
     store.apply([LogEntry(store.applied_position + 1, 1, encode_entry(_START_NS + _DAY_NS))])  # the day before ends
     _extract(store)
     _limit(store)
+    _grow()
     store.state_hash()
     store.close()
 
@@ -85,6 +87,7 @@ def _transfers(first_id: int, flags: TransferFlag) -> bytes:
     records["id_lo"] = (first_id, first_id + 1)
     records["debit_account"], records["credit_account"] = 1, 2
     records["amount_minor"], records["ledger"], records["code"], records["flags"] = 1, _LEDGER, 1_001, int(flags)
+    records["timeout_s"] = flags == TransferFlag.PENDING
     payment: Records = np.zeros(1, dtype=PAYMENT)
     payment["id_lo"], payment["payer_account"] = first_id, 1
     return encode_entry(_START_NS, payments=payment.tobytes(), transfers=records.tobytes())
@@ -123,6 +126,23 @@ def _extract(store: LedgerStore) -> None:
     _doubt(store.columns[:2].copy())
 
 
+def _grow() -> None:
+    """What only a larger ledger runs: tables that grow, runs of ids that merge. Arrays that may not be written to are
+    of another type."""
+    ids, references, stored = np.zeros((1, 2), np.int64), np.zeros(1, np.int64), words_of(bytes(TRANSFER.itemsize))
+    table = tables.IdTable(2)
+    table.reserve(2)
+    table.find(1, 0)
+    table.find_ids(stored, references)
+    table.find_ids(stored.copy(), references)
+    tables.copy_pending(ids, ids, ids, ids, 1)
+    tables.find_pending(ids, ids, 0, 0)
+    tables.insert_pending(ids, ids, 0, 0)
+    id_kernels.count_up_to(ids, 0, 0)
+    id_kernels.merge_two(ids, references, ids + 1, references)
+    id_kernels.fill_filter(np.zeros(64, np.uint64), stored)
+
+
 def _doubt(columns: Int64s) -> None:
     """What a question and its answer run."""
     row = columns[1]
@@ -131,4 +151,5 @@ def _doubt(columns: Int64s) -> None:
     doubts.standing(row, _START_NS)
     doubts.standings(columns, np.ones(1, np.int64), _START_NS, np.empty(1, np.uint8))
     relations.largest_minor(relations.find(row, 2))
+    relations.age_h(relations.find(row, 2), _START_NS)
     relations.usual_minor(row, relations.OUT_WORD)

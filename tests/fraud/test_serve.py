@@ -239,7 +239,9 @@ kernels = (drift._count, trees._evaluate, trees._explain)
 before = [len(kernel.signatures) for kernel in kernels]
 assert all(before), before
 rows, slots = np.array(model.card["golden"]["rows"], dtype=np.float32), Slots(model)
-slots.note(rows, slots.score(rows))
+received = np.frombuffer(np.resize(rows, (2_000, rows.shape[1])).tobytes(), "<f4").reshape(2_000, -1)
+for some in (rows, received[:1], received):  # drift takes every other row of the last
+    slots.note(some, slots.score(some))
 assert [len(kernel.signatures) for kernel in kernels] == before
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)

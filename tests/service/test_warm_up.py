@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ast
+import importlib
 import subprocess
 import sys
 import tempfile
@@ -10,6 +12,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 from kibubu.raft.v1 import raft_pb2
+from numba.extending import is_jitted
 
 from kibubu_process.config import ConfigError
 from node.ledger.compiled import cache
@@ -23,6 +26,7 @@ from node.service.payments.usage import usage_of
 from node.warm_up import warm_up
 from tests.service.one_node import START_NS, OneNode
 
+ROOT = Path(__file__).parents[2]
 # In a process of its own: in this one other tests have loaded the kernels already.
 SCRIPT = """
 import sys
@@ -81,13 +85,36 @@ def work(folder: Path) -> None:
 
 def loaded_by_work(folder: Path, start: str) -> set[str]:
     command = [sys.executable, "-c", SCRIPT, str(folder), start]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=Path(__file__).parents[2])
+    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=ROOT)
     assert done.returncode == 0, done.stderr
     return set(done.stdout.split())
 
 
 def test_a_warm_node_loads_no_kernel_while_it_serves(tmp_path: Path) -> None:
     assert loaded_by_work(tmp_path, "warm") == set()
+
+
+def unloaded_kernels() -> set[str]:
+    """Of all that the node's Python calls by name."""
+    unloaded = set()
+    for path in (ROOT / "node").rglob("*.py"):
+        parts = path.relative_to(ROOT).with_suffix("").parts
+        names = vars(importlib.import_module(".".join(parts)))
+        for function in ast.parse(path.read_bytes()).body:
+            if isinstance(function, ast.FunctionDef | ast.ClassDef) and not is_jitted(names.get(function.name)):
+                for call in (one for one in ast.walk(function) if isinstance(one, ast.Call)):
+                    first, _, rest = ast.unparse(call.func).partition(".")
+                    called = getattr(names.get(first), rest, None) if rest else names.get(first)
+                    if is_jitted(called) and not called.signatures:
+                        unloaded.add(f"{called.__module__}.{called.__name__}")
+    return unloaded
+
+
+def test_the_warm_up_leaves_out_no_kernel() -> None:
+    program = f"from {__name__} import *; warm_up(); print(*unloaded_kernels())"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, cwd=ROOT)
+    before_it_serves = {"node.ledger.redo._release_all", "node.ledger.redo._transfers_again"}
+    assert set(done.stdout.split()) == before_it_serves
 
 
 def test_a_cold_one_would(tmp_path: Path) -> None:
