@@ -15,7 +15,7 @@ PYTEST ?=
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup up down test test-long check bench chaos proto lock wheels packages kernels clean
+.PHONY: help setup up down test test-long lint check bench chaos proto lock wheels packages kernels clean
 
 help:  ## show the commands
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
@@ -60,11 +60,13 @@ ifneq ($(filter test,$(MAKECMDGOALS))$(strip $(PYTEST)),test)
 	tests/run $(PY) long
 endif
 
-check: setup  ## format, lint, types, import directions, stubs fresh
+lint: setup  ## format, lint, types, import directions
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
 	$(VENV)/bin/mypy node kibubu_client kibubu_process kibubu_tables ussd_edge api_edge fraud cluster
 	$(VENV)/bin/lint-imports
+
+check: lint  ## the same, and the tests of the structure: stubs and pages fresh, links, import rules
 	$(PY) -m pytest -q tests/architecture
 
 bench: setup  ## transfers and payments a second (BENCH="" for every setting)

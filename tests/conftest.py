@@ -7,7 +7,13 @@ import os
 import pytest
 from hypothesis import HealthCheck, settings
 
-_ONLY_COMPUTE = ("tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/")
+_ONLY_COMPUTE = (
+    "tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/", "tests/architecture/",
+    "tests/kibubu_tables/", "tests/fraud/simulate/", "tests/kibubu_process/test_kernel_cache.py",
+    *(f"tests/fraud/test_{name}.py" for name in ("comparison", "journeys", "later_days", "model", "trees", "tuning")),
+    *(f"tests/storage/books/test_{name}.py" for name in ("closings", "id_runs", "row_chunks", "verify")),
+    *(f"tests/cluster/chaos/test_{name}.py" for name in ("checker", "saved")),
+)  # fmt: skip
 _UNHURRIED = [HealthCheck.too_slow, HealthCheck.function_scoped_fixture]
 settings.register_profile("default", max_examples=150, deadline=None, suppress_health_check=_UNHURRIED)
 settings.register_profile("thorough", max_examples=5_000, deadline=None, suppress_health_check=_UNHURRIED)

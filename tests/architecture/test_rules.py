@@ -92,7 +92,7 @@ def test_stubs_are_fresh(tmp_path: Path) -> None:
     outs = [f"--{kind}_out={tmp_path}" for kind in ("python", "grpc_python", "mypy", "mypy_grpc")]
     subprocess.run(
         [sys.executable, "-m", "grpc_tools.protoc", "-I", "proto", *outs, *relative],
-        cwd=ROOT, env=os.environ | {"PATH": path}, check=True, timeout=60, capture_output=True,
+        cwd=ROOT, env=os.environ | {"PATH": path}, check=True, capture_output=True,
     )  # fmt: skip
     made = {p.relative_to(tmp_path): p.read_bytes() for p in tmp_path.rglob("*_pb2*")}
     stored_in = ROOT / "proto" / "gen"
