@@ -10,6 +10,7 @@ from typing import Any
 from rich.table import Table
 
 from cluster.bench.report import FORMAT
+from cluster.bench.settings import P99_CALLS_MIN
 
 FIGURES = {"per_second": "per second", "cpu_us_each": "CPU us each", "p50_ms": "p50 ms", "p99_ms": "p99 ms"}
 _MORE_IS_BETTER = frozenset({"per_second"})
@@ -61,9 +62,14 @@ def changes(before: dict[str, Any], after: dict[str, Any]) -> list[Change]:
     if not both:
         raise ComparisonError(f"{before['path']} and {after['path']} have no setting in common")
     try:
-        return [_change(name, was, now) for was, now in both for name in FIGURES]
+        return [_change(name, was, now) for was, now in both for name in FIGURES if _is_known(name, was, now)]
     except (KeyError, TypeError) as error:
         raise ComparisonError(f"{before['path']}, {after['path']}: a figure is missing: {error}") from error
+
+
+def _is_known(figure: str, *rows: dict[str, Any]) -> bool:
+    """Results of release 0.1.0 do not count their calls."""
+    return figure != "p99_ms" or all(row.get("calls", P99_CALLS_MIN) >= P99_CALLS_MIN for row in rows)
 
 
 def _change(name: str, was: dict[str, Any], now: dict[str, Any]) -> Change:

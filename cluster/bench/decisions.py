@@ -9,7 +9,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from cluster.layout import Layout
 
-_COUNTED = {"kibubu_fraud_decisions": ("decided", "decision"), "kibubu_fraud_misses": ("sidecar", "reason")}
+DECIDED = "decided: "
+_COUNTED = {"kibubu_fraud_decisions": (DECIDED, "decision"), "kibubu_fraud_misses": ("sidecar: ", "reason")}
 _TIMEOUT_S = 10.0
 
 
@@ -22,5 +23,5 @@ def decisions(layout: Layout, node_id: str) -> Counter[str]:
             word, label = _COUNTED.get(family.name, ("", ""))
             for one in family.samples:
                 if word and one.name == f"{family.name}_total":
-                    found[f"{word}: {one.labels[label]}"] += int(one.value)
+                    found[f"{word}{one.labels[label]}"] += int(one.value)
     return +found

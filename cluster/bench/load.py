@@ -15,6 +15,7 @@ from kibubu.payments.v1 import payments_pb2
 from cluster.bench.feed import TransferFeed
 from cluster.bench.histogram import Histogram
 from cluster.bench.settings import JOINED_BATCH_MAX, Setting
+from cluster.bench.timetable import Timetable
 from cluster.setup.demo import DEMO_PIN
 from kibubu_client import Client, KibubuError, id_bytes, new_id
 from kibubu_client.records import HELD_FOR_REVIEW, REFUSED_BY_FRAUD_CHECK, REPLY, replies_from_bytes
@@ -29,11 +30,27 @@ class Tally:
     done: int = 0
     others: Counter[str] = field(default_factory=Counter)
     latencies: Histogram = field(default_factory=Histogram)  # of calls, as their caller sees them
+    silence_s: float = 0.0  # the longest time without any answer
+    answered_s: float = field(default_factory=lambda: time.perf_counter())  # of the last one, or the beginning
+
+    def note_answer(self, due_s: float) -> float:
+        """Returns the time."""
+        now_s = time.perf_counter()
+        self.latencies.record(now_s - due_s)
+        self.silence_s, self.answered_s = max(self.silence_s, now_s - self.answered_s), now_s
+        return now_s
+
+    def note_failure(self, name: str, due_s: float) -> None:
+        """Its caller has waited all the same, and it ends no silence."""
+        now_s = time.perf_counter()
+        self.others[name] += 1
+        self.latencies.record(now_s - due_s)
+        self.silence_s = max(self.silence_s, now_s - self.answered_s)
 
 
 class Load(Protocol):
     async def run(self, seconds: float) -> Tally:
-        """What is still open at the end is waited for and not counted."""
+        """What is still open at the end is waited for, and its time counts."""
 
     async def close(self) -> None: ...
 
@@ -42,36 +59,27 @@ Call = Callable[[Counter[str]], Awaitable[int]]  # how many were done; everythin
 
 
 class CallLoad:
-    """Callers in this process."""
+    """Callers in this process; with `per_second`, by a timetable."""
 
-    def __init__(self, call: Call, clients: int) -> None:
+    def __init__(self, call: Call, clients: int, per_second: float = 0.0) -> None:
         self._call = call
         self._clients = clients
+        self._per_second = per_second
 
     async def run(self, seconds: float) -> Tally:
-        tally = Tally()
-        end_s = time.perf_counter() + seconds
-        await asyncio.gather(*(self._caller(tally, end_s) for _ in range(self._clients)))
+        tally, timetable = Tally(), Timetable(seconds, self._per_second)
+        await asyncio.gather(*(self._caller(tally, timetable) for _ in range(self._clients)))
         return tally
 
-    async def _caller(self, tally: Tally, end_s: float) -> None:
-        call, clock, record = self._call, time.perf_counter, tally.latencies.record
-        others: Counter[str] = Counter()
-        sent_s = clock()
-        while sent_s < end_s:
+    async def _caller(self, tally: Tally, timetable: Timetable) -> None:
+        while (due_s := await timetable.turn()) is not None:
             try:
-                done = await call(others)
-            except KibubuError as error:  # refused or unanswered until its deadline: no answer, so no latency of one
-                others[type(error).__name__] += 1
-                sent_s = clock()
+                done = await self._call(tally.others)
+            except KibubuError as error:  # refused, or unanswered until its deadline
+                tally.note_failure(type(error).__name__, due_s)
                 continue
-            now_s = clock()
-            if now_s > end_s:
-                break
-            tally.done += done
-            record(now_s - sent_s)
-            sent_s = now_s
-        tally.others.update(others)
+            if timetable.counts(tally.note_answer(due_s)):
+                tally.done += done
 
     async def close(self) -> None:
         """Nothing is held open."""

@@ -8,9 +8,10 @@ from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from cluster.bench.decisions import DECIDED
 from cluster.bench.load import Tally
 from cluster.bench.meters import ROLES, Cost
-from cluster.bench.settings import Setting, Target
+from cluster.bench.settings import P99_CALLS_MIN, Setting, Target
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +58,8 @@ class Measured:
     written_bytes_each: Spread  # by all nodes together
     p50_ms: Spread
     p99_ms: Spread
+    silence_ms: float  # the longest time without any answer, of all repeats
+    calls: int  # of the repeat that had fewest
     others: dict[str, int]  # what else was answered, all repeats together
     reference_records_per_second: float  # blocks of one batch, written and synced by one process on the same disk
     foreign_cores: Spread  # CPU that other programs took meanwhile
@@ -69,6 +72,17 @@ class Measured:
         reference = self.reference_records_per_second
         return self.per_second.median / reference if reference else 0.0
 
+    @property
+    def has_p99(self) -> bool:
+        return self.calls >= P99_CALLS_MIN
+
+    @property
+    def stopped_share(self) -> float | None:
+        """Of what the fraud check has decided, all that it did not allow."""
+        decided = {name: count for name, count in self.others.items() if name.startswith(DECIDED)}
+        stopped = sum(count for name, count in decided.items() if not name.startswith(f"{DECIDED}allow"))
+        return stopped / sum(decided.values()) if decided else None
+
     def ratios_to_target(self) -> dict[str, float]:
         """By figure of the target; 1 is reached, above 1 is better than asked."""
         return target_ratios(self.setting.target, self.figures())
@@ -78,7 +92,7 @@ class Measured:
             "per_second": self.per_second.median,
             "cpu_us_each": self.cpu_us_each.median,
             "p50_ms": self.p50_ms.median,
-            "p99_ms": self.p99_ms.median,
+            "p99_ms": self.p99_ms.median if self.has_p99 else 0.0,
         }
 
     def as_json(self) -> dict[str, Any]:
@@ -121,6 +135,8 @@ def summary(
         written_bytes_each=spread(run.cost.written_bytes / run.tally.done for run in runs),
         p50_ms=spread(run.tally.latencies.quantile_ms(0.5) for run in runs),
         p99_ms=spread(run.tally.latencies.quantile_ms(0.99) for run in runs),
+        silence_ms=max(run.tally.silence_s for run in runs) * 1_000,
+        calls=min(run.tally.latencies.total for run in runs),
         others=dict(sum((run.tally.others for run in runs), Counter[str]())),
         reference_records_per_second=reference,
         foreign_cores=spread(run.cost.foreign_cores for run in runs),

@@ -1,4 +1,4 @@
-"""Plots of a measurement: all rows, and throughput and p99 along an axis wherever the run has at least two points."""
+"""Plots of a measurement: all rows, and throughput and silence along each axis that has at least two points."""
 
 from __future__ import annotations
 
@@ -31,9 +31,8 @@ def curves(rows: list[Measured], axis: str) -> dict[str, Curve]:
         setting = row.setting
         held = {"batch": setting.batch, "clients": setting.clients, "stored": setting.stored}
         at = held.pop(axis)
-        name = ", ".join(
-            [setting.what, *(f"{part} {value:,}" for part, value in held.items() if part != "stored" or value)]
-        )
+        what = f"{setting.what} by timetable" if setting.rate_share else setting.what
+        name = ", ".join([what, *(f"{part} {value:,}" for part, value in held.items() if part != "stored" or value)])
         found[name].append((at, row))
     return {name: sorted(curve, key=lambda point: point[0]) for name, curve in found.items() if len(curve) > 1}
 
@@ -67,8 +66,8 @@ def _axis(found: dict[str, Curve], axis: str, path: Path) -> Path:
         below = [row.per_second.median - row.per_second.low for _, row in curve]
         above = [row.per_second.high - row.per_second.median for _, row in curve]
         rate.errorbar(at, medians, yerr=[below, above], marker="o", capsize=3, label=name)
-        delay.plot(at, [row.p99_ms.median for _, row in curve], marker="o", label=name)
-    for axes, title in ((rate, "a second"), (delay, "p99 ms")):
+        delay.plot(at, [row.silence_ms for _, row in curve], marker="o", label=name)
+    for axes, title in ((rate, "a second"), (delay, "longest silence ms")):
         axes.set(xscale="symlog" if axis == "stored" else "log", yscale="log", xlabel=axis, ylabel=title)
         axes.grid(visible=True, alpha=0.3)
     rate.legend(fontsize="small")

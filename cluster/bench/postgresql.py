@@ -28,6 +28,7 @@ DATABASE = "postgres"
 SUPERUSER = "kibubu"
 STANDBYS = ("standby1", "standby2")
 OPENING_MINOR = 100_000_000
+FUNCTIONS = ("make_transfers", "make_transfers_at_once")  # the same verdicts: row by row, and by sets
 _USERS = ("postgres", "nobody")  # when this is root: the first that exists
 _PROGRAMS = Path("/usr/lib/postgresql")  # Debian keeps them out of the path
 _COMMAND_TIMEOUT_S = 120.0
@@ -95,6 +96,34 @@ BEGIN
         verdicts := verdicts || verdict;
     END LOOP;
     RETURN verdicts;
+END $$ LANGUAGE plpgsql;
+-- One insert and one update, where every id is new and every account can pay without what it gets in this call.
+CREATE FUNCTION make_transfers_at_once(ids uuid[], debits bigint[], credits bigint[], amounts bigint[])
+RETURNS int[] AS $$
+DECLARE
+    unchanged bigint;
+BEGIN
+    PERFORM 1 FROM accounts WHERE id = ANY (debits || credits) ORDER BY id FOR NO KEY UPDATE;
+    BEGIN
+        INSERT INTO transfers (id, debit_account, credit_account, amount_minor, code)
+            SELECT *, 1002 FROM unnest(ids, debits, credits, amounts);
+        WITH sums AS (
+            SELECT account, sum(paid)::bigint AS paid, sum(got)::bigint AS got
+            FROM (
+                SELECT unnest(debits) AS account, unnest(amounts) AS paid, 0 AS got
+                UNION ALL SELECT unnest(credits), 0, unnest(amounts)
+            ) sides GROUP BY account
+        ), changed AS (
+            UPDATE accounts SET debits_minor = debits_minor + paid, credits_minor = credits_minor + got
+            FROM sums WHERE id = account AND credits_minor - debits_minor >= paid RETURNING 1
+        ) SELECT (SELECT count(*) FROM sums) - (SELECT count(*) FROM changed) INTO unchanged;
+        IF unchanged > 0 THEN
+            RAISE check_violation;
+        END IF;
+        RETURN array_fill(0, ARRAY[cardinality(ids)]);
+    EXCEPTION WHEN unique_violation OR check_violation THEN
+        RETURN make_transfers(ids, debits, credits, amounts);
+    END;
 END $$ LANGUAGE plpgsql;
 """
 

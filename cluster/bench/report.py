@@ -15,17 +15,23 @@ from rich.table import Table
 
 from cluster.bench.measured import Measured, Spread
 from cluster.bench.meters import NOISE_CORES
-from cluster.bench.settings import REPLICAS, SIZE_SHARE_MIN, Target
+from cluster.bench.settings import P99_CALLS_MIN, REPLICAS, SIZE_SHARE_MIN, SYNCED_REPLICAS, Setting, Target
 from cluster.home import is_checkout
 from cluster.layout import PROJECT_ROOT
 
 FORMAT = 2  # of the JSON; comparison reads no other
+SYNC = f"synced to disk on {SYNCED_REPLICAS} of {REPLICAS} replicas before the acknowledgement"
 CONDITIONS = (
-    f"{REPLICAS} replicas, each synced to disk before an acknowledgement; load generator on the same machine; "
-    "median (range) of the repeats; CPU of all processes including the generator; "
+    f"{SYNC}; load generator on the same machine; median (range) of the repeats; "
+    "CPU of all processes including the generator; "
+    f"p99 needs {P99_CALLS_MIN:,} calls a repeat, and shows stalls only by a timetable; "
+    "silence: the longest time without any answer; scored amounts are small, so few alarm the model; "
     "ratio to target: 1 is reached, more is better"
 )
-_COLUMNS = ("what", "batch", "clients", "fraud", "per second", "CPU us each", "bytes each", "p50 ms", "p99 ms")
+_COLUMNS = (
+    "what", "batch", "clients", "fraud", "per second", "CPU us each", "bytes each", "calls", "p50 ms", "p99 ms",
+    "silence ms",
+)  # fmt: skip
 
 
 def table(rows: list[Measured]) -> Table:
@@ -37,19 +43,33 @@ def table(rows: list[Measured]) -> Table:
         view.add_row(
             setting.what,
             f"{setting.batch:,}",
-            f"{setting.clients:,}{f', {setting.think_s:g} s apart' if setting.think_s else ''}",
-            "in the path" if setting.fraud_in_path else "-",
+            _clients_text(setting),
+            _fraud_text(row),
             _ranged(row.per_second, ",.0f"),
             _ranged(row.cpu_us_each, ".2f"),
             f"{row.written_bytes_each.median:,.0f}",
+            f"{row.calls:,}",
             f"{row.p50_ms.median:.1f}",
-            f"{row.p99_ms.median:.1f}",
+            f"{row.p99_ms.median:.1f}" if row.has_p99 else "-",
+            f"{row.silence_ms:.0f}",
             f"{row.ratio_to_reference:.2f}",
             target_text(setting.target),
             ", ".join(f"{ratio:.2f}" for ratio in row.ratios_to_target().values()) or "-",
             f"{row.foreign_cores.median:.2f}{' !' if row.foreign_cores.median > NOISE_CORES else ''}",
         )
     return view
+
+
+def _clients_text(setting: Setting) -> str:
+    if setting.rate_share:
+        return f"timetable, {setting.rate_share:.0%}"
+    return f"{setting.clients:,}, {setting.think_s:g} s apart" if setting.think_s else f"{setting.clients:,}"
+
+
+def _fraud_text(row: Measured) -> str:
+    if not row.setting.fraud_in_path:
+        return "-"
+    return "in the path" if row.stopped_share is None else f"stops {row.stopped_share:.1%}"
 
 
 def _ranged(value: Spread, form: str) -> str:
@@ -91,7 +111,7 @@ def about() -> dict[str, Any]:
         "commit": commit(),
         "conditions": CONDITIONS,
         "replicas": REPLICAS,
-        "sync": "before the acknowledgement, on every replica",
+        "sync": SYNC,
         "machine": {"cores": os.cpu_count(), "machine": platform.machine(), "python": platform.python_version()},
     }
 

@@ -7,6 +7,7 @@ import os
 from collections import Counter
 from contextlib import closing
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import uvloop
 
@@ -21,7 +22,7 @@ from cluster.bench.memory import Footprint, Peak, footprint, largest, node_memor
 from cluster.bench.meters import NOISE_CORES, ROLES, Meter
 from cluster.bench.people import People, Size, fill, grow, make_people
 from cluster.bench.reference import synced_records_per_second
-from cluster.bench.repeats import CLIENT_DEADLINE_S, Pace, run_once, warm_up
+from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_once, warm_up
 from cluster.bench.restart import Restart, measure_restart
 from cluster.bench.settings import API_ROWS, PAYMENTS, TRANSFERS, UNARY, USSD, Setting
 from cluster.bench.ussd import UssdLoad
@@ -137,14 +138,16 @@ def line_of(measured: Measured) -> str:
     disturbed = f"; disturbed: other programs took {noise:.2f} cores" if noise > NOISE_CORES else ""
     others = f" {measured.others}" if measured.others else ""
     setting = measured.setting
-    if setting.what == USSD and not setting.think_s:
+    if setting.what == USSD and not (setting.think_s or setting.rate_share):
         others += f"; {setting.clients / measured.per_second.median * 1_000:.0f} ms are its phones' own turns"
     if measured.bare is not None:
         others += f"; a server that only answers: {measured.bare.per_second:,.0f}/s, p50 {measured.bare.p50_ms:.1f} ms"
         others += f", {measured.bare.cpu_us_each:.2f} us CPU each" if measured.bare.cpu_us_each else ""
+    p99 = f"p99 {measured.p99_ms.median:.1f} ms" if measured.has_p99 else f"no p99 of {measured.calls:,} calls"
     return (
         f"{measured.setting.name}: {measured.per_second.median:,.0f}/s, {measured.cpu_us_each.median:.2f} us CPU each "
-        f"({parts}), p50 {measured.p50_ms.median:.1f} ms, p99 {measured.p99_ms.median:.1f} ms{others}{disturbed}"
+        f"({parts}), p50 {measured.p50_ms.median:.1f} ms, {p99}, silence {measured.silence_ms:.0f} ms"
+        f"{others}{disturbed}"
     )
 
 
@@ -169,7 +172,9 @@ async def _bare(layout: Layout, setting: Setting, people: People, pace: Pace) ->
 
 async def _repeats(layout: Layout, leader_id: str, setting: Setting, people: People, pace: Pace) -> list[Run]:
     async with operator_client(layout, deadline_s=CLIENT_DEADLINE_S) as client:
-        load = await load_of(layout, layout.api_address(leader_id), client, setting, people)
+        make_load = partial(load_of, layout, layout.api_address(leader_id), client, setting, people)
+        best_per_s = await _best_per_second(await make_load(), pace) if setting.rate_share else 0.0
+        load = await make_load(best_per_s * setting.rate_share)
         try:
             await warm_up(load, pace.warm_up_s * (UNARY_WARM_UP_TIMES if setting.what == UNARY else 1))
             meter = Meter.of_cluster(layout, leader_id)  # after the warm-up: it has started the load's own processes
@@ -178,14 +183,29 @@ async def _repeats(layout: Layout, leader_id: str, setting: Setting, people: Peo
             await load.close()
 
 
-async def load_of(layout: Layout, address: str, client: Client, setting: Setting, people: People) -> Load:
+async def _best_per_second(load: Load, pace: Pace) -> float:
+    """Raises RuntimeError where nothing is done."""
+    try:
+        await warm_up(load, pace.warm_up_s)
+        tally = await asyncio.wait_for(load.run(pace.seconds), pace.seconds + ANSWER_S_MAX)
+    finally:
+        await load.close()
+    if not tally.done:
+        raise RuntimeError(f"no rate was found for the timetable; answers: {dict(tally.others)}")
+    return tally.done / pace.seconds
+
+
+async def load_of(
+    layout: Layout, address: str, client: Client, setting: Setting, people: People, per_second: float = 0.0
+) -> Load:
+    """`per_second`: of the timetable, for payments and screens."""
     if setting.what == UNARY:
         return await unary.UnaryLoad.start(layout, address, people.accounts, setting.clients)
     if setting.what in (PAYMENTS, USSD):
         if people.payers is None:
             raise ValueError(f"{setting.name}: no customers were made")
         if setting.what == USSD:
-            return UssdLoad(layout.edge_address, people.payers, setting.clients, setting.think_s)
-        return CallLoad(payment_call(client, people.payers, scored=setting.fraud_in_path), setting.clients)
+            return UssdLoad(layout.edge_address, people.payers, setting.clients, setting.think_s, per_second)
+        return CallLoad(payment_call(client, people.payers, scored=setting.fraud_in_path), setting.clients, per_second)
     feed = TransferFeed(people.accounts, setting.batch, scored=setting.fraud_in_path)
     return CallLoad(transfer_call(client, setting, feed), setting.clients)

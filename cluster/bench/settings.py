@@ -12,6 +12,9 @@ SIZE_SHARE_MIN = 0.8  # of the empty ledger's speed, when it is large
 ACCOUNTS = 10_000
 CUSTOMERS = 20_000
 REPLICAS = 3
+SYNCED_REPLICAS = REPLICAS // 2 + 1  # before an acknowledgement
+RATE_SHARE = 0.7  # of its best rate, at which a row with a timetable is measured
+P99_CALLS_MIN = 1_000  # in a repeat; of fewer calls p99 is one of the worst few
 SESSIONS = 500  # at the edge at the same time
 RECEIVERS = 4  # businesses, each with a server for its callbacks
 THINK_S = 0.5  # people take about three seconds, so this is the load of six times as many sessions
@@ -40,6 +43,7 @@ class Setting:
     stored: int = 0  # transfers that the ledger held before, in round numbers
     think_s: float = 0.0  # what a phone's owner takes to read a screen and type, on average
     accounts: int = 0  # 0 = as many as an empty ledger has
+    rate_share: float = 0.0  # of the best rate, by a timetable (timetable.py); 0 = each caller asks again at once
 
     @property
     def name(self) -> str:
@@ -48,7 +52,8 @@ class Setting:
         stored = f" stored {self.stored:,}" if self.stored else ""
         think = f" thinking {self.think_s:g} s" if self.think_s else ""
         accounts = f" accounts {self.accounts:,}" if self.accounts else ""
-        return f"{self.what} batch {self.batch:,} clients {self.clients:,}{think}{fraud}{accounts}{stored}"
+        timetable = " timetable" if self.rate_share and self.what != API_TIMETABLE else ""
+        return f"{self.what} batch {self.batch:,} clients {self.clients:,}{timetable}{think}{fraud}{accounts}{stored}"
 
 
 TABLE = (
@@ -60,16 +65,18 @@ TABLE = (
     Setting(TRANSFERS, 10, 32, target=Target(per_second=60_000)),
     Setting(TRANSFERS, 1, 64, target=Target(per_second=25_000)),
     Setting(TRANSFERS, 1, 1, target=Target(p50_ms=1.5)),
-    Setting(PAYMENTS, 1, 256, fraud_in_path=True, target=Target(per_second=12_000, p99_ms=100)),
+    Setting(PAYMENTS, 1, 256, fraud_in_path=True, target=Target(per_second=12_000)),
+    Setting(PAYMENTS, 1, 256, fraud_in_path=True, target=Target(p99_ms=100), rate_share=RATE_SHARE),
     Setting(UNARY, 1, 64, target=Target(per_second=4_000)),
-    Setting(USSD, 1, 64, fraud_in_path=True, target=Target(per_second=4_000, p99_ms=100)),
+    Setting(USSD, 1, 64, fraud_in_path=True, target=Target(per_second=4_000)),
+    Setting(USSD, 1, 64, fraud_in_path=True, target=Target(p99_ms=100), rate_share=RATE_SHARE),
     Setting(USSD, 1, SESSIONS, fraud_in_path=True, target=Target(p99_ms=100), think_s=THINK_S),
     # Whoever never thinks is served in turn: 500 phones wait 100 ms at 5,000 screens a second, however short each is.
     Setting(USSD, 1, SESSIONS, fraud_in_path=True, target=Target(per_second=5_000)),
     # Requests to pay come last: nobody answers them, so the leader ends them all five minutes later.
     Setting(API_CALLBACKS, 1, RECEIVERS, target=Target(per_second=2_000)),
     Setting(API_REQUESTS, 1, 256, target=Target(per_second=3_000)),
-    Setting(API_TIMETABLE, 1, 256, target=Target(p99_ms=100)),
+    Setting(API_TIMETABLE, 1, 256, target=Target(p99_ms=100), rate_share=0.5),
 )
 QUICK = tuple(one for one in TABLE if one.what not in (UNARY, *API_ROWS) and one.batch != 100)
 GRID = (

@@ -11,6 +11,7 @@ from typing import cast
 from urllib.parse import urlencode
 
 from cluster.bench.load import Payers, Tally
+from cluster.bench.timetable import Timetable
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.demo import DEMO_PIN
 from kibubu_process.settings import host_and_port
@@ -60,19 +61,19 @@ def whole_answer(received: bytes) -> bytes | None:
 
 
 class Phone(asyncio.Protocol):
-    """One journey after the other until `end_s`; the screen that is open then is waited for and not counted. Before
-    each screen its owner thinks for half of `think_s` to one and a half; the first time for up to a whole journey, so
-    that phones that begin together do not stay together."""
+    """One journey after the other, a screen whenever one is due. Before each screen its owner thinks for half of
+    `think_s` to one and a half; the first time for up to a whole journey, so that phones that begin together do not
+    stay together."""
 
-    def __init__(self, payers: Payers, tally: Tally, end_s: float, think_s: float = 0.0) -> None:
+    def __init__(self, payers: Payers, tally: Tally, timetable: Timetable, think_s: float = 0.0) -> None:
         self._payers = payers
         self._tally = tally
-        self._end_s = end_s
+        self._timetable = timetable
         self._think_s = think_s
         self._received = b""
         self._requests: list[bytes] = []
         self._step = 0
-        self._sent_s = 0.0
+        self._due_s = 0.0
         self.finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -85,21 +86,20 @@ class Phone(asyncio.Protocol):
         self._ask(think_s)
 
     def _ask(self, think_s: float | None = None) -> None:
-        if not self._think_s:
-            self._send()
-            return
-        chosen_s = self._think_s * random.uniform(0.5, 1.5) if think_s is None else think_s
-        left_s = self._end_s - time.perf_counter()
-        asyncio.get_running_loop().call_later(max(0.0, min(chosen_s, left_s)), self._send)
-
-    def _send(self) -> None:
-        if self.finished.done():
-            return
-        self._sent_s = time.perf_counter()
-        if self._sent_s >= self._end_s:
+        due_s = self._timetable.next_due_s()
+        if due_s is not None and self._think_s:
+            due_s += self._think_s * random.uniform(0.5, 1.5) if think_s is None else think_s
+        if due_s is None or due_s >= self._timetable.end_s:
             self._end(None)
-            return
-        self._transport.write(self._requests[self._step])
+        elif (early_s := due_s - time.perf_counter()) > 0:
+            asyncio.get_running_loop().call_later(early_s, self._send, due_s)
+        else:
+            self._send(due_s)
+
+    def _send(self, due_s: float) -> None:
+        if not self.finished.done():
+            self._due_s = min(due_s, time.perf_counter())  # timers may be early
+            self._transport.write(self._requests[self._step])
 
     def data_received(self, data: bytes) -> None:
         self._received += data
@@ -111,26 +111,22 @@ class Phone(asyncio.Protocol):
         if answer is None:
             return
         self._received = self._received[len(answer) :]
-        now_s = time.perf_counter()
-        if now_s > self._end_s:
-            self._end(None)
-            return
-        self._note(answer, now_s)
+        self._note(answer)
 
-    def _note(self, answer: bytes, now_s: float) -> None:
+    def _note(self, answer: bytes) -> None:
         body = answer[answer.find(_HEADER_END) + len(_HEADER_END) :]
         is_last = self._step == len(_EXPECTED) - 1
         is_held = is_last and body.startswith(_HELD)
         is_asked = self._step == len(_EXPECTED) - 2 and _AGAIN in body
         is_expected = is_held or is_asked or _EXPECTED[self._step] in body
         if not answer.startswith(b"HTTP/1.1 200") or not is_expected:
-            self._tally.others[f"step {self._step}: {body[:40].decode(errors='replace')}"] += 1
+            self._tally.note_failure(f"step {self._step}: {body[:40].decode(errors='replace')}", self._due_s)
             self._begin()
             return
         if is_held:
             self._tally.others["held_for_review (done)"] += 1
-        self._tally.done += 1
-        self._tally.latencies.record(now_s - self._sent_s)
+        if self._timetable.counts(self._tally.note_answer(self._due_s)):
+            self._tally.done += 1
         if is_last:
             self._begin()
             return
@@ -153,16 +149,18 @@ class Phone(asyncio.Protocol):
 
 
 class UssdLoad:
-    def __init__(self, address: str, payers: Payers, phones: int, think_s: float = 0.0) -> None:
+    def __init__(
+        self, address: str, payers: Payers, phones: int, think_s: float = 0.0, per_second: float = 0.0
+    ) -> None:
         self._host, self._port = host_and_port(address)
         self._payers = payers
         self._phones = phones
+        self._per_second = per_second
         self._think_s = think_s
 
     async def run(self, seconds: float) -> Tally:
         tally, loop = Tally(), asyncio.get_running_loop()
-        end_s = time.perf_counter() + seconds
-        make = partial(Phone, self._payers, tally, end_s, self._think_s)
+        make = partial(Phone, self._payers, tally, Timetable(seconds, self._per_second), self._think_s)
         opened = await asyncio.gather(
             *(loop.create_connection(make, self._host, self._port) for _ in range(self._phones))
         )

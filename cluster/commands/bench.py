@@ -16,7 +16,7 @@ from cluster.output import Report
 
 ACCOUNTS_MAX = 20_000_000
 STORED_MAX = 1_000_000_000
-_WIDTH = 200
+_WIDTH = 240
 _MODES = ("compare", "peer", "restart", "overload", "fraud_cost")
 
 
@@ -41,8 +41,9 @@ _MODES = ("compare", "peer", "restart", "overload", "fraud_cost")
 @click.option("--fraud-cost", is_flag=True, help="Payments with the fraud check and without it, and its call alone.")
 @click.option("--peer", type=click.Choice(["postgresql"]), help="The same work on another database, side by side.")
 @click.option(
-    "--peer-acks", type=click.IntRange(1, 2), default=2, show_default=True, help="Standbys that must have it."
-)
+    "--peer-acks", type=click.IntRange(1, 2), default=1, show_default=True,
+    help="Standbys that must have it; Kibubu waits for one follower.",
+)  # fmt: skip
 @click.option("--compare", nargs=2, help="No run: two JSON files, or 'previous' and 'last'.", metavar="BEFORE AFTER")
 @click.option("--output", type=click.Path(path_type=Path), default=Path("bench-results"), show_default=True)
 def bench(
@@ -171,7 +172,7 @@ def _beside_peer(only: tuple[str, ...], options: dict[str, Any]) -> None:
     except (PeerError, WrongBooksError, ValueError, RuntimeError) as error:
         raise click.ClickException(str(error)) from error
     output.wide_result(Report(report.table(rows)), _WIDTH)
-    ratios = peer_run.ratios(rows)
+    ratios = peer_run.ratios(rows, options["peer_acks"])
     for one in ratios:
         click.echo(one.line())
     _report_files(report.write(rows, options["output"], peer=[one.as_json() for one in ratios]))

@@ -45,7 +45,7 @@ def benched(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str, list[d
 
 
 def test_bench_measures_writes_and_cleans_up(benched) -> None:
-    home, printed, (*rows, _) = benched
+    home, printed, (*rows, _, _) = benched
     assert "3 nodes have the same hash" in printed
     assert "3 replicas" in printed
     assert [row["setting"]["fraud_in_path"] for row in rows] == [False, True]
@@ -60,13 +60,15 @@ def test_bench_measures_writes_and_cleans_up(benched) -> None:
 
 
 def test_bench_pays_with_fraud_fees_and_pin_in_the_path(benched) -> None:
-    _, _, (*_, row) = benched
+    _, _, (*_, row, by_timetable) = benched
     assert row["setting"]["what"] == "payments"
     assert row["setting"]["fraud_in_path"]
     # Scored and allowed, but for what a busy machine leaves to the stated policy; nothing is held or refused.
     assert row["others"]["decided: allow"] > 9 * row["others"].get("decided: allow_unscored", 0)
     assert set(row["others"]) <= {"decided: allow", "decided: allow_unscored", "sidecar: deadline_exceeded"}
     assert row["per_second"]["median"] > 0, row["others"]
+    assert by_timetable["name"].endswith("timetable")
+    assert min(by_timetable["calls"], by_timetable["silence_ms"]) > 0
 
 
 def test_bench_says_when_nothing_is_called_so(tmp_path: Path) -> None:

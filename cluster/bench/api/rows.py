@@ -7,6 +7,7 @@ import os
 import socket
 import statistics
 import time
+from itertools import pairwise
 
 from kibubu.business.v1.callbacks_pb2 import Registration
 
@@ -18,7 +19,7 @@ from cluster.bench.load import Payers, Tally
 from cluster.bench.measured import Bare, Run
 from cluster.bench.meters import Meter, cost
 from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_once, warm_up
-from cluster.bench.settings import API_CALLBACKS, API_TIMETABLE, RECEIVERS, Setting
+from cluster.bench.settings import API_CALLBACKS, RECEIVERS, Setting
 from cluster.calls import Caller
 from cluster.clients import operator_client
 from cluster.layout import EDGE, LOOPBACK, Layout
@@ -52,11 +53,11 @@ class ApiRows:
         async with operator_client(self._layout, deadline_s=CLIENT_DEADLINE_S) as client:
             if setting.what == API_CALLBACKS:
                 return [await self._callbacks(client, payers) for _ in range(self._pace.repeats)], None
-            if setting.what != API_TIMETABLE:
+            if not setting.rate_share:
                 return await self._requests(client, setting, payers), await self._bare(setting, payers)
             if not self._best_per_s:
                 await self._requests(client, setting, payers)
-            return await self._requests(client, setting, payers, self._best_per_s / 2), None
+            return await self._requests(client, setting, payers, self._best_per_s * setting.rate_share), None
 
     async def _requests(self, client: Client, setting: Setting, payers: Payers, per_second: float = 0.0) -> list[Run]:
         before = await check_requests(client, self._shops)
@@ -102,7 +103,8 @@ class ApiRows:
                 before, first, start_s = meter.read(), len(received.times_s), time.perf_counter()
                 await _until_received(received, paid)
                 seconds, spent = time.perf_counter() - start_s, cost(before, meter.read())
-        tally = Tally(done=len(received.times_s) - first)
+        gaps_s = (later - earlier for earlier, later in pairwise([start_s, *received.times_s[first:]]))
+        tally = Tally(done=len(received.times_s) - first, silence_s=max(gaps_s, default=0.0))
         for time_s in received.times_s[first:]:
             tally.latencies.record(time_s - start_s)
         tally.others["sent again"] = received.repeats

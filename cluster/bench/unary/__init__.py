@@ -106,6 +106,7 @@ class UnaryLoad:
             raise RuntimeError("the Node.js client ended; its reason is above")
         answer = json.loads(line)
         tally = Tally(int(answer["done"]), Counter({str(k): int(v) for k, v in answer["others"].items()}))
+        tally.silence_s = float(answer["silenceS"])
         tally.latencies.add_counts((int(bucket), int(count)) for bucket, count in answer["counts"])
         return tally
 

@@ -1,7 +1,7 @@
 // Plain unary CreateTransfers calls, one transfer each, as an integrator in another language would make them.
 //
 // argv: one JSON object {proto, ca, cert, key, serverName, accounts, ledger, code, clients}.
-// stdin: lines "SECONDS ADDRESS"; stdout: for each one line of JSON {done, others, counts}, counts being
+// stdin: lines "SECONDS ADDRESS"; stdout: for each one line of JSON {done, others, silenceS, counts}, counts being
 // [bucket, count] of the latencies in the layout of cluster/bench/histogram.py. Ends when stdin ends.
 "use strict";
 
@@ -64,6 +64,8 @@ function run(seconds, address) {
   const counts = new Map();
   const others = {};
   let done = 0;
+  let answeredMs = performance.now();
+  let silenceMs = 0;
 
   function caller(finished) {
     const sentMs = performance.now();
@@ -71,21 +73,22 @@ function run(seconds, address) {
     const deadline = new Date(Date.now() + DEADLINE_MS);
     service.createTransfers({ transfers: [newTransfer()] }, { deadline }, (error, answer) => {
       const nowMs = performance.now();
-      if (nowMs > endMs) return finished();
+      const bucket = bucketOf(Math.floor((nowMs - sentMs) * 1_000));
+      counts.set(bucket, (counts.get(bucket) || 0) + 1);
+      silenceMs = Math.max(silenceMs, nowMs - answeredMs);
+      if (!error) answeredMs = nowMs;
       const name = error ? grpc.status[error.code] : answer.results[0].statusName;
       if (error || answer.results[0].status !== 0) {
         others[name] = (others[name] || 0) + 1;
-      } else {
+      } else if (nowMs <= endMs) {
         done += 1;
-        const bucket = bucketOf(Math.floor((nowMs - sentMs) * 1_000));
-        counts.set(bucket, (counts.get(bucket) || 0) + 1);
       }
       return caller(finished);
     });
   }
 
   const callers = Array.from({ length: options.clients }, () => new Promise(caller));
-  return Promise.all(callers).then(() => ({ done, others, counts: [...counts] }));
+  return Promise.all(callers).then(() => ({ done, others, silenceS: silenceMs / 1_000, counts: [...counts] }));
 }
 
 async function main() {

@@ -11,19 +11,20 @@ from cluster.bench.histogram import Histogram
 from cluster.bench.load import Tally
 from cluster.bench.measured import Measured, Run, summary
 from cluster.bench.meters import ROLES, Cost
-from cluster.bench.settings import Setting
+from cluster.bench.settings import P99_CALLS_MIN, Setting
 
 Make = Callable[..., Measured]
 
 
 def a_run(
-    done: int, *, latency_ms: float = 2.0, foreign_cores: float = 0.0, others: dict[str, int] | None = None
-) -> Run:
+    done: int, *, latency_ms: float = 2.0, foreign_cores: float = 0.0, others: dict[str, int] | None = None,
+    calls: int = P99_CALLS_MIN,
+) -> Run:  # fmt: skip
     latencies = Histogram()
-    for _ in range(100):
+    for _ in range(calls):
         latencies.record(latency_ms / 1_000)
     cost = Cost({role: number * 1e-3 for number, role in enumerate(ROLES, start=1)}, done * 384, foreign_cores)
-    return Run(2.0, Tally(done, Counter(others or {}), latencies), cost, 0.5)
+    return Run(2.0, Tally(done, Counter(others or {}), latencies, latency_ms / 1_000), cost, 0.5)
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from cluster.bench.meters import ROLES
 from cluster.bench.plots import curves
 from cluster.bench.reference import synced_records_per_second
 from cluster.bench.run import line_of
-from cluster.bench.settings import GRID, QUICK, TABLE, Setting, Target, named
+from cluster.bench.settings import GRID, P99_CALLS_MIN, QUICK, TABLE, Setting, Target, named
 from tests.cluster.bench.conftest import Make, a_run
 
 TRANSFERS = Setting("transfers", 1_000, 8, target=Target(per_second=400, cpu_us_each=4.5))
@@ -39,8 +39,8 @@ def test_the_table_has_a_target_in_each_row_and_the_grid_every_pair() -> None:
 
 def test_settings_are_chosen_by_parts_of_their_names() -> None:
     assert named(TABLE, []) == list(TABLE)
-    assert [(row.what, row.clients, row.think_s) for row in named(TABLE, ["ussd"])] == [
-        ("ussd", 64, 0.0), ("ussd", 500, 0.5), ("ussd", 500, 0.0),
+    assert [(row.clients, row.think_s, row.rate_share) for row in named(TABLE, ["ussd"])] == [
+        (64, 0, 0), (64, 0, 0.7), (500, 0.5, 0), (500, 0, 0),
     ]  # fmt: skip
     assert {row.what for row in named(TABLE, ["payments", "ussd"])} == {"payments", "ussd"}
     with pytest.raises(ValueError, match="--only 'nonsense': no setting has this in its name"):
@@ -71,6 +71,18 @@ def test_a_repeat_that_did_nothing_is_an_error_with_its_answers() -> None:
         summary(TRANSFERS, runs, 1.0, 0.0)
 
 
+@pytest.mark.parametrize(("calls", "text"), [(P99_CALLS_MIN, "p99 2.0 ms"), (P99_CALLS_MIN - 1, "no p99 of 999 calls")])
+def test_few_calls_have_no_p99_and_reach_no_target(calls: int, text: str) -> None:
+    row = summary(PAYMENTS, [a_run(10, calls=5_000), a_run(10, calls=calls)], 1.0, 0.0)
+    assert text in line_of(row)
+    assert (row.ratios_to_target()["p99_ms"] > 1) == (calls == P99_CALLS_MIN)
+
+
+def test_a_row_says_how_much_the_fraud_check_stopped() -> None:
+    others = {"decided: allow": 90, "decided: allow_unscored": 5, "decided: hold": 4, "decided: challenge": 1, "x": 9}
+    assert summary(PAYMENTS, [a_run(10, others=others)], 1.0, 0.0).stopped_share == 0.05
+
+
 def test_a_disturbed_run_says_so(measured: Make) -> None:
     assert "disturbed: other programs took 0.40 cores" in line_of(measured(TRANSFERS, foreign_cores=0.4))
     assert "disturbed" not in line_of(measured(TRANSFERS, foreign_cores=0.05))
@@ -81,8 +93,7 @@ def test_the_table_states_its_conditions_targets_and_ratios(measured: Make) -> N
     console.print(report.table(rows(measured)))
     shown = " ".join(console.export_text().split())
     for words in (
-        "3 replicas",
-        "synced to disk",
+        "synced to disk on 2 of 3 replicas",
         "1,000",
         "256",
         "in the path",

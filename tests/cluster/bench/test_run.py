@@ -34,6 +34,7 @@ WANTED = [
     Setting("transfers", 1_000, 2),
     Setting("transfers", 100, 2, fraud_in_path=True),
     Setting("payments", 1, 8, fraud_in_path=True),
+    Setting("payments", 1, 8, fraud_in_path=True, rate_share=0.7),
     Setting("unary", 1, 8),
 ]
 PHONES = Setting("ussd", 1, 4, fraud_in_path=True)
@@ -101,6 +102,7 @@ def _transfers(row: Measured, pace: Pace) -> float:
 def _check(row: Measured) -> None:
     assert row.per_second.median > 0
     assert 0 < row.p50_ms.median <= row.p99_ms.median
+    assert min(row.silence_ms, row.calls) > 0
     decided = {name: count for name, count in row.others.items() if name.startswith("decided: ")}
     assert not {name for name in row.others if name not in decided and not name.endswith(("(done)", "unscored"))}
     assert bool(decided) == row.setting.fraud_in_path

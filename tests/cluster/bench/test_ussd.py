@@ -31,7 +31,7 @@ def good(text: str) -> bytes:
 
 
 async def load_of(
-    answer: Answer, seconds: float = 0.2, *, cut: int = 0, think_s: float = 0.0
+    answer: Answer, seconds: float = 0.2, *, cut: int = 0, think_s: float = 0.0, per_second: float = 0.0
 ) -> tuple[Tally, list[str]]:
     """The load's tally and the inputs that the edge saw; `cut` splits each answer into two writes."""
     texts: list[str] = []
@@ -58,14 +58,14 @@ async def load_of(
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     async with server:
         port = server.sockets[0].getsockname()[1]
-        tally = await UssdLoad(f"127.0.0.1:{port}", Payers(MSISDNS), 2, think_s).run(seconds)
+        tally = await UssdLoad(f"127.0.0.1:{port}", Payers(MSISDNS), 2, think_s, per_second).run(seconds)
     assert len(set(sessions)) == len(sessions), "each journey has a session of its own"
     return tally, texts
 
 
 async def test_a_journey_goes_through_every_screen_and_begins_anew() -> None:
     tally, texts = await load_of(good)
-    assert tally.done == tally.latencies.total > 10
+    assert tally.done + 2 >= tally.latencies.total >= tally.done > 10
     assert not tally.others
     assert sorted({len(text.split("*")) if text else 0 for text in texts}) == [0, 1, 2, 3, 4]
     assert any(text.endswith("*150*2468") for text in texts)
@@ -75,9 +75,15 @@ async def test_who_thinks_asks_less_often_and_waits_no_longer() -> None:
     """Each screen is asked for at least half the time to think after the one before; thinking is no latency."""
     think_s, seconds = 0.05, 0.5
     tally, texts = await load_of(good, seconds, think_s=think_s)
-    assert tally.done == tally.latencies.total > 0
+    assert tally.done + 2 >= tally.latencies.total >= tally.done > 0
     assert not tally.others
     assert len(texts) <= 2 * (seconds / (think_s / 2) + 1)
+
+
+async def test_every_screen_of_a_timetable_is_asked_for_however_late(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("random.expovariate", lambda per_second: 1 / per_second)
+    tally, texts = await load_of(good, 0.000_245, per_second=100_000)
+    assert tally.done == tally.latencies.total == len(texts) == 24
 
 
 @pytest.mark.parametrize("cut", [1, 20, 45])

@@ -1,0 +1,103 @@
+"""The load on PostgreSQL. Its arrays are packed by numpy, so the generator costs no more than Kibubu's own."""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import psycopg
+from psycopg.adapt import Dumper
+
+from cluster.bench.feed import TransferFeed
+from cluster.bench.load import CallLoad, Tally
+from cluster.bench.postgresql import FUNCTIONS, Peer
+from cluster.bench.settings import Setting
+from kibubu_client.records import TRANSFER
+
+Connection = psycopg.AsyncConnection[tuple[Any, ...]]
+_ARRAY_HEADER = struct.Struct(">5i")  # dimensions, has nulls, the elements' type, their number, the first index
+
+
+class _Array(bytes):
+    """In PostgreSQL's binary form."""
+
+    ELEMENT: str
+
+    @classmethod
+    def of(cls, *words: npt.NDArray[Any]) -> _Array:
+        """`words`: of each element, the most significant first."""
+        rows = np.empty(len(words[0]), [("length", ">i4"), ("words", ">u8", (len(words),))])
+        rows["length"], rows["words"] = 8 * len(words), np.column_stack(words)
+        return cls(_ARRAY_HEADER.pack(1, 0, psycopg.adapters.types[cls.ELEMENT].oid, len(rows), 1) + rows.tobytes())
+
+
+class _Uuids(_Array):
+    ELEMENT = "uuid"
+
+
+class _Bigints(_Array):
+    ELEMENT = "int8"
+
+
+class _AsItIs(Dumper):
+    format = psycopg.pq.Format.BINARY
+
+    def __init__(self, cls: type[_Array], context: Any = None) -> None:
+        super().__init__(cls, context)
+        self.oid = psycopg.adapters.types[cls.ELEMENT].array_oid
+
+    def dump(self, obj: bytes) -> bytes:
+        return obj
+
+
+psycopg.adapters.register_dumper(_Array, _AsItIs)
+
+
+def arguments(packed: bytes) -> tuple[bytes, ...]:
+    """Ids, debit accounts, credit accounts, amounts."""
+    records = np.frombuffer(packed, TRANSFER)
+    numbers = (_Bigints.of(records[name]) for name in ("debit_account", "credit_account", "amount_minor"))
+    return _Uuids.of(records["id_hi"], records["id_lo"]), *numbers
+
+
+class PeerLoad:
+    """One connection for each caller, each call one prepared statement and one transaction."""
+
+    def __init__(self, connections: list[Connection], feed: TransferFeed) -> None:
+        self._connections, self._feed = connections, feed
+        self._free = [connection.cursor(binary=True) for connection in connections]
+        self.function = FUNCTIONS[0]
+
+    @classmethod
+    async def connect(cls, peer: Peer, setting: Setting, accounts: int) -> PeerLoad:
+        connect = psycopg.AsyncConnection.connect
+        connections = [await connect(peer.conninfo, autocommit=True) for _ in range(setting.clients)]
+        return cls(connections, TransferFeed(list(range(1, accounts + 1)), setting.batch))
+
+    async def take_quicker_function(self, seconds: float) -> None:
+        """Tries each twice for so long, as the first tries also warm the server up."""
+        done = Counter[str]()
+        for self.function in (*FUNCTIONS, *reversed(FUNCTIONS)):
+            done[self.function] += (await self.run(seconds)).done
+        self.function = done.most_common(1)[0][0]
+
+    async def run(self, seconds: float) -> Tally:
+        return await CallLoad(self._call, len(self._connections)).run(seconds)
+
+    async def _call(self, others: Counter[str]) -> int:
+        cursor = self._free.pop()
+        await cursor.execute(f"SELECT {self.function}(%b, %b, %b, %b)", arguments(self._feed.take()), prepare=True)
+        row = await cursor.fetchone()
+        self._free.append(cursor)
+        verdicts = row[0] if row else []
+        done = int(verdicts.count(0))
+        if done < len(verdicts):
+            others["refused"] += len(verdicts) - done
+        return done
+
+    async def close(self) -> None:
+        for connection in self._connections:
+            await connection.close()
