@@ -92,14 +92,8 @@ class LedgerReader:
         value = self._db.batch(position)
         return decode_batch(value) if value is not None else None
 
-    def _open(self, position: int) -> OpenBatch:
-        batch = self._batch(position)
-        if batch is None:
-            raise BrokenHistoryError(f"no batch is stored at {position}, though a reference leads there")
-        return open_batch(batch)
-
     def _copied(self, reference: int, take: Callable[[OpenBatch, int], T]) -> T:
-        """What `take` copies of one transfer; a retry of a whole batch must not read the whole for each of them."""
+        """What `take` copies of one record; a retry of a whole batch must not read the whole for each of them."""
         position, offset = reference >> OFFSET_BITS, reference & _OFFSET_MASK
         for memtable in self._memtables():
             batch = memtable.batches.get(position)
@@ -304,9 +298,7 @@ class LedgerReader:
 
     def _payment(self, number: int) -> StoredPayment | None:
         reference = self.payment_reference(number)
-        if not reference:
-            return None
-        return stored_payment(self._open(reference >> OFFSET_BITS), reference & _OFFSET_MASK)
+        return self._copied(reference, stored_payment) if reference else None
 
     def payment_reference(self, number: int) -> int:
         """Position and offset of the first payment with this id, 0 = none."""

@@ -261,6 +261,15 @@ def test_one_transfer_is_read_without_the_rest_of_its_batch(shelf: Shelf, monkey
     assert [int(line.outcome["debit_balance_minor"]) for line in lines] == list(range(-49, 0))
 
 
+def test_one_payment_is_read_without_the_rest_of_its_batch(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
+    write(shelf.store, payment_entry(7, 30))
+    shelf.move_to("disk")
+    monkeypatch.setattr(shelf.store._db, "batch", lambda _: pytest.fail("a whole batch was read"))
+    found = shelf.store.lookup_payment(7)
+    shelf.store.close()  # what was found points into none of its pages
+    assert (int(found.record["amount_minor"]), found.transfers["amount_minor"].tolist()) == (30, [30])
+
+
 def test_readers_on_another_thread_meet_only_whole_entries(tmp_path: Path) -> None:
     """Balances, links and ids change while an entry is applied; its batch can be read a moment later."""
     store = open_store(tmp_path, checkpoint_transfers_max=40, checkpoint_interval_s=1e9)
