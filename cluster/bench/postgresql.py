@@ -64,13 +64,14 @@ CREATE TABLE transfers (
     made_at timestamptz NOT NULL DEFAULT clock_timestamp()
 );
 -- A verdict for each: 0 done, 1 id used before, 2 not enough money, 3 no such account. Rows are locked in the order of
--- their numbers first, so that calls never wait for each other in a circle.
+-- their numbers first, so that calls never wait for each other in a circle; by a join, for = ANY compares each row with
+-- each number.
 CREATE FUNCTION make_transfers(ids uuid[], debits bigint[], credits bigint[], amounts bigint[]) RETURNS int[] AS $$
 DECLARE
     verdicts int[] := '{}';
     verdict int;
 BEGIN
-    PERFORM 1 FROM accounts WHERE id = ANY (debits || credits) ORDER BY id FOR NO KEY UPDATE;
+    PERFORM 1 FROM accounts WHERE id IN (SELECT unnest(debits || credits)) ORDER BY id FOR NO KEY UPDATE;
     FOR i IN 1 .. cardinality(ids) LOOP
         verdict := 0;
         INSERT INTO transfers (id, debit_account, credit_account, amount_minor, code)
@@ -103,7 +104,7 @@ RETURNS int[] AS $$
 DECLARE
     unchanged bigint;
 BEGIN
-    PERFORM 1 FROM accounts WHERE id = ANY (debits || credits) ORDER BY id FOR NO KEY UPDATE;
+    PERFORM 1 FROM accounts WHERE id IN (SELECT unnest(debits || credits)) ORDER BY id FOR NO KEY UPDATE;
     BEGIN
         INSERT INTO transfers (id, debit_account, credit_account, amount_minor, code)
             SELECT *, 1002 FROM unnest(ids, debits, credits, amounts);
