@@ -18,6 +18,6 @@ njit = KernelCache(SOURCES).njit(nogil=True, error_model="numpy")
 def as_received(values: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
     """Contiguous and read-only, as a request's rows are. Numba compiles a kernel anew for an array that is otherwise,
     and a payment would wait for it."""
-    view = np.require(values, np.float32, "CA").view()
+    view = np.require(values, np.float32, ["C", "A"]).view()
     view.flags.writeable = False
     return view
