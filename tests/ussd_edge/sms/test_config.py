@@ -18,7 +18,7 @@ from ussd_edge.sms.config import load_config
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.gateways.smpp import SmppPool
-from ussd_edge.sms.limits import WINDOW_MAX
+from ussd_edge.sms.limits import BINDS_MAX, SENDERS_MAX, WINDOW_MAX
 
 GOOD = """nodes = ["127.0.0.1:1"]
 book_file = "outbox.sqlite"
@@ -101,6 +101,16 @@ def test_an_outbox_may_begin_at_a_local_time(tmp_path: Path, line: str) -> None:
     assert load_config(path).settings.from_ns == wanted_ns
     asked = load_config(path, start="2026-12-19T13:05+00:00").settings  # as --from has it
     assert (asked.from_ns, asked.from_beginning) == (int(at.timestamp()) * 10**9, False)
+
+
+@pytest.mark.parametrize(
+    ("text", "key", "most"),
+    [("senders = @\n" + GOOD + FILE, "senders", SENDERS_MAX), (GOOD + SMPP + "binds = @", "gateway.binds", BINDS_MAX)],
+)
+def test_the_most_is_taken_and_one_more_refused(tmp_path: Path, text: str, key: str, most: int) -> None:
+    load_config(written(tmp_path, text.replace("@", str(most))))
+    with pytest.raises(ConfigError, match=key):
+        load_config(written(tmp_path, text.replace("@", str(most + 1))))
 
 
 @pytest.mark.parametrize(("lines", "senders"), [("", 10), ("binds = 3\nwindow = 2", 6), (f"window = {WINDOW_MAX}", 32)])

@@ -6,6 +6,8 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from ussd_edge.sms.queue import Waiting
 from ussd_edge.sms.seam import Sms
 from ussd_edge.sms.store import OutboxStore
@@ -34,3 +36,14 @@ def test_a_file_of_the_first_release_goes_on_and_can_go_back(tmp_path: Path) -> 
         released.executescript("INSERT INTO waiting (id, msisdn, text, made_ns) VALUES ('8.0.payer', '1', 'x', 6)")
     with closing(OutboxStore(path)) as store:
         assert [one.sms.parts_taken for one, _ in store.all_waiting()] == [1, 0]
+
+
+@pytest.mark.parametrize(("count", "kept"), [(3, [0, 1, 2]), (4, [1, 2, 3])])
+def test_of_texts_that_were_too_old_the_newest_are_kept(tmp_path: Path, monkeypatch, count: int, kept: list) -> None:
+    monkeypatch.setattr("ussd_edge.sms.store.TOO_OLD_KEPT_MAX", 3)
+    texts = [Sms(f"{number}.0.payer", "254712000001", "hello", number) for number in range(count)]
+    with closing(OutboxStore(tmp_path / "outbox.sqlite")) as store:
+        store.take_in(count, 0, texts)
+        store.settle([], [], too_old=[sms.id for sms in texts])
+        store.forget_too_old(0)
+        assert [one.sms.made_ns for one in store.bring_back(0, 10)] == kept
