@@ -52,12 +52,13 @@ class UnknownOutcomeError(CallError):
 
 class Caller:
     def __init__(
-        self, addresses: Sequence[str], tls: TlsPaths, *, deadline_s: float = DEADLINE_S, is_far: bool = False
-    ) -> None:
-        """`is_far`: the servers are on other machines."""
+        self, addresses: Sequence[str], tls: TlsPaths, *, deadline_s: float = DEADLINE_S, is_far: bool = False,
+        key: bytes = b"",
+    ) -> None:  # fmt: skip
+        """`is_far`: the servers are on other machines. `key`: the private key as PEM, where its file is sealed."""
         self._options = _FAR if is_far else {}
         self._addresses = tuple(addresses)
-        self._shown = Shown(tls)
+        self._shown = Shown(tls, key)
         self._deadline_s = deadline_s
         self._channels: dict[str, grpc.Channel] = {}
         self._route = Route(self._addresses, follows_unlisted=True)
@@ -73,6 +74,11 @@ class Caller:
         for channel in self._channels.values():
             channel.close()
         self._channels.clear()
+
+    def follow_files(self) -> None:
+        """For a caller that lives long: later calls show a certificate that has been replaced."""
+        if self._shown.renew():
+            self._channels = {}  # the former ones close when their last call has ended
 
     def channel(self, address: str, callee: Callee = COMMAND_TO_NODE) -> grpc.Channel:
         if address not in self._channels:

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
+from types import MappingProxyType
 from wsgiref.types import StartResponse, WSGIEnvironment
 
 from prometheus_client import CollectorRegistry, make_wsgi_app
 
 _log = logging.getLogger("kibubu.process")
+Pages = Mapping[str, Callable[[str], bytes]]  # by path: JSON for a query; raises ValueError
+NO_PAGES: Pages = MappingProxyType({})
 
 
 class MetricsPage:
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: CollectorRegistry, others: Pages = NO_PAGES) -> None:
+        self._others = others
         self._page = make_wsgi_app(registry)
         self._collecting = threading.Lock()
         self._is_closed = False
@@ -24,6 +28,8 @@ class MetricsPage:
                 start_response("503 Service Unavailable", [])
                 return [b"this process stops"]
             try:
+                if other := self._others.get(request.get("PATH_INFO", "")):
+                    return _answered(other, request.get("QUERY_STRING", ""), start_response)
                 return list(self._page(request, start_response))
             except Exception:  # The server would print a traceback of many lines, past the log.
                 _log.exception("the metrics could not be collected")
@@ -34,3 +40,13 @@ class MetricsPage:
         """Once it returns, no collector runs any more."""
         with self._collecting:
             self._is_closed = True
+
+
+def _answered(page: Callable[[str], bytes], query: str, start_response: StartResponse) -> list[bytes]:
+    try:
+        body = page(query)
+    except ValueError:
+        start_response("400 Bad Request", [])
+        return [b"this query has no answer"]
+    start_response("200 OK", [("Content-Type", "application/json")])
+    return [body]

@@ -28,7 +28,7 @@ from kibubu_process.certificates import TlsSource, note_certificate
 from kibubu_process.config import ConfigError
 from kibubu_process.https import ServerContext
 from kibubu_process.logs import log_refusal
-from kibubu_process.metrics_page import MetricsPage
+from kibubu_process.metrics_page import NO_PAGES, MetricsPage, Pages
 from kibubu_process.reloading import Reloader, survive_sighup
 from kibubu_process.watching import begin_watching
 
@@ -52,6 +52,7 @@ def begin(
     certificate: Callable[[Config], TlsSource] | None = None,
     options: Mapping[str, tuple[str, str]] = MappingProxyType({}),
     https: Callable[[Config], ServerContext | None] = lambda config: None,
+    pages: Pages = NO_PAGES,
 ) -> tuple[Config, CollectorRegistry]:
     """The configuration and a registry that is served. Exits when either cannot be had. `certificate`: of a process
     that shows one. `options`: further ones, that `load` takes by these names: flag and help. Files that the process
@@ -70,7 +71,7 @@ def begin(
         begin_watching(name, given["config"])
         config = load(given.pop("config"), **given)
         _follow_files(certificate(config) if certificate else None, https(config), registry)
-        serve_metrics(config.metrics_address, registry)
+        serve_metrics(config.metrics_address, registry, pages=pages)
     except (ConfigError, OSError) as error:
         refuse(name, error)
     return config, registry
@@ -86,12 +87,13 @@ def _follow_files(tls: TlsSource | None, https: ServerContext | None, registry: 
 
 
 def serve_metrics(
-    address: tuple[str, int], registry: CollectorRegistry, *, call_s: float = METRICS_CALL_S_MAX
-) -> WSGIServer:
+    address: tuple[str, int], registry: CollectorRegistry, *, call_s: float = METRICS_CALL_S_MAX,
+    pages: Pages = NO_PAGES,
+) -> WSGIServer:  # fmt: skip
     """Each connection has a thread, so a silent caller holds up nobody. The server's app is a MetricsPage. Raises
     OSError."""
     server: Any = start_http_server(address[1], address[0], registry=registry)[0]
-    server.set_app(MetricsPage(registry))
+    server.set_app(MetricsPage(registry, pages))
     server.RequestHandlerClass.timeout = call_s
     server.handle_error = lambda request, caller: None  # no traceback for a caller that timed out
     return cast(WSGIServer, server)

@@ -24,6 +24,7 @@ from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
+from kibubu.staff.v1 import staff_pb2, staff_pb2_grpc
 from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, Gauge
 
 from kibubu_client.tls_source import source_of
@@ -95,6 +96,7 @@ from node.service.runners.rules import RulesRunner
 from node.service.runners.scrubbing import ScrubThread
 from node.service.runners.stops import StopRunner
 from node.service.runners.vouchers import VoucherPayer
+from node.service.staff.servicer import StaffServicer
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.service.transfers.servicer import LedgerServicer
 from node.storage.books.day_maker import BYTES_PER_S, PASS_S_MIN, DayMaker
@@ -270,6 +272,8 @@ class Node:
         reader = FeedReader(self._store, LedgerView(self._store, self._tariffs, self._pin_key, time_ns))
         self._feed = FeedServicer(self._store, reader, self._applied, self._engine, guard)
         feed_pb2_grpc.add_FeedServiceServicer_to_server(self._feed, services)
+        staff = StaffServicer(self._store, admission, barrier, guard, transfers, reader, time_ns)
+        staff_pb2_grpc.add_StaffServiceServicer_to_server(staff, services)
         outbox = OutboxServicer(self._store, admission, barrier, guard)
         feed_pb2_grpc.add_OutboxServiceServicer_to_server(outbox, services)
         self._collect(admission, transfers, pipeline)
@@ -386,7 +390,7 @@ class Node:
 
 def _service_names() -> tuple[str, ...]:
     files = [ledger_pb2, payments_pb2, customers_pb2, review_pb2, config_pb2, feed_pb2, bulk_pb2, admin_pb2]
-    files += [accounts_pb2, callbacks_pb2, consents_pb2, keys_pb2, operations_pb2]
+    files += [accounts_pb2, callbacks_pb2, consents_pb2, keys_pb2, operations_pb2, staff_pb2]
     names = (service.full_name for file in files for service in file.DESCRIPTOR.services_by_name.values())
     return (*names, health.SERVICE_NAME, reflection.SERVICE_NAME)
 

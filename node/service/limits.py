@@ -101,3 +101,6 @@ ACCOUNT_NOTE_CHARACTERS_MAX = 256
 BILL_DESCRIPTION_CHARACTERS_MAX = 256
 BATCH_ROW_BYTES_MAX = 2_048
 BATCH_START_DAYS_MAX = 31
+ALLOWANCE_USES_MAX = 200  # of one person, kind and currency in a day; what comes then needs a second person
+INTEREST_ATTEMPTS_MAX = 50  # to pay a holder whose account refuses it
+TEXT_COPIES_MAX = 3  # of one text

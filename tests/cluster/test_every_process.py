@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 SERVICES = {
     "node": {
         f"kibubu.{name.lower()}.v1.{name}Service"
-        for name in ("Ledger", "Payments", "Admin", "Review", "Config", "Feed", "Bulk", "Customers")
+        for name in ("Ledger", "Payments", "Admin", "Review", "Config", "Feed", "Bulk", "Customers", "Staff")
     }
     | {f"kibubu.business.v1.{name}Service" for name in ("Operations", "Credentials", "Keys", "Callbacks", "Courier")}
     | {"kibubu.business.v1.AccountsService", "kibubu.consents.v1.ConsentsService"}

@@ -17,6 +17,7 @@ from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.outbox import Outbox
 from ussd_edge.sms.standby import Standby
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
+from ussd_edge.sms.text_log import TextLog
 
 
 async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
@@ -37,17 +38,20 @@ async def serve_in_turn(config: SmsConfig, store: OutboxStore, metrics: Metrics)
 
 
 def main() -> int:
+    text_log = TextLog()
     config, registry = begin(
         "sms", "python -m ussd_edge.sms", __doc__, load_config, lambda config: source_of(config.tls),
         options={"start": ("--from", "where a new outbox begins, instead of the file's `start`")},
+        pages={"/texts": text_log.page},
     )  # fmt: skip
     try:
         store = OutboxStore(config.book_file)
     except OutboxStoreError as error:
         refuse("sms", error)
+    text_log.open(config.book_file.with_suffix(".texts"))
     failed: BaseException | None = None
     try:
-        asyncio.run((serve_in_turn if config.standby else serve)(config, store, Metrics(registry)))
+        asyncio.run((serve_in_turn if config.standby else serve)(config, store, Metrics(registry, text_log)))
     except* (InvalidRequestError, sqlite3.Error, OSError) as errors:
         failed = errors
         while isinstance(failed, BaseExceptionGroup):

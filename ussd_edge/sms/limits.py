@@ -30,3 +30,5 @@ LEASE_USED_SHARE = 0.6  # no text begins in the rest of a lease, in which those 
 WITHOUT_LEASES_S = 6.0  # for so long an answer holds that the nodes know no leases
 DRAIN_S_MAX = 2.0  # for the texts on their way, when a holder stops
 UNREPORTED_ENTRIES_MAX = 10_000  # of the log that made no text; a successor would read them again
+TEXT_LOG_KEPT_S = 30 * 86_400
+TEXT_LOG_PLACES_MAX = 32  # events that one request asks about

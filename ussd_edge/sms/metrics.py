@@ -1,4 +1,4 @@
-"""What the outbox tells Prometheus."""
+"""What the outbox tells on its metrics' port."""
 
 from __future__ import annotations
 
@@ -9,13 +9,15 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from ussd_edge.sms.attempts import Outcome
 from ussd_edge.sms.limits import WAITING_MAX
+from ussd_edge.sms.text_log import TextLog
 
 
 class Metrics:
     """A gauge that events set goes stale when events stop, so each has the event's time beside it or is computed at the
     scrape."""
 
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: CollectorRegistry, text_log: TextLog | None = None) -> None:
+        self.text_log = text_log or TextLog()
         self.texts = Counter("kibubu_sms_texts", "Texts by what became of an attempt", ["outcome"], registry=registry)
         self._reports = Counter(
             "kibubu_sms_delivery_reports", "Parts of texts by what the message centre reports", ["state"],

@@ -233,6 +233,7 @@ class Outbox:
         done = [*ids[Outcome.SENT], *ids[Outcome.REFUSED], *ids[Outcome.GONE]]
         self._store.settle(done, again, ids[Outcome.TOO_OLD], self._parts_taken.items())
         self._parts_taken.clear()
+        self._metrics.text_log.note((one.sms.id, outcome.label) for one, outcome in ended)
         if ids[Outcome.TOO_OLD]:
             self._store.forget_too_old(self._nodes.now_ns - self._age_ns_max - TOO_OLD_KEPT_S * _SECOND_NS)
         self._on_their_way -= len(ended)

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from ussd_edge.menu.texts import N_
 
+COPY = N_("Copy:")
 RECEIVED = N_("{receipt} Confirmed. You have received {amount} from {name} {number} on {date} at {time}.")
 SENT = N_("{receipt} Confirmed. {amount} sent to {name} {number} on {date} at {time}.")
 SENT_ABROAD = N_("{receipt} Confirmed. {amount} sent to {name} {number}, who gets {gets}, on {date} at {time}.")

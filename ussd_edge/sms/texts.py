@@ -56,6 +56,13 @@ def _addressed(
         account = event.account if what == "account" else event.customer
         writer = Writer(words_of, style, account.language, account.currency)
         yield "owner", account.msisdn, notices.changed(account, event.timestamp_ns, writer)
+    elif what == "copy":
+        details = event.copy.original.payment
+        for side in sides_of(details):
+            if side.name == event.copy.party and side.sentence:
+                writer = _writer(details, side, words_of, style)
+                text = _text(details, event.copy.original.timestamp_ns, side, writer)
+                yield side.name, side.msisdn, joined(writer.say(sentences.COPY), text)  # nobody takes it for more money
     elif what == "dispute" or (what == "payment" and not event.payment.outcome.duplicate):
         details, sides = (event.dispute, sides_of_a_dispute) if what == "dispute" else (event.payment, sides_of)
         for side in sides(details):

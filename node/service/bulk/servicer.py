@@ -13,6 +13,7 @@ from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from node.ledger.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.service.bulk.batches import TERMS, Batches, Stored
 from node.service.bulk.documents import decision_command
@@ -36,6 +37,7 @@ from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.clearance import Clearance, dry_run
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
+from node.service.staff.allowances import BULK, Allowances
 
 _OK = bulk_pb2.BULK_STATUS_OK
 _NOT_FOUND = bulk_pb2.BULK_STATUS_BATCH_NOT_FOUND
@@ -55,6 +57,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         self._guard = guard
         self._time_ns = time_ns
         self._submissions = Submissions(view, bulk, self._put)
+        self._allowances = Allowances(view.store, admission, time_ns)
         self._deciding = asyncio.Lock()  # of twins that are approved at once, the second must see the first
 
     async def SubmitBatch(  # noqa: N802
@@ -88,7 +91,8 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             if request.digest != stored.batch.digest:
                 status = bulk_pb2.BULK_STATUS_DIGEST_DIFFERS
                 return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch)
-            if not checker or is_same_person(checker, stored.batch.maker):
+            is_maker = is_same_person(checker, stored.batch.maker)
+            if not checker or (is_maker and not (request.approve and await self._may_pay_alone(stored, context))):
                 status = bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER
                 return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch)
             command = decision_command(request.batch_id, request.digest, checker, approve=request.approve)
@@ -99,6 +103,11 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
                 status = _OK if await self._put(command) else bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED
             stored = self._bulk.find(request.batch_id)
             return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch if stored is not None else None)
+
+    async def _may_pay_alone(self, stored: Stored, context: Any) -> bool:
+        batch, shown = stored.batch, context.auth_context()
+        ledger = CURRENCIES[batch.currency].number
+        return await self._allowances.take(shown, BULK, ledger, batch.total_minor, batch.batch_id.encode())
 
     async def _repeats(self, stored: Stored) -> list[bulk_pb2.Repeat]:
         if stored.batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:

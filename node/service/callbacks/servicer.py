@@ -26,6 +26,7 @@ from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.keys.keys import Keys
 from node.service.keys.limits import BUSINESS_FORM
+from node.service.staff.roles import STAFF
 
 _MOVES_MONEY = (RIGHT_COLLECT, RIGHT_PAY_OUT)  # whoever has the secret can forge a callback: reading is not enough
 
@@ -143,7 +144,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
 
     def _caller(self, request: Any, context: Any, *rights: Right.ValueType) -> _Caller:
         """A key needs one of the `rights`."""
-        if request.business and role_of(context.auth_context()) == "operator":
+        if request.business and role_of(context.auth_context()) in ("operator", *STAFF):
             if not BUSINESS_FORM.fullmatch(request.business):
                 raise RefusedError(common.REASON_INVALID, "business", "must be 2 to 32 small letters, digits and -")
             return _Caller(request.business, person_of(context.auth_context()))

@@ -19,6 +19,7 @@ from kibubu_process.memory import port_options
 from node.ledger.records import BATCH_TRANSFERS_MAX, TRANSFER
 from node.service.calls.edge_watch import EdgeWatch
 from node.service.calls.errors import NOT_APPLIED_KEY
+from node.service.staff.roles import ROLES_BY_METHOD
 
 SPIFFE_PREFIX = "spiffe://kibubu/"
 MESSAGE_BYTES_MAX = BATCH_TRANSFERS_MAX * TRANSFER.itemsize + 64 * 1_024
@@ -43,23 +44,18 @@ _ALLOWED: Mapping[str, frozenset[str]] = {
     "kibubu.business.v1.CourierService": frozenset({"api"}),
     "kibubu.feed.v1.FeedService": frozenset({"operator", "auditor", "outbox"}),
     "kibubu.feed.v1.OutboxService": frozenset({"outbox"}),
+    "kibubu.staff.v1.StaffService": frozenset({"operator"}),
     "kibubu.admin.v1.AdminService": frozenset({"operator"}),
     "grpc.health.v1.Health": frozenset({"operator", "edge", "api", "node", "prometheus"}),
     "grpc.reflection.v1alpha.ServerReflection": frozenset({"operator"}),
 }
 
 
-_REVIEW = "/kibubu.review.v1.ReviewService/"
 _CUSTOMERS = "/kibubu.customers.v1.CustomersService/"
-# Some methods have callers of their own. The analysts' page reads, and cannot decide: who decides is the name in
-# a certificate, an operator's or an analyst's own.
+# Some methods have fewer callers than their service. The console's people are added from staff/roles.py.
 _ALLOWED_BY_METHOD: Mapping[str, frozenset[str]] = {
     _CUSTOMERS + "GetRegistration": frozenset({"operator"}),
     _CUSTOMERS + "RecordId": frozenset({"operator"}),
-    _REVIEW + "ListHeldPayments": frozenset({"operator", "review", "analyst"}),
-    _REVIEW + "GetHeldPayment": frozenset({"operator", "review", "analyst"}),
-    _REVIEW + "ListLabels": frozenset({"operator", "review"}),
-    _REVIEW + "DecideHeldPayment": frozenset({"operator", "analyst"}),
 }
 
 
@@ -143,7 +139,8 @@ class _Checked(grpc.GenericRpcHandler):
                 return None  # another service's; gRPC answers UNIMPLEMENTED where it is nobody's
             service = method.lstrip("/").partition("/")[0]
             allowed = _ALLOWED_BY_METHOD.get(method) or _ALLOWED.get(service, frozenset())
-            called = method.lstrip("/") if method in _ALLOWED_BY_METHOD else service
+            allowed |= ROLES_BY_METHOD.get(method, frozenset())
+            called = method.lstrip("/")
             wrapped = self._wrapped[method] = _with_check(
                 handler, _Door(called, allowed, self._is_refused), self._edges
             )

@@ -28,6 +28,7 @@ from node.service.fraud import mode, thresholds
 from node.service.fraud import rules as fraud_rules
 from node.service.fraud.rules import FraudRules, Listed, rules_of
 from node.service.review import labels as review_labels
+from node.service.staff import interest
 from node.storage.books.ledger_store import LedgerStore
 
 RATES = "rates"
@@ -56,6 +57,7 @@ class DocumentChanges:
             customer_settings.KIND: self._of_customers,
             billers.KIND: self._of_biller,
             review_labels.KIND: self._of_label,
+            interest.KIND: self._of_interest,
         }
 
     def of(self, put: raft_pb2.PutDocument) -> Changes:
@@ -192,6 +194,13 @@ class DocumentChanges:
         if self._store.lookup_payment(int(put.key, 16)) is None:
             changes.add("no payment has this id, so the label counts for nothing")
         return changes
+
+    def _of_interest(self, put: raft_pb2.PutDocument) -> Changes:
+        agreed = interest.interest_from(put.body)
+        for other in interest.overlapping(self._store, put.key, agreed):
+            raise ValueError(f"key: {other.key} pays for some of the same days")
+        total = CURRENCIES[put.key.partition("/")[0]].text(sum(total for _, total in agreed.pages))
+        return Changes([f"{total} to {agreed.holders:,} holders, up to {agreed.last_day}"])
 
     def _of_table(self, put: raft_pb2.PutDocument) -> Changes:
         """Line by line, of kinds that are a plain table."""

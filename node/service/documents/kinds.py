@@ -24,6 +24,7 @@ from node.service.fraud import mode as fraud_mode
 from node.service.fraud import rules as fraud_rules
 from node.service.fraud import thresholds as fraud_thresholds
 from node.service.review import labels as review_labels
+from node.service.staff import allowances, interest
 from node.service.statements import style as statement_style
 
 _log = logging.getLogger("kibubu.service")
@@ -74,5 +75,7 @@ KINDS: dict[str, Rule] = {
     fraud_rules.KIND: fraud_rules.check_document,
     fraud_thresholds.KIND: fraud_thresholds.check_document,
     two_persons.KIND: _two_persons,
+    allowances.KIND: allowances.check_document,
+    interest.KIND: interest.check_document,
     refused_certificates.KIND: refused_certificates.check_document,
 }

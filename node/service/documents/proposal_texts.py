@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
+from node.ledger import usage
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.records import TRANSFER, Records, TransferFlag
@@ -29,6 +30,10 @@ def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
     action: Any = getattr(command, kind)
     if kind == "put_document":
         return _of_document(store, action)
+    if kind == "create_account":
+        currency = BY_NUMBER[action.ledger].letters if action.ledger in BY_NUMBER else str(action.ledger)
+        lines = [action.name, currency, f"tier {action.tier}", *(f"{one.key}:{one.value}" for one in action.handles)]
+        return Texts(f"{action.name}: a new account", "", "".join(f"{line}\n" for line in lines))
     row = store.columns[action.account_number].copy()
     what = f"{_account(store, action.account_number)}: "
     if kind == "set_overdraft_limit":
@@ -41,6 +46,8 @@ def texts_of(store: LedgerStore, proposed: raft_pb2.Proposed) -> Texts:
         how = "a PIN that its owner must change at once" if action.temporary else "another PIN"
         is_set = row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1].any()
         return Texts(f"{what}PIN", "the PIN that its owner chose\n" if is_set else "no PIN\n", f"{how}\n")
+    if kind == "set_tier":
+        return Texts(f"{what}limits", _tier(store, int(row[usage.TIER]) & usage.TIER_MASK), _tier(store, action.tier))
     if kind == "remove_handle":
         named = f"{action.handle.key}:{action.handle.value}\n"
         return Texts(f"{what}number", named, "free for somebody else\n")
@@ -80,6 +87,19 @@ def _account(store: LedgerStore, number: int) -> str:
 def _money(ledger: int, minor: int) -> str:
     currency = BY_NUMBER.get(ledger)
     return f"{currency.letters} {currency.text(minor)}" if currency is not None else f"{minor} minor units of {ledger}"
+
+
+def _tier(store: LedgerStore, number: int) -> str:
+    tier = store.tiers.by_number.get(number)
+    if tier is None:
+        return f"tier {number}{'' if number else ', without limits'}\n"
+    limits = {
+        "a payment": tier.payment_maximum_minor,
+        "a day": tier.day_minor,
+        "the balance": tier.balance_maximum_minor,
+    }
+    lines = (f"{name}: {_money(tier.ledger, minor)}\n" for name, minor in limits.items() if minor != usage.NO_LIMIT)
+    return f"tier {number}, {tier.name}\n{''.join(lines)}"
 
 
 def _flags(flags: int) -> str:

@@ -1,4 +1,4 @@
-"""ConfigService: documents go into the log, and are read from it. Operators only (node/service/calls/auth.py)."""
+"""ConfigService: documents go into the log, and are read from it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from node.ledger.tiers import Tiers, parse_tiers
 from node.payments.tariff_changes import Changes
 from node.payments.tariffs import KIND_NAMES, Table, Tariff
 from node.service.calls.admission import Admission
-from node.service.calls.auth import person_of
+from node.service.calls.auth import is_same_person, person_of, role_of
 from node.service.calls.codec import id_from_bytes, page_size
 from node.service.calls.errors import InvalidRequestError
 from node.service.calls.guard import Guard
@@ -32,6 +32,8 @@ from node.service.documents.tariffs import TariffsInForce
 from node.service.documents.two_persons import TwoPersonRules
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX
+from node.service.staff import rules as staff_rules
+from node.service.staff.roles import CARE, STAFF
 from node.storage.books.ledger_store import LedgerStore
 
 _UNUSUAL_LISTED = 5
@@ -63,11 +65,12 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         self, request: config_pb2.PutDocumentRequest, context: Any
     ) -> config_pb2.PutDocumentResponse:
         async with self._guard.call("PutDocument", context, leader_only=True):
+            staff_rules.check_document(role := role_of(context.auth_context()), request.kind)
             put = _checked(request, self._store.tiers, person_of(context.auth_context()) or request.author)
             command, proposal_id = self._as_first_requested(request, put), ""
             is_new, version = self._store.remembered(request.request_id) is None, self._version(put)
             differs = put.HasField("replaces_version") and put.replaces_version != version
-            if self._two_persons.of_document(put) and is_new:
+            if (role in STAFF or self._two_persons.of_document(put)) and is_new:
                 if differs:
                     # Said here, since another version may be on its way, with which the ledger would take it at once.
                     status = CommandStatus.DOCUMENT_VERSION_DIFFERS
@@ -101,6 +104,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         self, request: config_pb2.PreviewDocumentRequest, context: Any
     ) -> config_pb2.PreviewDocumentResponse:
         async with self._guard.call("PreviewDocument", context):
+            staff_rules.check_document(role_of(context.auth_context()), request.kind)
             await self._barrier()
             put = _checked_document(request, self._store.tiers)
             changes, (in_force_from, superseded_by) = self._changes_of(put), self._changes.begins(put)
@@ -171,6 +175,8 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             if stored is None:
                 raise InvalidRequestError("proposal_id: there is no such proposal")
             checker = person_of(context.auth_context())
+            if role_of(context.auth_context()) == CARE and not is_same_person(checker, stored.header.author):
+                raise InvalidRequestError("proposal_id: customer care may only take back its own")
             decided = await self._proposals.decide(stored, checker, request.digest, approve=request.approve)
             return config_pb2.DecideProposalResponse(proposal=decided)
 
@@ -178,6 +184,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         self, request: config_pb2.GetDocumentRequest, context: Any
     ) -> config_pb2.GetDocumentResponse:
         async with self._guard.call("GetDocument", context):
+            staff_rules.check_document(role_of(context.auth_context()), request.kind)
             if not request.stale_ok:
                 await self._barrier()
             found = self._find(request.kind, request.key, request.version)
@@ -195,6 +202,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
         self, request: config_pb2.ListDocumentsRequest, context: Any
     ) -> config_pb2.ListDocumentsResponse:
         async with self._guard.call("ListDocuments", context):
+            staff_rules.check_document(role_of(context.auth_context()), request.kind)
             size = page_size(request.page_size, DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX)
             token = _checked_token(request)
             if not request.stale_ok:

@@ -30,6 +30,7 @@ KIND, KEY = "two_persons", "all"
 OVERDRAFT, PIN, NUMBER = "overdraft", "pin", "number"
 ISSUE, OTHER = "issue", "other"
 _NAMES = {"accounts": (OVERDRAFT, PIN, NUMBER), "transfers": (ISSUE, OTHER)}
+_MOVE_MONEY = ("allowances", "interest")  # as keys do
 _BOUNDED, _LOCKED = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS), int(AccountFlag.PIN_LOCKED)
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
@@ -90,6 +91,8 @@ class TwoPersonRules:
             return two_persons_from(put.body).asks_less_than(self._in_force())
         if put.kind in self._in_force().documents:
             return True
+        if put.kind in _MOVE_MONEY:
+            return self.of_api_key()
         if put.kind == fraud_mode.KIND:  # watching lifts every threshold
             return fraud_thresholds.KIND in self._in_force().documents
         if put.kind != fraud_thresholds.KIND:

@@ -84,6 +84,18 @@ class FeedReader:
             page.position, page.offset = batch.position + 1, 0
         return page
 
+    def payment_at(self, position: int, offset: int) -> feed_pb2.Event | None:
+        """The event of a payment, or of the end of its reservation; None = there is none at this place."""
+        if not 0 < position <= self._store.applied_position:
+            return None
+        for batch in self._store.export(position, position, EXPORT_PAGE_BYTES_MAX):
+            if batch.entry:
+                opened = open_batch(batch)
+                events = self._payments if offset < len(opened.entry.payments) else self._endings
+                event = next(events(opened, offset), None)
+                return event if event is not None and event.offset == offset else None
+        return None
+
     @staticmethod
     def _add(page: Page, events: Iterator[feed_pb2.Event]) -> None:
         for event in events:
@@ -110,12 +122,17 @@ class FeedReader:
             yield _event(batch, offset, payment=event)
 
     def _transfers(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
-        base = len(opened.entry.payments)
+        base, kinds = len(opened.entry.payments), _kinds_of_legs(opened)
         for offset in range(max(first - base, 0), len(opened.batch.outcomes)):
-            stored = stored_transfer(opened, offset)
+            stored, kind = stored_transfer(opened, offset), kinds.get(offset, 0)
             if not int(stored.outcome["flags"]) & OutcomeFlag.DUPLICATE:
                 stored = self._store.filled(stored)
-            yield _event(opened.batch, base + offset, transfer=stored_message(stored))
+                if int(stored.record["flags"]) & _ENDS and (pending := int(stored.outcome["original"])):
+                    reserver = self._view.past.payment_of(self._store.transfer_at(pending))
+                    kind = int(reserver.record["kind"]) if reserver is not None else 0
+            event = _event(opened.batch, base + offset, transfer=stored_message(stored))
+            event.payment_kind = kind
+            yield event
 
     def _endings(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
         """Of what was only reserved, once for each payment: by its first leg."""
@@ -151,6 +168,12 @@ class FeedReader:
             elif isinstance(notice, feed_pb2.ConsentEvent):
                 event = _event(opened.batch, offset)
                 event.consent.CopyFrom(notice)
+                yield event
+            elif isinstance(notice, feed_pb2.TextCopy):
+                event = _event(opened.batch, offset)
+                event.copy.CopyFrom(notice)
+                if original := self.payment_at(notice.original.position, notice.original.offset):
+                    event.copy.original.CopyFrom(original)
                 yield event
             elif isinstance(notice, StoredPayment):
                 event = _event(opened.batch, offset)
@@ -210,6 +233,12 @@ class FeedReader:
             return_number=number_of(id_of(stored)) if int(stored.record["kind"]) == PaymentKind.REVERSAL else 0,
             decide_by_time_ns=decide_by_ns(stored),
         )
+
+
+def _kinds_of_legs(opened: OpenBatch) -> dict[int, int]:
+    """By the transfer's offset."""
+    columns = (opened.entry.payments[name].tolist() for name in ("first_transfer", "legs", "kind"))
+    return {first + leg: kind for first, legs, kind in zip(*columns, strict=True) for leg in range(legs)}
 
 
 def _note_balances(event: feed_pb2.PaymentEvent, transfer: Records, leg: Records) -> None:

@@ -22,8 +22,9 @@ from node.service.payments.view import LedgerView
 from node.storage.books.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-Notice = StoredPayment | feed_pb2.PayRequestEvent | feed_pb2.AccountEvent | feed_pb2.ConsentEvent
-_LATER = {Answer.KIND: 1, disputes.KIND: 1, stored.KIND: 2, CONSENT: 2}
+TEXT_COPY = "text_copy"  # a document without a body, whose key is the text's id: position.offset.party
+Notice = StoredPayment | feed_pb2.PayRequestEvent | feed_pb2.AccountEvent | feed_pb2.ConsentEvent | feed_pb2.TextCopy
+_LATER = {Answer.KIND: 1, disputes.KIND: 1, stored.KIND: 2, CONSENT: 2, TEXT_COPY: 3}
 
 
 def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Iterator[Notice]:
@@ -54,6 +55,10 @@ def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> N
         return customer_notice(command.put_document, view)
     if command.put_document.kind == CONSENT:
         return consent_notice(command.put_document.body, view)
+    if command.put_document.kind == TEXT_COPY:
+        position, offset, party = command.put_document.key.split(".")
+        original = feed_pb2.Event(position=int(position), offset=int(offset))
+        return feed_pb2.TextCopy(original=original, party=party, author=command.put_document.author)
     is_temporary = command.set_pin_verifier.temporary
     if command.HasField("set_pin_verifier") and (by_owner or is_temporary):
         change = feed_pb2.ACCOUNT_CHANGE_PIN_RESET if is_temporary else feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED

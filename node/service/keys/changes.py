@@ -110,6 +110,23 @@ def widens_key(before: StoredKey | None, after: StoredKey) -> bool:
     )
 
 
+def is_within(key: StoredKey, own: Key) -> bool:
+    """Whether it has only accounts and rights of the other one."""
+    return (
+        key.business == own.business
+        and {one.account_number for one in key.accounts} <= {one.account_number for one in own.accounts}
+        and set(key.rights) <= set(map(Right.Name, own.rights))
+    )
+
+
+def check_power(own: Key, before: StoredKey | None, after: StoredKey) -> None:
+    """Of a business's person over another key. Raises InvalidRequestError."""
+    if Right.RIGHT_APPROVE not in own.rights:
+        raise InvalidRequestError("credential: who changes keys needs the right to approve")
+    if not is_within(after, own) or not is_within(before or after, own):
+        raise InvalidRequestError("key: must be of the caller's business, and able to do no more than the caller")
+
+
 def widens_account(before: BusinessAccount | None, after: BusinessAccount) -> bool:
     return before is not None and (
         after.business != before.business or _is_raised(before.approval_above_minor, after.approval_above_minor)

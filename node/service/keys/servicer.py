@@ -11,7 +11,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.statuses import CommandStatus
 from node.service.callbacks.signing import first_salts
 from node.service.calls.admission import Admission
-from node.service.calls.auth import person_of
+from node.service.calls.auth import person_of, role_of
 from node.service.calls.errors import InvalidRequestError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
@@ -22,6 +22,7 @@ from node.service.keys import changes
 from node.service.keys.keys import Keys
 from node.service.keys.limits import KEY_ID_FORM, KEYS_PAGE, TOKEN_LIFETIME_S
 from node.service.keys.records import BusinessAccount, SecretOwner, StoredKey, putting
+from node.service.staff.roles import BUSINESS, OPERATIONS
 from node.storage.books.ledger_store import LedgerStore
 
 _CHANGED_MEANWHILE = "version: somebody else has changed it meanwhile; look again"
@@ -59,9 +60,11 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         async with self._guard.call("PutKey", context, leader_only=True):
             await self._barrier()
             key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
-            document = self._keys.document(key_id)
+            own, document = self._own_key(request, context), self._keys.document(key_id)
             before, version = (decoded(document.body, StoredKey), document.version) if document else (None, 0)
             after = changes.key_after(self._store, request, before, author)
+            if own is not None:
+                changes.check_power(own, before, after)
             if after != before:
                 if request.key.version != version:
                     raise InvalidRequestError(_CHANGED_MEANWHILE if request.key.version else "key_id: it exists")
@@ -69,7 +72,10 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                     salts = [] if before else first_salts(self._store, self._keys.key_ring, after.business)
                     await self._write([*salts, *self._claims(key_id, after, author)])
                 command = putting(key_id, after, author, version)
-                proposal_id = await self._write_or_propose(command, widens=changes.widens_key(before, after))
+                needs_two = self._two_persons.of_api_key() or role_of(context.auth_context()) in (OPERATIONS, BUSINESS)
+                proposal_id = await self._write_or_propose(
+                    command, waits=needs_two and changes.widens_key(before, after)
+                )
             return keys_pb2.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
 
     async def GetKey(self, request: keys_pb2.GetKeyRequest, context: Any) -> keys_pb2.GetKeyResponse:  # noqa: N802
@@ -85,7 +91,12 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                 raise InvalidRequestError("page_token: not one that this service gave")
             await self._barrier()
             page = self._store.documents(StoredKey.KIND, request.page_token, KEYS_PAGE)
-            wanted = (one for one in page if request.business in ("", decoded(one.body, StoredKey).business))
+            own = self._own_key(request, context)
+            wanted = (
+                one for one in page
+                if request.business in ("", (key := decoded(one.body, StoredKey)).business)
+                and (own is None or changes.is_within(key, own))
+            )  # fmt: skip
             return keys_pb2.ListKeysResponse(
                 keys=map(self._keys.described, wanted), next_page_token=page[-1].key if len(page) == KEYS_PAGE else ""
             )
@@ -103,8 +114,25 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                 if before is None or before.business != after.business:
                     await self._write(first_salts(self._store, self._keys.key_ring, after.business))
                 command = putting(account.account_number, after, person_of(context.auth_context()), version)
-                proposal_id = await self._write_or_propose(command, widens=changes.widens_account(before, after))
+                waits = self._two_persons.of_api_key() and changes.widens_account(before, after)
+                proposal_id = await self._write_or_propose(command, waits=waits)
             return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
+
+    async def GetBusinessAccount(  # noqa: N802
+        self, request: keys_pb2.GetBusinessAccountRequest, context: Any
+    ) -> keys_pb2.GetBusinessAccountResponse:
+        async with self._guard.call("GetBusinessAccount", context):
+            await self._barrier()
+            return keys_pb2.GetBusinessAccountResponse(business=self._keys.business_of(request.account_number))
+
+    def _own_key(self, request: keys_pb2.PutKeyRequest | keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.Key | None:
+        """Of a business's person; None = one of the operator's calls."""
+        if role_of(context.auth_context()) != BUSINESS:
+            return None
+        own = self._keys.check(request.credential)
+        if own is None:
+            raise InvalidRequestError("credential: it proves no key")
+        return own
 
     def _described(self, key_id: str) -> keys_pb2.Key | None:
         document = self._keys.document(key_id)
@@ -125,10 +153,10 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             elif business != key.business:
                 raise InvalidRequestError(f"account: {account.kind} {account.number} belongs to {business}")
 
-    async def _write_or_propose(self, command: raft_pb2.Command, *, widens: bool) -> str:
+    async def _write_or_propose(self, command: raft_pb2.Command, *, waits: bool) -> str:
         """The id of the proposal, if it waits for another operator."""
         proposal_id = ""
-        if widens and self._two_persons.of_api_key():
+        if waits:
             proposal_id, command = self._proposals.proposing(command.put_document.author, [command])
             earlier = self._proposals.find(proposal_id)
             if earlier is not None and earlier.decision is not None:

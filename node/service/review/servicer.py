@@ -25,6 +25,7 @@ from node.service.review.labels import Labels
 from node.service.review.opinions import REFUSE, RELEASE, Opinion
 from node.service.review.queue import ReviewQueue, maker_of
 from node.service.review.verdicts import Verdicts
+from node.service.staff.allowances import REVERSAL, Allowances
 from node.storage.books.held_chains import HeldChain
 from node.storage.books.ledger_store import StoredPayment
 
@@ -55,6 +56,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         self._admission = admission
         self._barrier = barrier
         self._guard = guard
+        self._allowances = Allowances(view.store, admission, view.time_ns)
 
     async def ListHeldPayments(  # noqa: N802
         self, request: review_pb2.ListHeldPaymentsRequest, context: Any
@@ -168,9 +170,10 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 raise InvalidRequestError(
                     "payment_id: no reversal that reserved money has this id, or is of this payment"
                 )
-            if is_same_person(approver.decode(), maker_of(stored).decode(errors="replace")):
-                raise InvalidRequestError("approver: must not be who proposed the reversal")
             release = request.verdict == review_pb2.VERDICT_RELEASE
+            is_maker = is_same_person(approver.decode(), maker_of(stored).decode(errors="replace"))
+            if is_maker and not (release and await self._may_reverse_alone(stored, context)):
+                raise InvalidRequestError("approver: must not be who proposed the reversal")
             end = TransferFlag.POST if release else TransferFlag.VOID
             narrative = (b"approve:" if release else b"refuse:") + approver
             packed = self._view.past.pack_end(stored, narrative, end, TransferCode.REVERSAL_END)
@@ -183,6 +186,11 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
                 duplicate=bool(int(first["flags"]) & OutcomeFlag.DUPLICATE),
                 position=int(first["position"]),
             )
+
+    async def _may_reverse_alone(self, stored: StoredPayment, context: Any) -> bool:
+        ledger, amount_minor = int(stored.record["ledger"]), int(stored.transfers["amount_minor"].sum())
+        use_id = id_of(stored).to_bytes(16, "big")
+        return await self._allowances.take(context.auth_context(), REVERSAL, ledger, amount_minor, use_id)
 
     def _reversal_of(self, original_id: int) -> StoredPayment | None:
         """The one that waits; where none does the last, so that a retry hears how it was decided."""

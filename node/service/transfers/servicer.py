@@ -20,7 +20,7 @@ from node.ledger.records import OFFSET_BITS, REPLY, TRANSFER, Records
 from node.ledger.statuses import CommandStatus, Status
 from node.ledger.usage import SIM_SHIFT
 from node.service.calls.admission import Admission, Applied
-from node.service.calls.auth import person_of
+from node.service.calls.auth import person_of, role_of
 from node.service.calls.codec import (
     id_from_bytes,
     pack_transfers,
@@ -46,6 +46,8 @@ from node.service.limits import (
     TRANSFERS_IN_CALL_MAX,
 )
 from node.service.payments.usage import usage_of
+from node.service.staff import rules as staff_rules
+from node.service.staff.roles import STAFF
 from node.service.statements.pages import customer_page
 from node.service.statements.style import style_in_force
 from node.service.transfers.accounts import changing, creating, known_to_all, pin_setting
@@ -136,6 +138,8 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             commands = [creating(account, f"accounts[{i}]") for i, account in enumerate(request.accounts)]
             if not commands:
                 return ledger_pb2.CreateAccountsResponse()
+            if role_of(context.auth_context()) in STAFF:
+                return await self._propose_accounts(request, commands, person_of(context.auth_context()))
             for i, account in enumerate(request.accounts):
                 if self._two_persons.of_new_account(account) and self._store.remembered(account.request_id) is None:
                     raise InvalidRequestError(
@@ -156,6 +160,17 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             )
             return ledger_pb2.CreateAccountsResponse(results=_command_results(applied))
 
+    async def _propose_accounts(
+        self, request: ledger_pb2.CreateAccountsRequest, commands: list[raft_pb2.Command], maker: str
+    ) -> ledger_pb2.CreateAccountsResponse:
+        for account in request.accounts:
+            staff_rules.check_new_account(self._store, account)
+        proposed = [self._proposals.proposing(maker, [command]) for command in commands]
+        results = _command_results(await self._admission.submit(commands=[command for _, command in proposed]))
+        for (proposal_id, _), result in zip(proposed, results, strict=True):
+            result.account_number = self._proposals.fill_result(proposal_id, result)
+        return ledger_pb2.CreateAccountsResponse(results=results)
+
     async def UpdateAccounts(  # noqa: N802
         self, request: ledger_pb2.UpdateAccountsRequest, context: Any
     ) -> ledger_pb2.UpdateAccountsResponse:
@@ -170,11 +185,17 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if not commands:
                 return ledger_pb2.UpdateAccountsResponse()
             proposals: dict[int, str] = {}
+            role = role_of(context.auth_context())
             for i, update in enumerate(request.updates):
-                if self._two_persons.of_update(update) and self._store.remembered(update.request_id) is None:
+                if role in STAFF:
+                    staff_rules.check_update(self._store, role, update)
+                needs_two = self._two_persons.of_update(update) or (role in STAFF and update.HasField("set_tier"))
+                if needs_two and self._store.remembered(update.request_id) is None:
                     maker = person_of(context.auth_context())
                     proposals[i], commands[i] = self._proposals.proposing(maker, commands[i : i + 1])
             beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
+            if role in STAFF:
+                beside += [staff_rules.signature_of(one, person_of(context.auth_context())) for one in request.updates]
             applied = await self._admission.submit(commands=[*commands, *beside])
             results = _command_results(applied)[: len(commands)]
             for i, proposal_id in proposals.items():

@@ -190,7 +190,7 @@ async def test_only_two_persons_loosen_what_needs_two(office: Operators) -> None
     assert (await office.put("amina", 2, "two_persons", ALL + b"\n# the same")).status_name == "ok"
     for number, body in enumerate((b"", ALL.replace(b'"pin", ', b""), ALL.replace(b'"rates"', b'"tariff"')), 3):
         assert (await office.put("amina", number, "two_persons", body)).status == WAITS, body
-    with pytest.raises(grpc.aio.AioRpcError, match="documents: must be of biller"):
+    with pytest.raises(grpc.aio.AioRpcError, match="documents: must be of allowances, biller"):
         await office.put("amina", 9, "two_persons", b'documents = ["tarif"]')
 
 

@@ -17,6 +17,7 @@ from ussd_edge.catalogues import SMS_DOMAIN
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.septets import length
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
+from ussd_edge.sms.sentences import COPY
 from ussd_edge.sms.sides import SENTENCES
 from ussd_edge.sms.texts import texts_of
 from ussd_edge.sms.writing import MPESA, Style
@@ -85,7 +86,8 @@ def test_every_text_is_one_sms(language: str) -> None:
         made.timestamp_ns = WIDEST_NS
         texts |= {sms.text for sms in texts_of(made, words_of, replace(style, default_language=language))}
     assert {text: length(text) for text in texts if length(text) > ONE_SMS_SEPTETS_MAX} == {}
-    assert used == {message.id for message in stored("sw", SMS_DOMAIN) if message.id}
+    # A copy is the whole text behind one more word, so it may have two parts.
+    assert used | {COPY} == {message.id for message in stored("sw", SMS_DOMAIN) if message.id}
 
 
 def test_a_payer_s_receipt_in_m_pesa_s_grammar_is_two() -> None:

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from kibubu.business.v1 import common_pb2 as kibubu_dot_business_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dkibubu/business/v1/keys.proto\x12\x12kibubu.business.v1\x1a\x1fkibubu/business/v1/common.proto\"\x90\x01\n\nKeyAccount\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x04 \x01(\r\x12!\n\x14\x61pproval_above_minor\x18\x05 \x01(\x03H\x00\x88\x01\x01\x42\x17\n\x15_approval_above_minor\"\xf7\x02\n\x03Key\x12\x0e\n\x06key_id\x18\x01 \x01(\t\x12\x10\n\x08\x62usiness\x18\x02 \x01(\t\x12\x0e\n\x06holder\x18\x03 \x01(\t\x12\x30\n\x08\x61\x63\x63ounts\x18\x04 \x03(\x0b\x32\x1e.kibubu.business.v1.KeyAccount\x12)\n\x06rights\x18\x05 \x03(\x0e\x32\x19.kibubu.business.v1.Right\x12\x43\n\x0f\x64\x61ily_max_minor\x18\x06 \x03(\x0b\x32*.kibubu.business.v1.Key.DailyMaxMinorEntry\x12\x1a\n\x12requests_per_s_max\x18\x07 \x01(\r\x12\x11\n\twithdrawn\x18\x08 \x01(\x08\x12\x0f\n\x07version\x18\t \x01(\r\x12\x0e\n\x06\x61uthor\x18\n \x01(\t\x12\x16\n\x0eupdate_time_ns\x18\x0b \x01(\x03\x1a\x34\n\x12\x44\x61ilyMaxMinorEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"a\n\x16\x43heckCredentialRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x13\n\x0bissue_token\x18\x02 \x01(\x08\"h\n\x17\x43heckCredentialResponse\x12$\n\x03key\x18\x01 \x01(\x0b\x32\x17.kibubu.business.v1.Key\x12\r\n\x05token\x18\x02 \x01(\t\x12\x18\n\x10token_lifetime_s\x18\x03 \x01(\r\"g\n\rPutKeyRequest\x12$\n\x03key\x18\x01 \x01(\x0b\x32\x17.kibubu.business.v1.Key\x12\x0e\n\x06secret\x18\x02 \x01(\t\x12 \n\x18\x66ormer_secret_lifetime_s\x18\x03 \x01(\r\"K\n\x0ePutKeyResponse\x12$\n\x03key\x18\x01 \x01(\x0b\x32\x17.kibubu.business.v1.Key\x12\x13\n\x0bproposal_id\x18\x02 \x01(\t\"\x1f\n\rGetKeyRequest\x12\x0e\n\x06key_id\x18\x01 \x01(\t\"6\n\x0eGetKeyResponse\x12$\n\x03key\x18\x01 \x01(\x0b\x32\x17.kibubu.business.v1.Key\"7\n\x0fListKeysRequest\x12\x10\n\x08\x62usiness\x18\x01 \x01(\t\x12\x12\n\npage_token\x18\x02 \x01(\t\"R\n\x10ListKeysResponse\x12%\n\x04keys\x18\x01 \x03(\x0b\x32\x17.kibubu.business.v1.Key\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"^\n\x19PutBusinessAccountRequest\x12/\n\x07\x61\x63\x63ount\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.KeyAccount\x12\x10\n\x08\x62usiness\x18\x02 \x01(\t\"C\n\x1aPutBusinessAccountResponse\x12\x10\n\x08\x62usiness\x18\x01 \x01(\t\x12\x13\n\x0bproposal_id\x18\x02 \x01(\t*z\n\x05Right\x12\x15\n\x11RIGHT_UNSPECIFIED\x10\x00\x12\x11\n\rRIGHT_COLLECT\x10\x01\x12\x11\n\rRIGHT_PAY_OUT\x10\x02\x12\x0e\n\nRIGHT_READ\x10\x03\x12\x11\n\rRIGHT_REVERSE\x10\x04\x12\x11\n\rRIGHT_APPROVE\x10\x05\x32\x80\x01\n\x12\x43redentialsService\x12j\n\x0f\x43heckCredential\x12*.kibubu.business.v1.CheckCredentialRequest\x1a+.kibubu.business.v1.CheckCredentialResponse2\xfb\x02\n\x0bKeysService\x12O\n\x06PutKey\x12!.kibubu.business.v1.PutKeyRequest\x1a\".kibubu.business.v1.PutKeyResponse\x12O\n\x06GetKey\x12!.kibubu.business.v1.GetKeyRequest\x1a\".kibubu.business.v1.GetKeyResponse\x12U\n\x08ListKeys\x12#.kibubu.business.v1.ListKeysRequest\x1a$.kibubu.business.v1.ListKeysResponse\x12s\n\x12PutBusinessAccount\x12-.kibubu.business.v1.PutBusinessAccountRequest\x1a..kibubu.business.v1.PutBusinessAccountResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dkibubu/business/v1/keys.proto\x12\x12kibubu.business.v1\x1a\x1fkibubu/business/v1/common.proto\"\x90\x01\n\nKeyAccount\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x04 \x01(\r\x12!\n\x14\x61pproval_above_minor\x18\x05 \x01(\x03H\x00\x88\x01\x01\x42\x17\n\x15_approval_above_minor\"\xf7\x02\n\x03Key\x12\x0e\n\x06key_id\x18\x01 \x01(\t\x12\x10\n\x08\x62usiness\x18\x02 \x01(\t\x12\x0e\n\x06holder\x18\x03 \x01(\t\x12\x30\n\x08\x61\x63\x63ounts\x18\x04 \x03(\x0b\x32\x1e.kibubu.business.v1.KeyAccount\x12)\n\x06rights\x18\x05 \x03(\x0e\x32\x19.kibubu.business.v1.Right\x12\x43\n\x0f\x64\x61ily_max_minor\x18\x06 \x03(\x0b\x32*.kibubu.business.v1.Key.DailyMaxMinorEntry\x12\x1a\n\x12requests_per_s_max\x18\x07 \x01(\r\x12\x11\n\twithdrawn\x18\x08 \x01(\x08\x12\x0f\n\x07version\x18\t \x01(\r\x12\x0e\n\x06\x61uthor\x18\n \x01(\t\x12\x16\n\x0eupdate_time_ns\x18\x0b \x01(\x03\x1a\x34\n\x12\x44\x61ilyMaxMinorEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"a\n\x16\x43heckCredentialRequest\x12\x32\n\ncredential\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\x12\x13\n\x0bissue_token\x18\x02 \x01(\x08\"h\n\x17\x43heckCredentialResponse\x12$\n\x03key\x18\x01 \x01(\x0b\x32\x17.kibubu.business.v1.Key\x12\r\n\x05token\x18\x02 \x01(\t\x12\x18\n\x10token_lifetime_s\x18\x03 \x01(\r\"\x9b\x01\n\rPutKeyRequest\x12$\n\x03key\x18\x01 \x01(\x0b\x32\x17.kibubu.business.v1.Key\x12\x0e\n\x06secret\x18\x02 \x01(\t\x12 \n\x18\x66ormer_secret_lifetime_s\x18\x03 \x01(\r\x12\x32\n\ncredential\x18\x04 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\"K\n\x0ePutKeyResponse\x12$\n\x03key\x18\x01 \x01(\x0b\x32\x17.kibubu.business.v1.Key\x12\x13\n\x0bproposal_id\x18\x02 \x01(\t\"\x1f\n\rGetKeyRequest\x12\x0e\n\x06key_id\x18\x01 \x01(\t\"6\n\x0eGetKeyResponse\x12$\n\x03key\x18\x01 \x01(\x0b\x32\x17.kibubu.business.v1.Key\"k\n\x0fListKeysRequest\x12\x10\n\x08\x62usiness\x18\x01 \x01(\t\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\x32\n\ncredential\x18\x03 \x01(\x0b\x32\x1e.kibubu.business.v1.Credential\"R\n\x10ListKeysResponse\x12%\n\x04keys\x18\x01 \x03(\x0b\x32\x17.kibubu.business.v1.Key\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"^\n\x19PutBusinessAccountRequest\x12/\n\x07\x61\x63\x63ount\x18\x01 \x01(\x0b\x32\x1e.kibubu.business.v1.KeyAccount\x12\x10\n\x08\x62usiness\x18\x02 \x01(\t\"C\n\x1aPutBusinessAccountResponse\x12\x10\n\x08\x62usiness\x18\x01 \x01(\t\x12\x13\n\x0bproposal_id\x18\x02 \x01(\t\"3\n\x19GetBusinessAccountRequest\x12\x16\n\x0e\x61\x63\x63ount_number\x18\x01 \x01(\x04\".\n\x1aGetBusinessAccountResponse\x12\x10\n\x08\x62usiness\x18\x01 \x01(\t*z\n\x05Right\x12\x15\n\x11RIGHT_UNSPECIFIED\x10\x00\x12\x11\n\rRIGHT_COLLECT\x10\x01\x12\x11\n\rRIGHT_PAY_OUT\x10\x02\x12\x0e\n\nRIGHT_READ\x10\x03\x12\x11\n\rRIGHT_REVERSE\x10\x04\x12\x11\n\rRIGHT_APPROVE\x10\x05\x32\x80\x01\n\x12\x43redentialsService\x12j\n\x0f\x43heckCredential\x12*.kibubu.business.v1.CheckCredentialRequest\x1a+.kibubu.business.v1.CheckCredentialResponse2\xf0\x03\n\x0bKeysService\x12O\n\x06PutKey\x12!.kibubu.business.v1.PutKeyRequest\x1a\".kibubu.business.v1.PutKeyResponse\x12O\n\x06GetKey\x12!.kibubu.business.v1.GetKeyRequest\x1a\".kibubu.business.v1.GetKeyResponse\x12U\n\x08ListKeys\x12#.kibubu.business.v1.ListKeysRequest\x1a$.kibubu.business.v1.ListKeysResponse\x12s\n\x12PutBusinessAccount\x12-.kibubu.business.v1.PutBusinessAccountRequest\x1a..kibubu.business.v1.PutBusinessAccountResponse\x12s\n\x12GetBusinessAccount\x12-.kibubu.business.v1.GetBusinessAccountRequest\x1a..kibubu.business.v1.GetBusinessAccountResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,8 +34,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_KEY_DAILYMAXMINORENTRY']._loaded_options = None
   _globals['_KEY_DAILYMAXMINORENTRY']._serialized_options = b'8\001'
-  _globals['_RIGHT']._serialized_start=1393
-  _globals['_RIGHT']._serialized_end=1515
+  _globals['_RIGHT']._serialized_start=1599
+  _globals['_RIGHT']._serialized_end=1721
   _globals['_KEYACCOUNT']._serialized_start=87
   _globals['_KEYACCOUNT']._serialized_end=231
   _globals['_KEY']._serialized_start=234
@@ -46,24 +46,28 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CHECKCREDENTIALREQUEST']._serialized_end=708
   _globals['_CHECKCREDENTIALRESPONSE']._serialized_start=710
   _globals['_CHECKCREDENTIALRESPONSE']._serialized_end=814
-  _globals['_PUTKEYREQUEST']._serialized_start=816
-  _globals['_PUTKEYREQUEST']._serialized_end=919
-  _globals['_PUTKEYRESPONSE']._serialized_start=921
-  _globals['_PUTKEYRESPONSE']._serialized_end=996
-  _globals['_GETKEYREQUEST']._serialized_start=998
-  _globals['_GETKEYREQUEST']._serialized_end=1029
-  _globals['_GETKEYRESPONSE']._serialized_start=1031
-  _globals['_GETKEYRESPONSE']._serialized_end=1085
-  _globals['_LISTKEYSREQUEST']._serialized_start=1087
-  _globals['_LISTKEYSREQUEST']._serialized_end=1142
-  _globals['_LISTKEYSRESPONSE']._serialized_start=1144
-  _globals['_LISTKEYSRESPONSE']._serialized_end=1226
-  _globals['_PUTBUSINESSACCOUNTREQUEST']._serialized_start=1228
-  _globals['_PUTBUSINESSACCOUNTREQUEST']._serialized_end=1322
-  _globals['_PUTBUSINESSACCOUNTRESPONSE']._serialized_start=1324
-  _globals['_PUTBUSINESSACCOUNTRESPONSE']._serialized_end=1391
-  _globals['_CREDENTIALSSERVICE']._serialized_start=1518
-  _globals['_CREDENTIALSSERVICE']._serialized_end=1646
-  _globals['_KEYSSERVICE']._serialized_start=1649
-  _globals['_KEYSSERVICE']._serialized_end=2028
+  _globals['_PUTKEYREQUEST']._serialized_start=817
+  _globals['_PUTKEYREQUEST']._serialized_end=972
+  _globals['_PUTKEYRESPONSE']._serialized_start=974
+  _globals['_PUTKEYRESPONSE']._serialized_end=1049
+  _globals['_GETKEYREQUEST']._serialized_start=1051
+  _globals['_GETKEYREQUEST']._serialized_end=1082
+  _globals['_GETKEYRESPONSE']._serialized_start=1084
+  _globals['_GETKEYRESPONSE']._serialized_end=1138
+  _globals['_LISTKEYSREQUEST']._serialized_start=1140
+  _globals['_LISTKEYSREQUEST']._serialized_end=1247
+  _globals['_LISTKEYSRESPONSE']._serialized_start=1249
+  _globals['_LISTKEYSRESPONSE']._serialized_end=1331
+  _globals['_PUTBUSINESSACCOUNTREQUEST']._serialized_start=1333
+  _globals['_PUTBUSINESSACCOUNTREQUEST']._serialized_end=1427
+  _globals['_PUTBUSINESSACCOUNTRESPONSE']._serialized_start=1429
+  _globals['_PUTBUSINESSACCOUNTRESPONSE']._serialized_end=1496
+  _globals['_GETBUSINESSACCOUNTREQUEST']._serialized_start=1498
+  _globals['_GETBUSINESSACCOUNTREQUEST']._serialized_end=1549
+  _globals['_GETBUSINESSACCOUNTRESPONSE']._serialized_start=1551
+  _globals['_GETBUSINESSACCOUNTRESPONSE']._serialized_end=1597
+  _globals['_CREDENTIALSSERVICE']._serialized_start=1724
+  _globals['_CREDENTIALSSERVICE']._serialized_end=1852
+  _globals['_KEYSSERVICE']._serialized_start=1855
+  _globals['_KEYSSERVICE']._serialized_end=2351
 # @@protoc_insertion_point(module_scope)

@@ -225,6 +225,7 @@ class PutKeyRequest(_message.Message):
     KEY_FIELD_NUMBER: _builtins.int
     SECRET_FIELD_NUMBER: _builtins.int
     FORMER_SECRET_LIFETIME_S_FIELD_NUMBER: _builtins.int
+    CREDENTIAL_FIELD_NUMBER: _builtins.int
     secret: _builtins.str
     """16 to 128 visible ASCII characters, of which a hash is kept; empty = it stays"""
     former_secret_lifetime_s: _builtins.int
@@ -233,16 +234,21 @@ class PutKeyRequest(_message.Message):
     def key(self) -> Global___Key:
         """its version is the one that is replaced, 0 = there is none yet"""
 
+    @_builtins.property
+    def credential(self) -> _common_pb2.Credential:
+        """of a business's person, who has power over keys that can do no more than the own"""
+
     def __init__(
         self,
         *,
         key: Global___Key | None = ...,
         secret: _builtins.str = ...,
         former_secret_lifetime_s: _builtins.int = ...,
+        credential: _common_pb2.Credential | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["key", b"key"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential", "key", b"key"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["former_secret_lifetime_s", b"former_secret_lifetime_s", "key", b"key", "secret", b"secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential", "former_secret_lifetime_s", b"former_secret_lifetime_s", "key", b"key", "secret", b"secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -321,18 +327,24 @@ class ListKeysRequest(_message.Message):
 
     BUSINESS_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    CREDENTIAL_FIELD_NUMBER: _builtins.int
     business: _builtins.str
     """empty = of all"""
     page_token: _builtins.str
+    @_builtins.property
+    def credential(self) -> _common_pb2.Credential:
+        """as in PutKeyRequest; only those keys are listed"""
+
     def __init__(
         self,
         *,
         business: _builtins.str = ...,
         page_token: _builtins.str = ...,
+        credential: _common_pb2.Credential | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["business", b"business", "page_token", b"page_token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["business", b"business", "credential", b"credential", "page_token", b"page_token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -410,3 +422,42 @@ class PutBusinessAccountResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PutBusinessAccountResponse: _TypeAlias = PutBusinessAccountResponse  # noqa: Y015
+
+@_typing.final
+class GetBusinessAccountRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
+    account_number: _builtins.int
+    def __init__(
+        self,
+        *,
+        account_number: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetBusinessAccountRequest: _TypeAlias = GetBusinessAccountRequest  # noqa: Y015
+
+@_typing.final
+class GetBusinessAccountResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BUSINESS_FIELD_NUMBER: _builtins.int
+    business: _builtins.str
+    """empty = it is of none"""
+    def __init__(
+        self,
+        *,
+        business: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["business", b"business"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetBusinessAccountResponse: _TypeAlias = GetBusinessAccountResponse  # noqa: Y015

@@ -102,8 +102,8 @@ class CredentialsService:
 
 
 class KeysServiceStub:
-    """The keys of businesses. Operators only. Where the document `two_persons` asks for anything, whatever lets a key do
-    more is proposed, and happens once another operator approves (kibubu.config.v1.ConfigService).
+    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
+    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
     """
 
     def __init__(self, channel):
@@ -132,11 +132,16 @@ class KeysServiceStub:
                 request_serializer=kibubu_dot_business_dot_v1_dot_keys__pb2.PutBusinessAccountRequest.SerializeToString,
                 response_deserializer=kibubu_dot_business_dot_v1_dot_keys__pb2.PutBusinessAccountResponse.FromString,
                 _registered_method=True)
+        self.GetBusinessAccount = channel.unary_unary(
+                '/kibubu.business.v1.KeysService/GetBusinessAccount',
+                request_serializer=kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountRequest.SerializeToString,
+                response_deserializer=kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountResponse.FromString,
+                _registered_method=True)
 
 
 class KeysServiceServicer:
-    """The keys of businesses. Operators only. Where the document `two_persons` asks for anything, whatever lets a key do
-    more is proposed, and happens once another operator approves (kibubu.config.v1.ConfigService).
+    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
+    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
     """
 
     def PutKey(self, request, context):
@@ -165,6 +170,12 @@ class KeysServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetBusinessAccount(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_KeysServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -188,6 +199,11 @@ def add_KeysServiceServicer_to_server(servicer, server):
                     request_deserializer=kibubu_dot_business_dot_v1_dot_keys__pb2.PutBusinessAccountRequest.FromString,
                     response_serializer=kibubu_dot_business_dot_v1_dot_keys__pb2.PutBusinessAccountResponse.SerializeToString,
             ),
+            'GetBusinessAccount': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetBusinessAccount,
+                    request_deserializer=kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountRequest.FromString,
+                    response_serializer=kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountResponse.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'kibubu.business.v1.KeysService', rpc_method_handlers)
@@ -197,8 +213,8 @@ def add_KeysServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class KeysService:
-    """The keys of businesses. Operators only. Where the document `two_persons` asks for anything, whatever lets a key do
-    more is proposed, and happens once another operator approves (kibubu.config.v1.ConfigService).
+    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
+    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
     """
 
     @staticmethod
@@ -299,6 +315,33 @@ class KeysService:
             '/kibubu.business.v1.KeysService/PutBusinessAccount',
             kibubu_dot_business_dot_v1_dot_keys__pb2.PutBusinessAccountRequest.SerializeToString,
             kibubu_dot_business_dot_v1_dot_keys__pb2.PutBusinessAccountResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetBusinessAccount(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.business.v1.KeysService/GetBusinessAccount',
+            kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountRequest.SerializeToString,
+            kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -58,8 +58,8 @@ class CredentialsServiceServicer(metaclass=_abc_1.ABCMeta):
 def add_CredentialsServiceServicer_to_server(servicer: CredentialsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class KeysServiceStub:
-    """The keys of businesses. Operators only. Where the document `two_persons` asks for anything, whatever lets a key do
-    more is proposed, and happens once another operator approves (kibubu.config.v1.ConfigService).
+    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
+    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
     """
 
     @_typing.overload
@@ -72,11 +72,12 @@ class KeysServiceStub:
     ListKeys: _grpc.UnaryUnaryMultiCallable[_keys_pb2.ListKeysRequest, _keys_pb2.ListKeysResponse]
     PutBusinessAccount: _grpc.UnaryUnaryMultiCallable[_keys_pb2.PutBusinessAccountRequest, _keys_pb2.PutBusinessAccountResponse]
     """Says whose an account is, and which of its payments wait for a second person of that business."""
+    GetBusinessAccount: _grpc.UnaryUnaryMultiCallable[_keys_pb2.GetBusinessAccountRequest, _keys_pb2.GetBusinessAccountResponse]
 
 @_typing.type_check_only
 class KeysServiceAsyncStub(KeysServiceStub):
-    """The keys of businesses. Operators only. Where the document `two_persons` asks for anything, whatever lets a key do
-    more is proposed, and happens once another operator approves (kibubu.config.v1.ConfigService).
+    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
+    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -86,10 +87,11 @@ class KeysServiceAsyncStub(KeysServiceStub):
     ListKeys: _aio.UnaryUnaryMultiCallable[_keys_pb2.ListKeysRequest, _keys_pb2.ListKeysResponse]  # type: ignore[assignment]
     PutBusinessAccount: _aio.UnaryUnaryMultiCallable[_keys_pb2.PutBusinessAccountRequest, _keys_pb2.PutBusinessAccountResponse]  # type: ignore[assignment]
     """Says whose an account is, and which of its payments wait for a second person of that business."""
+    GetBusinessAccount: _aio.UnaryUnaryMultiCallable[_keys_pb2.GetBusinessAccountRequest, _keys_pb2.GetBusinessAccountResponse]  # type: ignore[assignment]
 
 class KeysServiceServicer(metaclass=_abc_1.ABCMeta):
-    """The keys of businesses. Operators only. Where the document `two_persons` asks for anything, whatever lets a key do
-    more is proposed, and happens once another operator approves (kibubu.config.v1.ConfigService).
+    """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
+    a key do more is proposed, and happens once another person approves (kibubu.config.v1.ConfigService).
     """
 
     @_abc_1.abstractmethod
@@ -121,5 +123,12 @@ class KeysServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_keys_pb2.PutBusinessAccountResponse, _abc.Awaitable[_keys_pb2.PutBusinessAccountResponse]]:
         """Says whose an account is, and which of its payments wait for a second person of that business."""
+
+    @_abc_1.abstractmethod
+    def GetBusinessAccount(
+        self,
+        request: _keys_pb2.GetBusinessAccountRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_keys_pb2.GetBusinessAccountResponse, _abc.Awaitable[_keys_pb2.GetBusinessAccountResponse]]: ...
 
 def add_KeysServiceServicer_to_server(servicer: KeysServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

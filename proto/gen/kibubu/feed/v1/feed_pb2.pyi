@@ -279,6 +279,7 @@ class Event(_message.Message):
     POSITION_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
     TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
+    PAYMENT_KIND_FIELD_NUMBER: _builtins.int
     PAYMENT_FIELD_NUMBER: _builtins.int
     TRANSFER_FIELD_NUMBER: _builtins.int
     PAY_REQUEST_FIELD_NUMBER: _builtins.int
@@ -286,10 +287,13 @@ class Event(_message.Message):
     CUSTOMER_FIELD_NUMBER: _builtins.int
     DISPUTE_FIELD_NUMBER: _builtins.int
     CONSENT_FIELD_NUMBER: _builtins.int
+    COPY_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     offset: _builtins.int
     """within the position: payments first, then transfers, ended reservations, notices"""
     timestamp_ns: _builtins.int
+    payment_kind: _builtins.int
+    """beside a transfer: of the payment whose leg it is, or whose reservation it ends; 0 = none"""
     @_builtins.property
     def payment(self) -> Global___PaymentEvent: ...
     @_builtins.property
@@ -316,12 +320,17 @@ class Event(_message.Message):
     def consent(self) -> Global___ConsentEvent:
         """a notice: a mandate, link or code was asked for, approved or cancelled"""
 
+    @_builtins.property
+    def copy(self) -> Global___TextCopy:
+        """a notice: customer care has a text sent again"""
+
     def __init__(
         self,
         *,
         position: _builtins.int = ...,
         offset: _builtins.int = ...,
         timestamp_ns: _builtins.int = ...,
+        payment_kind: _builtins.int = ...,
         payment: Global___PaymentEvent | None = ...,
         transfer: _ledger_pb2.StoredTransfer | None = ...,
         pay_request: Global___PayRequestEvent | None = ...,
@@ -329,16 +338,46 @@ class Event(_message.Message):
         customer: Global___AccountEvent | None = ...,
         dispute: Global___PaymentEvent | None = ...,
         consent: Global___ConsentEvent | None = ...,
+        copy: Global___TextCopy | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "customer", b"customer", "dispute", b"dispute", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "customer", b"customer", "dispute", b"dispute", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute", "consent"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
 Global___Event: _TypeAlias = Event  # noqa: Y015
+
+@_typing.final
+class TextCopy(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ORIGINAL_FIELD_NUMBER: _builtins.int
+    PARTY_FIELD_NUMBER: _builtins.int
+    AUTHOR_FIELD_NUMBER: _builtins.int
+    party: _builtins.str
+    """payer or payee"""
+    author: _builtins.str
+    @_builtins.property
+    def original(self) -> Global___Event:
+        """of a payment"""
+
+    def __init__(
+        self,
+        *,
+        original: Global___Event | None = ...,
+        party: _builtins.str = ...,
+        author: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["original", b"original"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "original", b"original", "party", b"party"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TextCopy: _TypeAlias = TextCopy  # noqa: Y015
 
 @_typing.final
 class AccountEvent(_message.Message):

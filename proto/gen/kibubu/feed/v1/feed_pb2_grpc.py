@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class FeedServiceStub:
     """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors and outboxes.
+    serves it, and only what is committed. Operators, auditors, outboxes and the console.
     """
 
     def __init__(self, channel):
@@ -45,7 +45,7 @@ class FeedServiceStub:
 
 class FeedServiceServicer:
     """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors and outboxes.
+    serves it, and only what is committed. Operators, auditors, outboxes and the console.
     """
 
     def Follow(self, request, context):
@@ -76,7 +76,7 @@ def add_FeedServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class FeedService:
     """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors and outboxes.
+    serves it, and only what is committed. Operators, auditors, outboxes and the console.
     """
 
     @staticmethod

@@ -28,7 +28,7 @@ GRPC_VERSION: str
 
 class FeedServiceStub:
     """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors and outboxes.
+    serves it, and only what is committed. Operators, auditors, outboxes and the console.
     """
 
     @_typing.overload
@@ -45,7 +45,7 @@ class FeedServiceStub:
 @_typing.type_check_only
 class FeedServiceAsyncStub(FeedServiceStub):
     """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors and outboxes.
+    serves it, and only what is committed. Operators, auditors, outboxes and the console.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -58,7 +58,7 @@ class FeedServiceAsyncStub(FeedServiceStub):
 
 class FeedServiceServicer(metaclass=_abc_1.ABCMeta):
     """What was committed, in the order of the log, from any position on: for receipts, accounting, reporting. Any node
-    serves it, and only what is committed. Operators, auditors and outboxes.
+    serves it, and only what is committed. Operators, auditors, outboxes and the console.
     """
 
     @_abc_1.abstractmethod

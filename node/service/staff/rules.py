@@ -1,0 +1,67 @@
+"""What the console's people may ask of the methods that they share with operators. Each check raises
+InvalidRequestError."""
+
+from __future__ import annotations
+
+import hashlib
+
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.ruleset import RELATIONS
+from node.service.calls.errors import InvalidRequestError
+from node.service.staff.roles import CARE, STAFF
+from node.storage.books.ledger_store import LedgerStore
+
+DOCUMENTS = ("tariff", "tiers", "rates", "allowances", "interest")  # that they read, and put with a second person
+CHANGES = "staff_changes"
+OUTLETS = (AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
+HOLDERS = (AccountKind.CUSTOMER, *OUTLETS)
+_FROZEN, _LOCKED = int(AccountFlag.FROZEN), int(AccountFlag.PIN_LOCKED)
+
+
+def kind_of(store: LedgerStore, account: int) -> int:
+    """0 = there is no such account."""
+    return int(store.columns[account, Column.KIND]) if 0 < account <= store.accounts_total else 0
+
+
+def check_document(role: str, kind: str) -> None:
+    if role in STAFF and kind not in DOCUMENTS:
+        raise InvalidRequestError(f"kind: the role {role} has only {', '.join(DOCUMENTS)}")
+
+
+def check_update(store: LedgerStore, role: str, update: ledger_pb2.AccountUpdate) -> None:
+    if kind_of(store, update.account_number) not in HOLDERS:
+        raise InvalidRequestError("account_number: must be a customer's, an agent's or a business's")
+    change, flags = update.WhichOneof("change"), update.change_flags
+    may_remove = _FROZEN | _LOCKED if role == CARE else _FROZEN
+    is_of_flags = change == "change_flags" and not flags.add & ~_FROZEN and not flags.remove & ~may_remove
+    if not is_of_flags and (role != CARE or change not in ("reset_pin", "block", "set_tier")):
+        raise InvalidRequestError(f"{change}: the role {role} may not ask for this change")
+    if change == "set_tier":
+        check_upgraded(store)
+
+
+def signature_of(update: ledger_pb2.AccountUpdate, person: str) -> raft_pb2.Command:
+    """A change of an account names nobody, so a document in the same entry does: its key is the account's number."""
+    change = str(update.WhichOneof("change"))
+    if change == "change_flags":
+        change += f" +{update.change_flags.add} -{update.change_flags.remove}"
+    put = raft_pb2.PutDocument(kind=CHANGES, key=str(update.account_number), body=change.encode(), author=person)
+    return raft_pb2.Command(request_id=hashlib.blake2b(update.request_id, digest_size=16).digest(), put_document=put)
+
+
+def check_new_account(store: LedgerStore, new: ledger_pb2.NewAccount) -> None:
+    may_owe = new.overdraft_limit_minor or new.flags != AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
+    if new.kind not in OUTLETS or may_owe or new.pin:
+        raise InvalidRequestError("accounts: must be tills, paybills or agents that may owe nothing and have no PIN")
+    if not {handle.key for handle in new.handles} <= {AccountKind(new.kind).name.lower(), "msisdn"}:
+        raise InvalidRequestError("handles: must be its own number, and a phone's")
+    check_upgraded(store)
+
+
+def check_upgraded(store: LedgerStore) -> None:
+    """An older leader could not show such a proposal."""
+    if store.rules < RELATIONS:
+        raise InvalidRequestError("some node still runs an older release: upgrade it first")
