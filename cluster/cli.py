@@ -23,6 +23,7 @@ COMMANDS = {
     "certificates": "certificate:certificates",
     "chaos": "chaos:chaos",
     "completion": "completion:completion",
+    "console": "console:console",
     "document": "documents:document",
     "down": "local:down",
     "feed": "feed:feed",

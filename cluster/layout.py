@@ -25,14 +25,14 @@ NODE_IDS = ("n1", "n2", "n3")
 FRAUD = "fraud"
 EDGE = "edge"
 SMS = "sms"
-REVIEW = "review"
+REVIEW = "review"  # the console, by the name that its service, certificate and metrics have in release 0.1.0
 API = "api"
 PROMETHEUS = "prometheus"
 GRAFANA = "grafana"  # not among the services: a cluster is whole without it
 LOOPBACK = "127.0.0.1"
 OPERATOR = "operator"  # the role of staff, and the person who calls where none is named
 CURRENCY = "KES"
-_MODULES = {FRAUD: "fraud.serve", EDGE: "ussd_edge", SMS: "ussd_edge.sms", REVIEW: "fraud.review_page", API: "api_edge"}
+_MODULES = {FRAUD: "fraud.serve", EDGE: "ussd_edge", SMS: "ussd_edge.sms", REVIEW: "console", API: "api_edge"}
 # The free port search stays below the range that the kernel gives to outgoing connections.
 _FREE_PORT_LOW, _FREE_PORT_HIGH = 12_000, 30_000
 _FREE_PORT_TRIES_MAX = 200
@@ -127,7 +127,7 @@ class Layout:
 
     @property
     def review_address(self) -> str:
-        """Of the analysts' page; loopback always, since it speaks plain HTTP."""
+        """Of the console; loopback always, since it speaks plain HTTP."""
         return f"{LOOPBACK}:{self.port_base + 71}"
 
     @property
@@ -178,8 +178,21 @@ class Layout:
 
     @property
     def analysts_file(self) -> Path:
-        """Who may log in to the analysts' page: names and hashes of tokens."""
+        """Who logs in to the console by a token alone."""
         return self.home / "keys" / "analysts.json"
+
+    @property
+    def people_file(self) -> Path:
+        return self.home / "keys" / "people.json"
+
+    @property
+    def demo_password_file(self) -> Path:
+        return self.home / "keys" / "demo-password"
+
+    @property
+    def console_url(self) -> str:
+        """By name, which passkeys need."""
+        return f"http://{self.review_address.replace(LOOPBACK, 'localhost')}/"
 
     @property
     def sms_file(self) -> Path:

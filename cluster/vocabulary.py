@@ -21,11 +21,14 @@ CODE_PRINCIPAL = 2
 CODE_OPERATOR = 1_001  # transfers made by hand with `kibubu transfer`
 CODE_BENCH = 1_002
 CODE_CHAOS = 1_003
+CODE_INTEREST = 1_004
 
 # What options offer. Help shows these without importing a message or a reader of tables.
 TIER_MAX = 63
 BATCH_ROWS_MAX = 100_000
 SANDBOX_BUSINESS = "sandbox"
+CONSOLE_ROLES = ("care", "analyst", "finance", "operations", "business")
+CONSOLE_KEY_PREFIX = "console-"  # in the id of the API key that stands behind the login of a business's person
 RIGHT_NAMES = ("collect", "pay-out", "read", "reverse", "approve")
 DELIVERY_STATES = ("pending", "delivered", "failed", "switched_off", "skipped")
 REPEAT_MINUTES_MAX = 60  # as payments.proto says

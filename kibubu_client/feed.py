@@ -41,9 +41,11 @@ class Feed:
         transfers: bool = True,
         notices: bool = False,
         only_stored: bool = False,
+        first_node: int = 0,
     ) -> None:
         self._channels = channels
-        turns = itertools.count()  # each takes a channel that is in force then: a certificate may be replaced meanwhile
+        # Each turn takes a channel that is in force then: a certificate may be replaced meanwhile.
+        turns = itertools.count(first_node)
         self._stubs = (feed_pb2_grpc.FeedServiceStub(channels[turn % len(channels)]) for turn in turns)
         self.position, self.offset = max(position, 1), offset
         self._payments, self._transfers = payments, transfers

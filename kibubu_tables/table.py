@@ -45,7 +45,7 @@ class Table:
         self.lines = lines  # below the header, without empty ones
         self.problems: list[Problem] = []
         self.places = {column: header.place_of(column, own_name_wins=not column.is_needed) for column in header.places}
-        self._separator = separator
+        self.separator = separator
         self._saved = saved
         self._decimal_marks: dict[Column, str] = {}
 
@@ -72,7 +72,7 @@ class Table:
             raise ValueError(f"must be in {letters}, and the column's title is {quoted(title)}")
         if column not in self._decimal_marks:
             cells = {self.text(line, column) for line in self.lines}
-            self._decimal_marks[column] = self._saved.decimal_mark or values.decimal_mark_of(cells, self._separator)
+            self._decimal_marks[column] = self._saved.decimal_mark or values.decimal_mark_of(cells, self.separator)
         try:
             return values.amount_minor(text, letters, self._decimal_marks[column])
         except values.AmbiguousError as error:
@@ -104,7 +104,7 @@ class Table:
             complaints.setdefault(problem.line, []).append(f"{problem.column}: {problem.rule}")
         front = {PROBLEM: lambda line: " / ".join(complaints[line.number]), **added}
         replaced = {self.places.get(column) for column in front}
-        writer = csv.writer(file, delimiter=self._separator)
+        writer = csv.writer(file, delimiter=self.separator)
 
         def write(first: Iterable[str], cells: list[str]) -> None:
             writer.writerow(

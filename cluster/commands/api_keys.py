@@ -142,7 +142,7 @@ def business_account(name: str, approval_above: str, business: str, currency: st
     from cluster.operations import api_keys, proposals
 
     with caller_as(person) as caller:
-        account = _account(name, currency)
+        account = key_account(name, currency)
         if (minor := _limit_minor(approval_above, account.currency, "--approval-above")) is not None:
             account.approval_above_minor = minor
         if business:
@@ -163,7 +163,7 @@ def _set_terms(
     key.requests_per_s_max = rate or key.requests_per_s_max
     if accounts:
         del key.accounts[:]
-        key.accounts.extend([_account(name, currency) for name in accounts])
+        key.accounts.extend([key_account(name, currency) for name in accounts])
     if rights:
         key.rights[:] = [api_keys.RIGHTS[name] for name in rights]
     if daily_max is None:
@@ -176,7 +176,7 @@ def _set_terms(
         raise click.BadParameter(f"the key has no account in {currency}; name --currency", param_hint="--daily-max")
 
 
-def _account(name: str, currency: str) -> KeyAccount:
+def key_account(name: str, currency: str) -> KeyAccount:
     from kibubu.business.v1.keys_pb2 import KeyAccount
 
     handle, _, own_currency = name.partition("/")

@@ -120,11 +120,11 @@ def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], sho
     from cluster.commands import bulk_views as views
     from cluster.operations import bulk as batches
     from cluster.operations import document_preview
-    from cluster.operations.bulk_review import available_minor, review_of
+    from cluster.operations.bulk_review import payer_of, review_of
 
     found = review_of(caller, batch, against)
     views.print_batch(batch)
-    funds_minor, repeats = available_minor(caller, batch), batches.repeats_of(caller, batch.batch_id)
+    funds_minor, repeats = payer_of(caller, batch).available_minor, batches.repeats_of(caller, batch.batch_id)
     if output.is_json():
         output.result(review=views.review_fields(found), available_minor=funds_minor, repeats=repeats)
     if not output.is_json() or document_preview.somebody_is_there():

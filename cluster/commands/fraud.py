@@ -84,18 +84,19 @@ def _decide(payment: bytes, person: str, comment: str, *, release: bool, yes: bo
 @click.option("--remove", is_flag=True, help="This analyst may no longer log in; open logins end.")
 @YES
 def analyst(*, name: str, remove: bool, yes: bool) -> None:
-    """A login to the analysts' page and a certificate that it opens, by which nodes know who decides: prints a new
-    token, which is kept nowhere else; an older one ends."""
+    """A login by token alone to the console's held payments, and a certificate that it opens: prints a new token,
+    which is kept nowhere else; an older one ends. `kibubu console invite` makes logins with a second factor."""
     from cluster.host.record import CARRY, require_plan_folder
     from cluster.operations import refused_certificates
-    from cluster.setup.certificates import CertificateError, TlsPaths, make_analyst
-    from fraud.review_page.analysts import AnalystError, folder_of, new_token, remove_analyst
+    from cluster.setup.analysts import new_token, remove_analyst
+    from cluster.setup.certificates import CertificateError, TlsPaths, make_sealed
+    from cluster.setup.people import ANALYST, PeopleError, folder_of
 
     try:
         layout = existing_layout() if os.environ.get(CLUSTER_VARIABLE) else layout_from_environment()
         require_plan_folder(layout)
         if not layout.is_local:
-            click.echo(f"for the page to learn of it, {CARRY}", err=True)
+            click.echo(f"for the console to learn of it, {CARRY}", err=True)
         path = layout.analysts_file
         if remove:
             confirm_at_terminal(f"This ends the logins of {name}, and withdraws the certificate.", yes=yes)
@@ -111,9 +112,9 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
                 raise click.ClickException(f"{error.message}\n  nodes still take the certificate: {again}") from error
             return
         token = new_token(path, name)
-        make_analyst(layout.certificates, folder_of(path), name, token)
+        make_sealed(layout.certificates, folder_of(path), ANALYST, name, token)
         output.result(token, name=name, token=token)
-    except (AnalystError, CertificateError, LayoutError) as error:
+    except (PeopleError, CertificateError, LayoutError) as error:
         raise click.ClickException(str(error)) from error
 
 

@@ -64,7 +64,7 @@ def up(*, prometheus: bool, empty: bool) -> None:
 
 
 def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: str = "left out") -> None:
-    from cluster.operations import fraud_mode, processes
+    from cluster.operations import fraud_mode, people, processes
     from cluster.setup import api_edge, sandbox
     from cluster.setup.config_files import SERVICE_CODE
 
@@ -78,7 +78,10 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
     click.echo(f"  a phone     http://{layout.edge_address}/phone   (in the browser; dial {SERVICE_CODE})")
     click.echo(f"  Prometheus  {f'http://{layout.prometheus_address}' if has_prometheus else 'left out'}")
     click.echo(f"  Grafana     {dashboard}")
-    click.echo(f"  analysts    http://{layout.review_address}/   (`kibubu fraud analyst NAME` makes a login)")
+    click.echo(f"  console     {layout.console_url}   (`kibubu console invite NAME --role ROLE` makes a login)")
+    names, password = people.demo_logins(layout)
+    if names:
+        click.echo(f"  its logins  {', '.join(names)}; password {password}")
     is_show = has_demo and mode == fraud_mode.DECIDE
     aside = "   (for the demo; a real cluster begins by watching)" if is_show else ""
     click.echo(f"  fraud       {fraud_mode.MEANINGS[mode]}{aside}")

@@ -68,12 +68,12 @@ def review_of(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str] = ()
     return Review(batch, rows, compared, sorted(people, key=lambda one: -abs(one.amount_minor - one.before_minor)))
 
 
-def available_minor(caller: Caller, batch: bulk_pb2.Batch) -> int:
+def payer_of(caller: Caller, batch: bulk_pb2.Batch) -> ledger_pb2.Account:
     key, _, value = batch.payer.partition(":")
     handle = ledger_pb2.Handle(key=key, value=value, ledger=currency_named(batch.currency).number)
     request = ledger_pb2.LookupAccountsRequest(handles=[handle])
     (payer,) = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
-    return payer.available_minor
+    return payer
 
 
 def last_month(batch: bulk_pb2.Batch, others: Iterable[bulk_pb2.Batch]) -> list[bulk_pb2.Batch]:

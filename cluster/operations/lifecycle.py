@@ -11,7 +11,7 @@ from cluster import extras
 from cluster.called import command_name
 from cluster.calls import Caller, CallError, operator_caller
 from cluster.layout import API, EDGE, FRAUD, GRAFANA, NODE_IDS, PROJECT_ROOT, PROMETHEUS, REVIEW, SMS, Layout
-from cluster.operations import fraud_mode, processes
+from cluster.operations import fraud_mode, people, processes
 from cluster.operations.health import answers_http, checks, listens, node_status, proves_role, wait_healthy
 from cluster.operations.wellness import wait_well
 from cluster.packages import ensure_packages
@@ -20,6 +20,7 @@ from cluster.setup import api_edge, demo, sandbox, system_accounts
 from cluster.setup.authority import CertificateError, roles_are_proved
 from cluster.setup.certificates import demand_roles, renew_authority, tls_paths
 from cluster.setup.config_files import OPERATOR, prepare
+from cluster.setup.people import PeopleError
 from kibubu_client.channels import NODE
 
 HEALTHY_TIMEOUT_S = 180.0  # the first start compiles the kernels; later ones load them from the cache
@@ -41,7 +42,7 @@ def up(
     seed: bool = True,
     empty: bool = False,
 ) -> None:
-    """`with_sms`: also what no payment waits for, the texts and the analysts' page. `empty`: see `begin_ledger`.
+    """`with_sms`: also what no payment waits for, the texts and the console. `empty`: see `begin_ledger`.
     `with_api`: the API edge, and in a demo its sandbox; None = as `with_sms`."""
     if advice := extras.lacking(*extras.OF_LOCAL_CLUSTER):
         raise ClusterError(advice)
@@ -66,6 +67,8 @@ def up(
         _wait(layout, names, checks(layout, caller, prometheus=prometheus, sms=with_sms))
         if seed:
             begin_ledger(caller, empty=empty)
+        if seed and REVIEW in names and demo.is_there(caller):
+            _begin_demo_logins(layout, caller, say)
         if API in names:
             _finish_api_edge(layout, caller, say, seed=seed)
         for ailment in wait_well(layout, caller, WELL_TIMEOUT_S):
@@ -83,6 +86,13 @@ def begin_ledger(caller: Caller, *, empty: bool) -> None:
         system_accounts.seed(caller)
     else:
         demo.seed(caller)
+
+
+def _begin_demo_logins(layout: Layout, caller: Caller, say: Say) -> None:
+    try:
+        people.seed_demo(layout, caller)
+    except (CallError, CertificateError, PeopleError) as error:
+        say(f"console: demo logins are left out: {error}")
 
 
 def _prepare_api_edge(layout: Layout, say: Say, *, with_sandbox: bool) -> bool:

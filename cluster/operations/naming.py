@@ -10,7 +10,7 @@ from kibubu.payments.v1.payments_pb2 import Payment
 
 from cluster.calls import Caller
 from cluster.money import currency_named, currency_of
-from cluster.vocabulary import CODE_BENCH, CODE_CHAOS, CODE_OPERATOR
+from cluster.vocabulary import CODE_BENCH, CODE_CHAOS, CODE_INTEREST, CODE_OPERATOR
 from node.ledger.statuses import PaymentKind, TransferCode
 
 _KINDS: dict[int, str] = {
@@ -26,6 +26,7 @@ _KINDS: dict[int, str] = {
     CODE_OPERATOR: "manual transfer",
     CODE_BENCH: "benchmark",
     CODE_CHAOS: "chaos run",
+    CODE_INTEREST: "interest",
 }
 _PAYMENT_KINDS: dict[int, str] = {kind: kind.name.lower().replace("_", " ") for kind in PaymentKind}
 _HANDLES = ("till", "paybill", "agent", "msisdn", "walletid")  # a shop is known by its till rather than by its phone

@@ -22,10 +22,11 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from cluster.setup import authority
 from cluster.setup.authority import Authority, alone, begun, key_usage, pem_of, write_whole
 from cluster.setup.authority import CertificateError as CertificateError
+from cluster.vocabulary import CONSOLE_ROLES
 from kibubu_client.channels import ANY_SERVER, FRAUD, NODE, name_of
 
 TRUST_DOMAIN = "kibubu"
-ROLES = ("edge", "operator", "auditor", "outbox", "review", "analyst", "node", "fraud", "prometheus", "api")
+ROLES = ("edge", "operator", "auditor", "outbox", "review", "node", "fraud", "prometheus", "api", *CONSOLE_ROLES)
 SERVER_ROLES = (NODE, FRAUD)  # no other certificate can stand for a server
 PIN_KEY_BYTES = 32
 SESSION_KEY_BYTES = 32
@@ -86,13 +87,13 @@ def sign_anew(folder: Path, cert: Path, role: str, name: str) -> None:
         write_whole(cert, _signed(signer, former.public_key(), role, name, former.not_valid_before_utc), 0o644)
 
 
-def make_analyst(folder: Path, own: Path, name: str, password: str) -> None:
-    """A certificate by which a node knows this analyst, in the folder `own`; its key opens with the password alone."""
+def make_sealed(folder: Path, own: Path, role: str, name: str, password: str) -> None:
+    """A certificate by which a node knows this person, in the folder `own`; its key opens with the password alone."""
     ensure_certificates(folder, [])
     own.mkdir(parents=True, exist_ok=True, mode=0o700)
     paths = TlsPaths(folder / "ca.crt", own / f"{name}.crt", own / f"{name}.key")
     with alone(folder):
-        _issue(authority.signing(folder, _now()), paths, "analyst", name, password.encode())
+        _issue(authority.signing(folder, _now()), paths, role, name, password.encode())
 
 
 def ensure_pin_key(path: Path) -> None:

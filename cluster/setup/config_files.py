@@ -175,8 +175,19 @@ metrics = {_quoted(layout.metrics_address(SMS))}
 
 def review_config(layout: Layout) -> str:
     nodes = ", ".join(_quoted(address) for address in layout.api_addresses)
+    watched = ", ".join(_quoted(layout.metrics_address(name)) for name in (*NODE_IDS, EDGE, API))
     return f"""nodes = [{nodes}]
 analysts_file = {_quoted(layout.analysts_file)}
+people_file = {_quoted(layout.people_file)}
+data_dir = {_quoted(layout.data_dir(REVIEW))}
+
+[watch]
+metrics = [{watched}]
+outboxes = [{_quoted(layout.metrics_address(SMS))}]
+
+[restart]
+home = {_quoted(layout.home)}
+port_base = {layout.port_base}
 
 [listen]
 http = {_quoted(layout.review_address)}

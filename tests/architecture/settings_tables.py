@@ -7,13 +7,13 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from fraud.review_page.config import PageFile
 from msgspec import NODEFAULT
 from msgspec.structs import FieldInfo, fields
 
 from api_edge.config import ApiFile
 from cluster.host.services import SERVICES
 from fraud.config import FraudFile
-from fraud.review_page.config import PageFile
 from kibubu_process.config import Declaration, Table
 from node.service.config_file import NodeFile
 from ussd_edge.config import EdgeFile

@@ -8,11 +8,11 @@ from collections.abc import Callable
 from dataclasses import fields
 from pathlib import Path
 
+import fraud.review_page.config
 import pytest
 
 import api_edge.config
 import fraud.config
-import fraud.review_page.config
 import node.service.config
 import ussd_edge.config
 import ussd_edge.smpp.config

@@ -12,6 +12,9 @@ from babel.messages.extract import extract_from_dir
 from babel.messages.mofile import write_mo
 from babel.messages.pofile import read_po, write_po
 
+import console
+from console.web import languages as console_languages
+from fraud import words as fraud_words
 from ussd_edge import menu, sms
 from ussd_edge.catalogues import FOLDER, MENU_DOMAIN, SMS_DOMAIN, SOURCE_LANGUAGE
 from ussd_edge.menu.texts import LANGUAGES
@@ -21,6 +24,8 @@ KEYWORDS = {"N_": None, "plural": (1, 2)}
 TRANSLATED = [language for language in LANGUAGES if language != SOURCE_LANGUAGE]
 PACKAGES = {MENU_DOMAIN: Path(menu.__file__).parent, SMS_DOMAIN: Path(sms.__file__).parent}
 CATALOGUES = [(language, domain) for language in TRANSLATED for domain in PACKAGES]
+CONSOLE = [(language, console_languages.DOMAIN) for language in TRANSLATED if language in console_languages.LANGUAGES]
+_OF_THE_CONSOLE = [("**.py", "python"), ("**.html", "jinja2.ext:babel_extract")]
 
 
 def po_file(language: str, domain: str = MENU_DOMAIN) -> Path:
@@ -34,7 +39,15 @@ def extracted(language: str, domain: str = MENU_DOMAIN) -> Catalog:
         project="Kibubu", version="1", msgid_bugs_address="none", last_translator="none", language_team="none",
         creation_date=_EPOCH, revision_date=_EPOCH, fuzzy=False,
     )  # fmt: skip
-    for _, _, message, comments, context in extract_from_dir(PACKAGES[domain], keywords=KEYWORDS):
+    if domain == console_languages.DOMAIN:
+        options = {"**.html": {"silent": "false"}}
+        found = extract_from_dir(Path(console.__file__).parent, _OF_THE_CONSOLE, options, {"N_": None, "_": None})
+        for words in (fraud_words.WORDS, fraud_words.QUESTIONS, fraud_words.ANSWERS):
+            for message in words.values():
+                catalogue.add(message)
+    else:
+        found = extract_from_dir(PACKAGES[domain], keywords=KEYWORDS)
+    for _, _, message, comments, context in found:
         catalogue.add(message, auto_comments=comments, context=context)
     return catalogue
 
@@ -51,7 +64,7 @@ def compiled(catalogue: Catalog) -> bytes:
 
 
 def main() -> None:
-    for language, domain in CATALOGUES:
+    for language, domain in (*CATALOGUES, *CONSOLE):
         catalogue = stored(language, domain)
         catalogue.update(extracted(language, domain), no_fuzzy_matching=True, update_header_comment=False)
         catalogue.obsolete.clear()

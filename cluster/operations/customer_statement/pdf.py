@@ -26,7 +26,7 @@ _SYLLABLE_LETTERS_MAX = 6
 _NEED_SHAPING = frozenset({"AL", "R", "NSM"})  # Unicode's classes of what runs from right to left, and of marks
 
 
-class _Sheets(FPDF):
+class Sheets(FPDF):
     def __init__(self, footnote: str) -> None:
         super().__init__(format="A4")
         self._footnote = footnote
@@ -69,7 +69,7 @@ def write_pdf(path: Path, statement: CustomerStatement, period: str) -> None:
         raise TooLongError(f"a PDF has at most {PDF_LINES_MAX:,} lines; choose a shorter span, or --csv")
     title, owner, facts = wording.heading(statement, period)
     titles, rows = wording.table(lines, statement.currency)
-    pdf = _Sheets(facts)
+    pdf = Sheets(facts)
     pdf.set_creator("Kibubu")
     pdf.set_title(f"{title} of {owner}")
     pdf.add_page()
@@ -85,7 +85,7 @@ def write_pdf(path: Path, statement: CustomerStatement, period: str) -> None:
         pdf.output(str(partial))
 
 
-def _draw_summary(pdf: _Sheets, sums: dict[str, str]) -> None:
+def _draw_summary(pdf: Sheets, sums: dict[str, str]) -> None:
     pdf.ln(3)
     pdf.set_font(FONT, size=8)
     with pdf.table(text_align="RIGHT", line_height=6, headings_style=_TITLES, borders_layout="NONE") as table:
@@ -94,7 +94,7 @@ def _draw_summary(pdf: _Sheets, sums: dict[str, str]) -> None:
     pdf.ln(4)
 
 
-def _draw_payments(pdf: _Sheets, titles: list[str], rows: list[list[str]]) -> None:
+def _draw_payments(pdf: Sheets, titles: list[str], rows: list[list[str]]) -> None:
     widths_mm = _column_widths_mm(pdf, titles, rows)
     pdf.set_font(FONT, size=7)
     with pdf.table(
@@ -106,7 +106,7 @@ def _draw_payments(pdf: _Sheets, titles: list[str], rows: list[list[str]]) -> No
             table.row([pdf.legible(cell) for cell in row])
 
 
-def _column_widths_mm(pdf: _Sheets, titles: list[str], rows: list[list[str]]) -> list[float]:
+def _column_widths_mm(pdf: Sheets, titles: list[str], rows: list[list[str]]) -> list[float]:
     """Receipts and amounts are never broken; kind and name share what these leave."""
     pdf.set_font(FONT, "B", 7)
     _, receipts, _, _, *amounts = zip(titles, *rows, strict=True)

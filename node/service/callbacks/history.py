@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from itertools import islice
 
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND
@@ -49,6 +50,11 @@ class History:
                 if len(found) == size:
                     break
         return found, number if number < last else 0
+
+    def newest(self, size: int) -> list[pb.Delivery]:
+        last = OUTBOX.read(self._store, self._business).deliveries
+        walked = map(self._read, range(last, max(last - LIST_WALK_MAX, 0), -1))
+        return list(islice(filter(self._is_visible, walked), size))
 
     def _read(self, number: int) -> pb.Delivery:
         return DELIVERY.read(self._store, delivery_key(self._business, number))

@@ -50,7 +50,10 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         async with self._answering(response := pb.ListDeliveriesResponse(), context):
             history = self._history(self._caller(request, context))
             _check_at_most("page_size", request.page_size, limits.LIST_MAX)
-            deliveries, response.next_after_number = history.page(request, request.page_size or limits.LIST_DEFAULT)
+            size = request.page_size or limits.LIST_DEFAULT
+            deliveries, response.next_after_number = (
+                (history.newest(size), 0) if request.newest_first else history.page(request, size)
+            )
             response.deliveries.extend(deliveries)
         return response
 

@@ -188,9 +188,13 @@ class ReviewQueue:
     def links(self, stored: StoredPayment | HeldChain) -> list[review_pb2.Link]:
         return links_around(self._store, *self.parties(stored))
 
-    def reversals(self, limit: int) -> tuple[list[review_pb2.Reversal], int]:
+    def reversals(self, limit: int, only_id: int = 0) -> tuple[list[review_pb2.Reversal], int]:
         """The oldest that wait, and how many there are in all."""
         references = self._store.waiting_references((TransferCode.REVERSAL,))
+        if only_id:
+            stored = self.reversal(only_id)
+            waits = stored is not None and self.state(stored) == review_pb2.REVIEW_STATE_WAITING
+            return [self._reversal(stored)] if stored is not None and waits else [], len(references)
         transfers = [self._store.transfer_at(reference) for reference in references[:limit]]
         ids = [int(one.record["group_id_hi"]) << 64 | int(one.record["group_id_lo"]) for one in transfers]
         found = [stored for payment_id in ids if (stored := self.reversal(payment_id)) is not None]

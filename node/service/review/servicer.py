@@ -137,7 +137,8 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         async with self._guard.call("ListReversals", context):
             size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
             await self._barrier()
-            reversals, total = self._queue.reversals(size)
+            only = id_from_bytes(request.payment_id, "payment_id") if request.payment_id else 0
+            reversals, total = self._queue.reversals(size, only)
             return review_pb2.ListReversalsResponse(reversals=reversals, waiting_total=total)
 
     async def ProposeReversal(  # noqa: N802

@@ -369,12 +369,15 @@ class ListDeliveriesRequest(_message.Message):
     AFTER_NUMBER_FIELD_NUMBER: _builtins.int
     STATE_FIELD_NUMBER: _builtins.int
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
+    NEWEST_FIRST_FIELD_NUMBER: _builtins.int
     business: _builtins.str
     since_time_ns: _builtins.int
     after_number: _builtins.int
     state: Global___DeliveryState.ValueType
     """unspecified = any"""
     page_size: _builtins.int
+    newest_first: _builtins.bool
+    """only the last ones, whatever their time and state"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     def __init__(
@@ -386,10 +389,11 @@ class ListDeliveriesRequest(_message.Message):
         after_number: _builtins.int = ...,
         state: Global___DeliveryState.ValueType = ...,
         page_size: _builtins.int = ...,
+        newest_first: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_number", b"after_number", "business", b"business", "credential", b"credential", "page_size", b"page_size", "since_time_ns", b"since_time_ns", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_number", b"after_number", "business", b"business", "credential", b"credential", "newest_first", b"newest_first", "page_size", b"page_size", "since_time_ns", b"since_time_ns", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class ReviewServiceStub:
     """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators. Every act is a transfer in the ledger that says who did it.
+    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
     """
 
     def __init__(self, channel):
@@ -75,7 +75,7 @@ class ReviewServiceStub:
 
 class ReviewServiceServicer:
     """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators. Every act is a transfer in the ledger that says who did it.
+    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
     """
 
     def ListHeldPayments(self, request, context):
@@ -174,7 +174,7 @@ def add_ReviewServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class ReviewService:
     """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators. Every act is a transfer in the ledger that says who did it.
+    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
     """
 
     @staticmethod

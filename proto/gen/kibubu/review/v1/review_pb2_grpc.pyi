@@ -28,7 +28,7 @@ GRPC_VERSION: str
 
 class ReviewServiceStub:
     """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators. Every act is a transfer in the ledger that says who did it.
+    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
     """
 
     @_typing.overload
@@ -53,7 +53,7 @@ class ReviewServiceStub:
 @_typing.type_check_only
 class ReviewServiceAsyncStub(ReviewServiceStub):
     """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators. Every act is a transfer in the ledger that says who did it.
+    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -74,7 +74,7 @@ class ReviewServiceAsyncStub(ReviewServiceStub):
 
 class ReviewServiceServicer(metaclass=_abc_1.ABCMeta):
     """Payments that the fraud check has held: pending transfers that an analyst posts or voids, or that end by themselves.
-    For operators. Every act is a transfer in the ledger that says who did it.
+    For operators and the console's people. Every act is a transfer in the ledger that says who did it.
     """
 
     @_abc_1.abstractmethod

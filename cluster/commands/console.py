@@ -1,0 +1,92 @@
+"""`kibubu console`: who may use the web console."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+
+from cluster import output
+from cluster.commands.person import AS, IN_CURRENCY, caller_as, cluster_errors
+from cluster.confirmation import YES, confirm_at_terminal
+from cluster.layout import Layout, existing_layout
+from cluster.vocabulary import CONSOLE_ROLES, RIGHT_NAMES
+
+
+@click.group()
+def console() -> None:
+    """The people of the web console: care, analysts, finance, operations, businesses."""
+
+
+@console.command()
+@click.argument("name")
+@click.option("--role", type=click.Choice(CONSOLE_ROLES), required=True)
+@click.option("--business", default="", help="With the role business: its short name, as mama-mboga.")
+@click.option("--account", "accounts", multiple=True, help="... its till:123456 or paybill:888880; once for each.")
+@click.option("--right", "rights", multiple=True, type=click.Choice(RIGHT_NAMES), help="... all where none is named.")
+@IN_CURRENCY
+@AS
+def invite(
+    name: str, role: str, business: str, accounts: Sequence[str], rights: Sequence[str], currency: str, person: str
+) -> None:
+    """Prints an invitation, with which NAME chooses a password and a second factor. It is kept nowhere else. For
+    somebody who has forgotten these, it ends the former ones."""
+    from kibubu.business.v1.keys_pb2 import Key
+
+    from cluster.commands.api_keys import key_account
+    from cluster.operations import api_keys, people, proposals
+    from cluster.setup.people import BUSINESS, PeopleError, new_token
+
+    if (role == BUSINESS) != bool(business and accounts) or (role != BUSINESS and (business or accounts or rights)):
+        raise click.UsageError("--business and --account go with --role business, which needs both")
+    token, proposal_id = new_token(), ""
+    with cluster_errors(PeopleError):
+        layout = _layout()
+        if role == BUSINESS:
+            granted = [api_keys.RIGHTS[right] for right in {"read", *(rights or RIGHT_NAMES)}]
+            key = Key(business=business, accounts=[key_account(one, currency) for one in accounts], rights=granted)
+            with caller_as(person) as caller:
+                proposal_id = people.invite_to_business(layout, caller, name, token, key)
+        else:
+            people.invite(layout, name, role, token)
+    output.result(token, name=name, role=role, invitation=token)
+    if proposal_id:
+        output.result(proposals.waits(f"the key of {name}", proposal_id))
+
+
+@console.command()
+@click.argument("name")
+@AS
+@YES
+def remove(name: str, person: str, *, yes: bool) -> None:
+    """Ends the logins of NAME, and has the nodes refuse the certificate."""
+    from cluster.operations import people
+    from cluster.setup.people import PeopleError
+
+    with caller_as(person, PeopleError) as caller:
+        layout = _layout()
+        confirm_at_terminal(f"This ends the logins of {name}, and withdraws the certificate.", yes=yes)
+        people.remove(layout, caller, name)
+    output.result(f"{name} may no longer log in", name=name, removed=True)
+
+
+@console.command("people")
+def list_people() -> None:
+    """Everybody who was invited, and the role of each."""
+    from cluster.setup.people import PeopleError, read_people
+
+    with cluster_errors(PeopleError):
+        found = sorted(read_people(existing_layout().people_file).items())
+    rows = [{"name": name, "role": one.role, "business": one.business, "is_demo": one.is_demo} for name, one in found]
+    lines = [f"{name:20} {one.role} {one.business}".strip() + " (demo)" * one.is_demo for name, one in found]
+    output.result("\n".join(lines) or "nobody", people=rows)
+
+
+def _layout() -> Layout:
+    from cluster.host.record import CARRY, require_plan_folder
+
+    layout = existing_layout()
+    require_plan_folder(layout)
+    if not layout.is_local:
+        click.echo(f"for the console to learn of it, {CARRY}", err=True)
+    return layout

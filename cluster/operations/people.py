@@ -1,0 +1,91 @@
+"""What `kibubu console` does with people: inviting and removing them, and the demo's five."""
+
+from __future__ import annotations
+
+import secrets
+
+from kibubu.business.v1.keys_pb2 import Key, KeyAccount
+
+from cluster.calls import Caller
+from cluster.layout import CURRENCY, OPERATOR, Layout
+from cluster.operations import api_keys, refused_certificates
+from cluster.setup import people
+from cluster.setup.certificates import write_secret
+from cluster.setup.people import BUSINESS, PeopleError, Person
+from cluster.vocabulary import CONSOLE_KEY_PREFIX, CONSOLE_ROLES
+
+DEMO_BUSINESS = "mama-mboga"
+
+
+def invite(layout: Layout, name: str, role: str, token: str, *, is_demo: bool = False) -> None:
+    """Of the operator's staff. Raises PeopleError and CertificateError."""
+    former = people.read_people(layout.people_file).get(name)
+    if former is not None and former.role != role:
+        raise PeopleError(f"NAME: {name} has the role {former.role}; remove them first")
+    person = Person(role, people.hash_of(token), is_demo=is_demo)
+    people.add(layout.people_file, layout.certificates, name, person, token)
+
+
+def invite_to_business(
+    layout: Layout, caller: Caller, name: str, token: str, key: Key, *, is_demo: bool = False
+) -> str:
+    """`key`: business, accounts and rights. Returns the proposal, where the key waits for another person. Raises
+    CallError too, and then nobody has this name any more."""
+    path, former = layout.people_file, people.read_people(layout.people_file).get(name)
+    if former is not None and former.business != key.business:
+        raise PeopleError(f"NAME: {name} is of {former.business or 'the staff'}; remove them first")
+    if former is not None:
+        _withdraw_key(caller, former)
+    key.key_id, key.holder = CONSOLE_KEY_PREFIX + secrets.token_hex(8), name
+    people.add(
+        path,
+        layout.certificates,
+        name,
+        Person(BUSINESS, people.hash_of(token), key.business, key.key_id, is_demo),
+        token,
+    )
+    try:
+        return api_keys.put_key(caller, key, people.secret_of(people.own_key(path, name, token))).proposal_id
+    except Exception:
+        people.remove(path, name)
+        raise
+
+
+def remove(layout: Layout, caller: Caller, name: str) -> None:
+    """The ledger first: until it has refused the certificate, the command can be said again. Raises PeopleError and
+    CallError."""
+    person = people.read_people(layout.people_file).get(name)
+    if person is None:
+        raise PeopleError(f"NAME: nobody is called {name!r}")
+    since = refused_certificates.good_from(people.own_tls(layout.people_file, layout.certificates, name))
+    refused_certificates.withdraw(caller, f"{person.role}/{name}", since, OPERATOR)
+    _withdraw_key(caller, person)
+    people.remove(layout.people_file, name)
+
+
+def _withdraw_key(caller: Caller, person: Person) -> None:
+    if person.key_id and (key := api_keys.find_key(caller, person.key_id)) is not None:
+        key.withdrawn = True
+        api_keys.put_key(caller, key)
+
+
+def seed_demo(layout: Layout, caller: Caller) -> None:
+    """Once: each is called as the role is. The password is this cluster's own, since its ledger may come into use."""
+    if layout.demo_password_file.exists():
+        return
+    password, taken = "-".join(secrets.token_hex(2) for _ in range(4)), people.read_people(layout.people_file)
+    free = [role for role in CONSOLE_ROLES if role not in taken or taken[role].is_demo]
+    for role in (role for role in free if role != BUSINESS):
+        invite(layout, role, role, password, is_demo=True)
+    write_secret(layout.demo_password_file, password.encode())
+    if BUSINESS in free:
+        till = KeyAccount(kind="till", number="123456", currency=CURRENCY)
+        key = Key(business=DEMO_BUSINESS, accounts=[till], rights=api_keys.RIGHTS.values())
+        invite_to_business(layout, caller, BUSINESS, password, key, is_demo=True)
+
+
+def demo_logins(layout: Layout) -> tuple[list[str], str]:
+    """Names and their password."""
+    names = [name for name, person in people.read_people(layout.people_file).items() if person.is_demo]
+    has_password = layout.demo_password_file.exists()
+    return (names, layout.demo_password_file.read_text(encoding="utf-8")) if names and has_password else ([], "")

@@ -1,0 +1,29 @@
+"""`python -m console --config FILE`: the web console, served by uvicorn (uvloop, httptools)."""
+
+from __future__ import annotations
+
+import sqlite3
+import sys
+
+from console.app import application
+from console.config import load_config
+from console.limits import CONNECTIONS_MAX, REQUEST_S
+from console.parts import Parts
+from kibubu_client.tls_source import source_of
+from kibubu_process import http
+from kibubu_process.start import begin, refuse
+
+
+def main() -> int:
+    config, registry = begin("review", "python -m console", __doc__, load_config, lambda config: source_of(config.tls))
+    try:
+        parts = Parts(config, registry)
+    except (OSError, sqlite3.Error) as error:
+        refuse("review", error)
+    sys.setswitchinterval(0.001)  # a page waits this long for its turn, many times, while the index catches up
+    http.serve(application(parts), config.http_address, connections_max=CONNECTIONS_MAX, request_s=REQUEST_S)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,123 @@
+"""What people prove themselves with. No password is stored, nor its hash: stretched by Argon2id, it seals the person's
+invitation, which opens their key, and the secret of their one-time codes. With single sign-on there is no password, and
+the console's own secret seals the invitation."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import secrets
+import sqlite3
+import threading
+import unicodedata
+from collections.abc import Callable
+
+import msgspec
+import pyotp
+from argon2.low_level import hash_secret_raw
+from argon2.profiles import RFC_9106_LOW_MEMORY
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from console.access.roster import Member
+from console.records import Records
+
+_SALT_BYTES, _NONCE_BYTES, _STEP_S = 16, 12, 30
+_STRETCHING = threading.Semaphore(2)  # each takes 64 MB
+
+
+class Secrets(msgspec.Struct, frozen=True):
+    invitation: str
+    code_secret: str = ""  # empty = the second factor is a passkey
+
+
+class Factors:
+    def __init__(self, records: Records, time_ns: Callable[[], int]) -> None:
+        self._records, self._time_ns = records, time_ns
+
+    def has_begun(self, member: Member) -> bool:
+        """Whether the invitation is used up."""
+        return self._row(member) is not None
+
+    def has_password(self, member: Member) -> bool:
+        return (row := self._row(member)) is not None and row["subject"] is None
+
+    def sealed(self, member: Member, held: Secrets, password: str | None) -> tuple[bytes, bytes]:
+        """The salt, and what it has sealed. None = for single sign-on."""
+        salt, nonce = secrets.token_bytes(_SALT_BYTES), secrets.token_bytes(_NONCE_BYTES)
+        key = self._own_key(salt) if password is None else _stretched(password, salt)
+        return salt, nonce + AESGCM(key).encrypt(nonce, msgspec.json.encode(held), member.name.encode())
+
+    def begin(self, member: Member, sealed: tuple[bytes, bytes], subject: str | None = None) -> bool:
+        """In the place of all that an earlier invitation has led to. False = this one is used up, or the subject is
+        somebody else's."""
+        with self._records.open() as db:
+            if self.has_begun(member) or self.named_by(subject) not in ("", member.name):
+                return False
+            db.execute("DELETE FROM passkeys WHERE name = ?", (member.name,))
+            row = (member.name, member.person.invitation_hash, *sealed, subject)
+            db.execute("INSERT OR REPLACE INTO factors VALUES (?, ?, ?, ?, 0, ?)", row)
+        return True
+
+    def forget(self, name: str) -> None:
+        with self._records.open() as db:
+            db.execute("DELETE FROM factors WHERE name = ?", (name,))
+
+    def change_password(self, member: Member, held: Secrets, password: str) -> None:
+        salt, sealed = self.sealed(member, held, password)
+        with self._records.open() as db:
+            db.execute("UPDATE factors SET salt = ?, sealed = ? WHERE name = ?", (salt, sealed, member.name))
+
+    def opened_by(self, member: Member | None, password: str) -> Secrets | None:
+        """It takes as long for a name that nobody has."""
+        row = self._row(member) if member is not None else None
+        key = _stretched(password, row["salt"] if row is not None else bytes(_SALT_BYTES))
+        return _opened(key, member, row["sealed"]) if member is not None and row is not None else None
+
+    def named_by(self, subject: str | None) -> str:
+        with self._records.open() as db:
+            row = db.execute("SELECT name FROM factors WHERE subject = ?", (subject,)).fetchone()
+        return str(row["name"]) if row is not None else ""
+
+    def opened_for_subject(self, member: Member) -> Secrets | None:
+        row = self._row(member)
+        return _opened(self._own_key(row["salt"]), member, row["sealed"]) if row is not None else None
+
+    def step_of(self, code_secret: str, code: str) -> int:
+        """Of the half minute whose code it is, this one or a neighbour; 0 = of none."""
+        now, codes, typed = self._time_ns() // 10**9 // _STEP_S, pyotp.TOTP(code_secret), "".join(code.split())
+        steps = (now - 1, now, now + 1) if code_secret else ()
+        return next((one for one in steps if pyotp.utils.strings_equal(codes.generate_otp(one), typed)), 0)
+
+    def use_step(self, member: Member, step: int) -> bool:
+        """A code is good once, for somebody may have looked on."""
+        with self._records.open() as db:
+            used = "UPDATE factors SET code_step = ?1 WHERE name = ?2 AND code_step < ?1"
+            return db.execute(used, (step, member.name)).rowcount == 1
+
+    def device_mark(self, member: Member) -> str:
+        """For a cookie that says: this person has logged in with this browser."""
+        return hmac.new(self._records.secret, f"device {member.person.invitation_hash}".encode(), "sha256").hexdigest()
+
+    def _own_key(self, salt: bytes) -> bytes:
+        return hashlib.blake2b(salt, key=self._records.secret, digest_size=32).digest()
+
+    def _row(self, member: Member) -> sqlite3.Row | None:
+        with self._records.open() as db:
+            asked = "SELECT * FROM factors WHERE name = ? AND invitation_hash = ?"
+            row: sqlite3.Row | None = db.execute(asked, (member.name, member.person.invitation_hash)).fetchone()
+        return row
+
+
+def _stretched(password: str, salt: bytes) -> bytes:
+    cost, typed = RFC_9106_LOW_MEMORY, unicodedata.normalize("NFKC", password).encode()
+    with _STRETCHING:
+        return hash_secret_raw(typed, salt, cost.time_cost, cost.memory_cost, cost.parallelism, 32, cost.type)
+
+
+def _opened(key: bytes, member: Member, sealed: bytes) -> Secrets | None:
+    try:
+        content = AESGCM(key).decrypt(sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], member.name.encode())
+    except InvalidTag:
+        return None
+    return msgspec.json.decode(content, type=Secrets)

@@ -1,0 +1,109 @@
+"""Who is logged in. A login lives in this process alone, with its person's key: a restart ends them all.
+
+The cookie holds a random number and nothing else; each login has a second one that forms must send back, so that a page
+of somebody else cannot have a browser move money.
+"""
+
+from __future__ import annotations
+
+import secrets
+import threading
+import time
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
+
+from cluster.calls import Caller
+from console.access.factors import Secrets
+from console.access.roster import Member
+from console.limits import IDLE_S, LOGIN_S, LOGINS_MAX, PERSON_LOGINS_MAX, UNFINISHED_LOGIN_S
+from console.web.navigation import BY_TOKEN
+
+
+@dataclass(slots=True, repr=False, eq=False)
+class Login:
+    member: Member
+    connect: Callable[[], Caller]
+    key: bytes = b""  # the person's own, as PEM
+    unfinished: Secrets | None = None  # what the first factor has opened, until the second one is shown
+    is_invited: bool = False  # the first factor was an invitation, so the others are still to be chosen
+    challenge: bytes = b""  # for a passkey
+    notice: tuple[str, str] | None = None  # a sentence and perhaps a secret, which the next page shows
+    form_token: str = field(default_factory=lambda: secrets.token_urlsafe(32))
+    began_s: float = 0.0
+    used_s: float = 0.0
+    _caller: Caller | None = None
+
+    @property
+    def name(self) -> str:
+        return self.member.name
+
+    @property
+    def role(self) -> str:
+        return self.member.person.role
+
+    @property
+    def menu(self) -> str:
+        return BY_TOKEN if self.member.is_by_token else self.role
+
+    @property
+    def is_finished(self) -> bool:
+        return self.unfinished is None
+
+    def may_enter(self, roles: Collection[str]) -> bool:
+        return self.menu in roles
+
+    @property
+    def caller(self) -> Caller:
+        if self._caller is None:
+            self._caller = self.connect()
+        self._caller.follow_files()
+        return self._caller
+
+    def close(self) -> None:
+        if self._caller is not None:
+            self._caller.close()
+
+
+class Logins:
+    def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
+        self._monotonic, self._turn = monotonic, threading.Lock()
+        self._open: dict[str, Login] = {}
+
+    def begin(self, login: Login) -> str:
+        """The number for the cookie."""
+        session = secrets.token_urlsafe(32)
+        login.began_s = login.used_s = self._monotonic()
+        with self._turn:
+            self._open = {other: one for other, one in self._open.items() if not self._is_over(one)}
+            own = [other for other, one in self._open.items() if one.name == login.name]
+            if len(own) >= PERSON_LOGINS_MAX or len(self._open) >= LOGINS_MAX:
+                del self._open[own[0] if own else next(iter(self._open))]
+            self._open[session] = login
+        return session
+
+    def find(self, session: str) -> Login | None:
+        login = self._open.get(session)
+        if login is None or self._is_over(login):
+            self.end(session)
+            return None
+        login.used_s = self._monotonic()
+        return login
+
+    def end(self, session: str) -> None:
+        """Its connections close with the last request that uses them."""
+        with self._turn:
+            self._open.pop(session, None)
+
+    def end_others(self, login: Login) -> None:
+        """Of the same person."""
+        with self._turn:
+            self._open = {other: one for other, one in self._open.items() if one is login or one.name != login.name}
+
+    def close(self) -> None:
+        for login in self._open.values():
+            login.close()
+
+    def _is_over(self, login: Login) -> bool:
+        now_s = self._monotonic()
+        lasts_s = LOGIN_S if login.is_finished else UNFINISHED_LOGIN_S
+        return now_s >= login.began_s + lasts_s or now_s >= login.used_s + IDLE_S

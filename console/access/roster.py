@@ -1,0 +1,77 @@
+"""Who may log in, by the two files that commands write. They are read again whenever they have changed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from cluster.calls import Caller
+from cluster.setup import people
+from cluster.setup.analysts import read_analysts
+from cluster.setup.people import Person
+from console.config import ConsoleConfig
+from console.limits import LEDGER_DEADLINE_S
+from console.web.languages import N_
+from console.web.refusals import RefusedError
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    name: str
+    person: Person
+    file: Path
+    is_by_token: bool = False
+
+
+class _File:
+    def __init__(self, path: Path | None, read: Callable[[Path], list[Member]]) -> None:
+        self._path, self._read = path, read
+        self._state: tuple[object, dict[str, Member], dict[str, Member]] = (None, {}, {})
+
+    def members(self) -> tuple[dict[str, Member], dict[str, Member]]:
+        """By name, and by the hash of the invitation. Raises PeopleError."""
+        if self._path is None or not self._path.exists():
+            return {}, {}
+        stat = self._path.stat()
+        if (version := (stat.st_ino, stat.st_mtime_ns, stat.st_size)) != self._state[0]:
+            found = self._read(self._path)
+            invited = {one.person.invitation_hash: one for one in found if not one.person.is_demo}
+            self._state = version, {one.name: one for one in found}, invited
+        return self._state[1:]
+
+
+class Roster:
+    def __init__(self, config: ConsoleConfig) -> None:
+        self._config = config
+        self._people, self._analysts = (
+            _File(config.file.people_file, self._in),
+            _File(config.file.analysts_file, _by_token),
+        )
+
+    def _in(self, path: Path) -> list[Member]:
+        """The demo's people have no second factor, so they count only where nobody comes from another machine."""
+        found = people.read_people(path).items()
+        return [Member(name, one, path) for name, one in found if not (one.is_demo and self._config.file.behind_tls)]
+
+    def named(self, name: str) -> Member | None:
+        return self._people.members()[0].get(name)
+
+    def with_token(self, token: str) -> Member | None:
+        hashed = people.hash_of(token)
+        return self._analysts.members()[1].get(hashed) or self._people.members()[1].get(hashed)
+
+    def still_has(self, member: Member) -> bool:
+        return (self._analysts if member.is_by_token else self._people).members()[0].get(member.name) == member
+
+    def caller_of(self, member: Member, key: bytes) -> Caller:
+        if not key:
+            raise RefusedError(
+                N_("You have no certificate that fits your login. Ask for a new invitation."), status=403
+            )
+        tls = people.own_tls(member.file, self._config.tls.ca, member.name)
+        return Caller(self._config.file.nodes, tls, deadline_s=LEDGER_DEADLINE_S, is_far=True, key=key)
+
+
+def _by_token(path: Path) -> list[Member]:
+    return [Member(name, Person(people.ANALYST, hashed), path, True) for name, hashed in read_analysts(path).items()]

@@ -1,0 +1,122 @@
+"""Puts the console together: a Starlette application. No token, password or cookie is ever in an address or a log."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from starlette.applications import Starlette
+from starlette.datastructures import MutableHeaders
+from starlette.middleware import Middleware
+from starlette.middleware.gzip import GZipMiddleware
+from starlette.middleware.sessions import SessionMiddleware
+from starlette.responses import PlainTextResponse, Response
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from console.access import login_pages, own_pages, sso
+from console.approvals import proposals, reversals
+from console.business import callbacks, payouts, today
+from console.care import accounts, search, stories
+from console.finance import books, floats, interest_pages, prices, trust
+from console.fraud import held
+from console.index.follower import Follower
+from console.limits import LOGIN_S
+from console.operations import batches, keys, nodes, outlets, uploads
+from console.parts import Parts
+from console.web import guards
+from console.web.navigation import BY_TOKEN, EVERYBODY, MENUS
+from console.web.refusals import not_found
+from console.web.routes import ANYBODY, Door, Pages
+from console.web.templates import STATIC
+from console.web.visit import Visit
+from kibubu_client.leader import LeaderCaller
+
+_MODULES = (
+    login_pages, own_pages, search, stories, accounts, held, proposals, reversals, books, trust, floats, interest_pages,
+    prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks,
+)  # fmt: skip
+_MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}
+pages = Pages()
+
+
+@pages.get("/healthz", ANYBODY)
+def _health(visit: Visit) -> Response:
+    return PlainTextResponse("ok")
+
+
+@pages.get("/static/{name}", ANYBODY)
+def _static(visit: Visit) -> Response:
+    """Pages name it with its version, so a browser may keep it."""
+    if (name := visit.in_path("name")) not in STATIC:
+        raise not_found()
+    kept = {"cache-control": "max-age=31536000, immutable"}
+    return Response(STATIC[name], media_type=_MEDIA_TYPES[name.rpartition(".")[2]], headers=kept)
+
+
+@pages.get("/", (*EVERYBODY, BY_TOKEN))
+def _home(visit: Visit) -> Response:
+    first = MENUS[visit.login.menu][0][0]
+    return held.queue(visit) if first == "/payments" else visit.done(first)
+
+
+def _no_such_page(visit: Visit) -> Response:
+    raise not_found()
+
+
+DOORS = (
+    *pages.doors,
+    *(door for module in _MODULES for door in module.pages.doors),
+    Door("*", "/{other:path}", (*EVERYBODY, BY_TOKEN), _no_such_page),
+)
+
+
+def application(parts: Parts, *, follows: bool = True) -> Starlette:
+    """`follows`: it keeps its index up to date, and reads the labels of the fraud check."""
+    config = parts.config
+
+    @asynccontextmanager
+    async def lifespan(_: Starlette) -> AsyncIterator[None]:
+        leader = LeaderCaller(config.file.nodes, config.tls)
+        tasks = [asyncio.create_task(parts.calibration.run(leader))] if follows else []
+        if follows and config.file.data_dir is not None:
+            tasks.append(asyncio.create_task(Follower(parts.index, leader).run()))
+        try:
+            yield
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+            await leader.close()
+            parts.close()
+
+    sessions = Middleware(
+        SessionMiddleware,
+        secret_key=secrets.token_hex(32),
+        session_cookie=f"kibubu_review_{config.http_address[1]}",  # the consoles of one host share their cookies
+        max_age=int(LOGIN_S),
+        same_site="lax" if config.sso_secret else "strict",  # the provider sends people back from its own site
+        https_only=config.file.behind_tls,
+    )
+    return Starlette(
+        routes=[*sso.routes(parts), *(door.route(parts) for door in DOORS)],
+        middleware=[Middleware(_Headers, parts), Middleware(GZipMiddleware, compresslevel=5), sessions],
+        lifespan=lifespan,
+    )
+
+
+class _Headers:
+    def __init__(self, app: ASGIApp, parts: Parts) -> None:
+        self._app, self._answers = app, parts.answers
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        async def with_headers(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                headers = MutableHeaders(scope=message)
+                for name, value in guards.RESPONSE_HEADERS.items():
+                    headers.setdefault(name, value)
+                self._answers.labels(str(message["status"])).inc()
+            await send(message)
+
+        await self._app(scope, receive, with_headers)

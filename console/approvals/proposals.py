@@ -1,0 +1,133 @@
+"""All that waits for a second person, and the page on which one sees exactly what another has proposed."""
+
+from __future__ import annotations
+
+import difflib
+from itertools import islice
+
+from kibubu.bulk.v1 import bulk_pb2
+from kibubu.config.v1 import config_pb2
+from kibubu.config.v1.config_pb2_grpc import ConfigServiceStub
+from kibubu.review.v1 import review_pb2
+from kibubu.review.v1.review_pb2_grpc import ReviewServiceStub
+from starlette.responses import Response
+
+from cluster.calls import CallError
+from cluster.operations import bulk
+from cluster.setup.people import CARE, FINANCE, OPERATIONS
+from console.finance import interest_pages
+from console.limits import LONG_LIST_MAX
+from console.web.languages import N_, Sentence
+from console.web.refusals import RefusedError, not_found
+from console.web.routes import Pages
+from console.web.visit import Visit
+
+pages = Pages()
+_ROLES = (CARE, FINANCE, OPERATIONS)
+STATES = {
+    config_pb2.PROPOSAL_STATE_WAITS: (N_("Waits"), "wait"),
+    config_pb2.PROPOSAL_STATE_APPROVED: (N_("Approved"), "good"),
+    config_pb2.PROPOSAL_STATE_REFUSED: (N_("Refused"), "bad"),
+    config_pb2.PROPOSAL_STATE_LAPSED: (N_("Expired"), ""),
+}
+_DOCUMENTS = {
+    "tariff": N_("Tariff {key}"), "tiers": N_("Tiers"), "rates": N_("Exchange rate {key}"),
+    "interest": N_("Interest {key}"),
+    "allowances": N_("What one person may move alone, {key}"), "api_key": N_("API key {key}"),
+}  # fmt: skip
+_AS_IT_IS = "{what}"
+
+
+@pages.get("/approvals", _ROLES)
+def _approvals(visit: Visit) -> Response:
+    def listed(*, decided: bool) -> list[config_pb2.Proposal]:
+        found = visit.ask(
+            ConfigServiceStub, "ListProposals", config_pb2.ListProposalsRequest(decided=decided)
+        ).proposals
+        own = (one for one in found if visit.role != CARE or one.maker == visit.login.name)
+        return sorted(own, key=lambda one: one.propose_time_ns)
+
+    decided = [one for one in listed(decided=True) if one.state != config_pb2.PROPOSAL_STATE_WAITS]
+    reversals = visit.ask(ReviewServiceStub, "ListReversals", review_pb2.ListReversalsRequest(page_size=LONG_LIST_MAX))
+    batches = bulk.all_batches(visit.caller) if visit.role != CARE else iter(())
+    return visit.page(
+        "approvals/list.html", waiting=listed(decided=False), decided=decided[::-1][:10], reversals=reversals,
+        STATES=STATES, title_of=title_of,
+        batches=list(islice((one for one in batches if one.state == bulk_pb2.BATCH_STATE_SUBMITTED), LONG_LIST_MAX)),
+    )  # fmt: skip
+
+
+def _found(visit: Visit) -> config_pb2.Proposal:
+    answer = visit.ask(
+        ConfigServiceStub, "GetProposal", config_pb2.GetProposalRequest(proposal_id=visit.in_path("key"))
+    )
+    if not answer.found or (visit.role == CARE and answer.proposal.maker != visit.login.name):
+        raise not_found()
+    proposal: config_pb2.Proposal = answer.proposal
+    return proposal
+
+
+@pages.get("/proposals/{key}", _ROLES)
+def _proposal(visit: Visit) -> Response:
+    proposal = _found(visit)
+    waits, (kind, key) = proposal.state == config_pb2.PROPOSAL_STATE_WAITS, _document_of(proposal)
+    check = interest_pages.check_of(visit, key, proposal.asked) if kind == "interest" and waits else None
+    reasons = visit.parts.trail.newest(subject=f"/proposals/{proposal.proposal_id}", action="proposed", count=1)
+    return visit.page(
+        "approvals/proposal.html", proposal=proposal, title=title_of(proposal), state=STATES[proposal.state],
+        waits=waits, check=check,
+        lines=_difference(proposal.now, proposal.asked), effects=_effects(visit, proposal) if waits else None,
+        reason=reasons[0]["detail"] if reasons else "", is_own=proposal.maker == visit.login.name,
+    )  # fmt: skip
+
+
+def _document_of(proposal: config_pb2.Proposal) -> tuple[str, str]:
+    """Kind and key; empty where it is of no document."""
+    words = proposal.what.split(" ")
+    return (words[1], words[2]) if len(words) == 3 and words[0] == "document" else ("", "")
+
+
+def title_of(proposal: config_pb2.Proposal) -> Sentence:
+    kind, key = _document_of(proposal)
+    return (
+        Sentence(_DOCUMENTS[kind], {"key": key}) if kind in _DOCUMENTS else Sentence(_AS_IT_IS, {"what": proposal.what})
+    )
+
+
+def _difference(now: str, asked: str) -> list[tuple[str, str]]:
+    """Each line behind its sign: -, + or none. Far from a change, lines are left out."""
+    lines = difflib.unified_diff(now.splitlines(), asked.splitlines(), lineterm="", n=6)
+    return [("", "…") if line[0] == "@" else (line[0].strip(), line[1:]) for line in list(lines)[3:]]
+
+
+def _effects(visit: Visit, proposal: config_pb2.Proposal) -> config_pb2.PreviewDocumentResponse | None:
+    """What a document changes of what is in force, in the leader's words."""
+    kind, key = _document_of(proposal)
+    if kind not in ("tariff", "tiers", "rates", "allowances") or visit.role == CARE:
+        return None
+    request = config_pb2.PreviewDocumentRequest(kind=kind, key=key, body=proposal.asked.encode())
+    try:
+        preview: config_pb2.PreviewDocumentResponse = visit.ask(ConfigServiceStub, "PreviewDocument", request)
+    except CallError as error:
+        return config_pb2.PreviewDocumentResponse(changes=[str(error)], unusual=[str(error)])
+    return preview
+
+
+@pages.post("/proposals/{key}", _ROLES, back=_proposal)
+def _decide(visit: Visit) -> Response:
+    """The digest is of the page that the person has seen; the leader takes no other."""
+    proposal, approve = _found(visit), visit.text("decision") == "approve"
+    kind, key = _document_of(proposal)
+    if approve and kind == "interest" and proposal.state == config_pb2.PROPOSAL_STATE_WAITS:
+        interest_pages.require_checked(visit, key, proposal.asked)
+    request = config_pb2.DecideProposalRequest(
+        proposal_id=proposal.proposal_id, digest=visit.text("digest"), approve=approve
+    )
+    decided = visit.ask(ConfigServiceStub, "DecideProposal", request).proposal
+    if decided.checker != visit.login.name or (decided.state == config_pb2.PROPOSAL_STATE_APPROVED) != approve:
+        raise RefusedError(N_("It was decided before. Nothing was changed."))
+    here = f"/proposals/{proposal.proposal_id}"
+    visit.record("approved" if approve else "refused", here, proposal.what)
+    if approve and decided.outcome != "ok":
+        raise RefusedError(N_("The ledger has refused it: {rule}."), rule=decided.outcome.replace("_", " "))
+    return visit.done(here, N_("It is done.") if approve else N_("It is refused."))

@@ -1,0 +1,153 @@
+"""What a business sends: refunds and pay-outs, as operations like those of its programs; and its second person."""
+
+from __future__ import annotations
+
+from kibubu.business.v1 import accounts_pb2, keys_pb2
+from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1.accounts_pb2_grpc import AccountsServiceStub
+from kibubu.business.v1.common_pb2 import Party
+from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
+from starlette.responses import Response
+
+from cluster.money import currency_named, money
+from cluster.setup.people import BUSINESS
+from console.business.own import accepted, account_in_form, credential_of, own_key, rule_of, shortened
+from console.business.today import balance_of
+from console.limits import ROWS_SHOWN_MAX
+from console.operations.outlets import phone_in_form
+from console.web.languages import N_
+from console.web.refusals import RefusedError
+from console.web.routes import Pages
+from console.web.visit import Visit
+
+pages = Pages()
+_ROLES, _DIALECT, _REFERENCE_BYTES_MAX = (BUSINESS,), "console", 140
+STATES = {
+    pb.STATE_PENDING: (N_("Waits"), "wait"),
+    pb.STATE_COMPLETED: (N_("Paid"), "good"),
+    pb.STATE_FAILED: (N_("Failed"), "bad"),
+}
+
+
+@pages.get("/business/pay", _ROLES)
+def _payouts(visit: Visit) -> Response:
+    key = own_key(visit)
+    account, credential = account_in_form(visit, key), credential_of(visit)
+    requests = (
+        pb.ListOperationsRequest(credential=credential, only_awaiting_approval=True),
+        pb.ListOperationsRequest(
+            credential=credential,
+            account=Party(kind=account.kind, number=account.number),
+            currency=account.currency,
+            count=ROWS_SHOWN_MAX,
+        ),
+    )
+    waiting, lately = (accepted(visit.ask(OperationsServiceStub, "ListOperations", one)).operations for one in requests)
+    return visit.page(
+        "business/pay.html",
+        key=key,
+        account=account,
+        found=balance_of(visit, account),
+        waiting=waiting,
+        STATES=STATES,
+        lately=[
+            one
+            for one in lately
+            if one.spending.amount_minor or one.order.HasField("reverse") or one.order.pay.purpose == pb.PURPOSE_PAY_OUT
+        ],
+        may_pay=keys_pb2.RIGHT_PAY_OUT in key.rights,
+        may_approve=keys_pb2.RIGHT_APPROVE in key.rights,
+        rule_of=rule_of,
+        shortened=shortened,
+    )
+
+
+@pages.post("/business/pay", _ROLES, back=_payouts)
+def _pay_out(visit: Visit) -> Response:
+    account = account_in_form(visit, own_key(visit))
+    letters, here = account.currency, f"/business/pay?account={account.account_number}"
+    payee = Party(kind="msisdn", number=phone_in_form(visit, letters))
+    amount_minor, reference = (
+        visit.amount_minor("amount", currency_named(letters)),
+        visit.short("reference", _REFERENCE_BYTES_MAX),
+    )
+    wanted = accounts_pb2.GetAccountRequest(credential=credential_of(visit), account=payee, currency=letters)
+    name = visit.ask(AccountsServiceStub, "GetAccount", wanted).account.name
+    if not name:
+        raise RefusedError(N_("There is no such account in {currency}."), field="phone", currency=letters)
+    facts = [
+        (N_("Amount"), money(letters, amount_minor)),
+        (N_("Goes to"), f"{name} {payee.number}"),
+        (N_("Reference"), reference or "–"),
+    ]
+    visit.confirm(N_("Pay this out?"), facts, here, remark=N_("The fee of the tariff comes on top."))
+    pay = pb.Pay(
+        purpose=pb.PURPOSE_PAY_OUT, payer=Party(kind=account.kind, number=account.number), payee=payee,
+        amount_minor=amount_minor, currency=letters, reference=reference,
+    )  # fmt: skip
+    return _submit(visit, pb.Order(pay=pay), here)
+
+
+def _original(visit: Visit) -> pb.Transaction:
+    """The leader tells only of the key's own payments."""
+    request = pb.GetOperationsRequest(
+        lookups=[pb.Lookup(credential=credential_of(visit), receipt=visit.needed("receipt", 20).upper())]
+    )
+    (answer,) = visit.ask(OperationsServiceStub, "GetOperations", request).answers
+    if answer.HasField("refusal"):
+        raise RefusedError(N_("None of your payments has this receipt."), field="receipt")
+    transaction: pb.Transaction = answer.operation.transaction
+    return transaction
+
+
+@pages.get("/business/refund", _ROLES, back=_payouts)
+def _refund_form(visit: Visit) -> Response:
+    return visit.page("business/refund.html", original=_original(visit), shortened=shortened)
+
+
+@pages.post("/business/refund", _ROLES, back=_refund_form)
+def _refund(visit: Visit) -> Response:
+    original = _original(visit)
+    amount_minor = visit.amount_minor("amount", currency_named(original.currency))
+    reverse = pb.Reverse(
+        receipt=original.receipt, amount_minor=amount_minor, currency=original.currency, is_refund=True
+    )
+    return _submit(visit, pb.Order(reverse=reverse), "/business/pay")
+
+
+def _submit(visit: Visit, order: pb.Order, here: str) -> Response:
+    submission = pb.Submission(
+        credential=credential_of(visit), dialect=_DIALECT, idempotency_key=visit.request_id.hex(), order=order
+    )
+    (answer,) = visit.ask(
+        OperationsServiceStub, "SubmitOperations", pb.SubmitOperationsRequest(submissions=[submission])
+    ).answers
+    operation = accepted(accepted(answer).operation)
+    visit.record(
+        "paid",
+        f"/accounts/{operation.account_number}",
+        money(operation.transaction.currency, operation.transaction.amount_minor),
+    )
+    waits = operation.wait == pb.WAIT_APPROVAL
+    return visit.done(
+        here,
+        N_("It waits for a second person.") if waits else N_("It is on its way. The list says what becomes of it."),
+    )
+
+
+@pages.post("/business/pay/{id}", _ROLES, back=_payouts)
+def _decide(visit: Visit) -> Response:
+    decisions = {"approve": pb.DECISION_APPROVE, "cancel": pb.DECISION_CANCEL}
+    decision = decisions.get(visit.text("decision"), pb.DECISION_REJECT)
+    request = pb.DecideOperationRequest(
+        credential=credential_of(visit), operation_id=visit.id_in_path(), decision=decision
+    )
+    operation = accepted(visit.ask(OperationsServiceStub, "DecideOperation", request).answer).operation
+    is_approved = decision == pb.DECISION_APPROVE
+    visit.record(
+        "approved" if is_approved else "refused", f"/accounts/{operation.account_number}", operation.operation_id.hex()
+    )
+    return visit.done(
+        "/business/pay",
+        N_("It is on its way. The list says what becomes of it.") if is_approved else N_("It is refused."),
+    )

@@ -1,0 +1,1 @@
+"""Finding a payment or a person, and helping."""

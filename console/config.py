@@ -1,0 +1,114 @@
+"""The console's configuration: what its file may hold, and what the process makes of it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+from urllib.parse import urlsplit
+
+from msgspec import Meta
+
+from kibubu_client import TlsFiles
+from kibubu_client.currencies import CURRENCIES
+from kibubu_process.addresses import is_loopback
+from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.settings import (
+    Address,
+    FilePath,
+    Listen,
+    Log,
+    Nodes,
+    OptionalPath,
+    TlsPaths,
+    Traces,
+    between,
+    host_and_port,
+    one_of,
+    secret_in,
+)
+
+_Addresses = Annotated[tuple[Address, ...], Meta(title="a list of host:port")]
+
+
+class ConsoleListen(Listen, frozen=True):
+    http: Annotated[Address, "for browsers; a loopback address, unless `behind_tls`"]
+
+
+class Watch(Table, frozen=True, forbid_unknown_fields=True):
+    metrics: Annotated[_Addresses, "the `listen.metrics` of nodes and edges, for rates and queues"] = ()
+    outboxes: Annotated[_Addresses, "the `listen.metrics` of SMS outboxes, also for what became of each text"] = ()
+
+
+class Restart(Table, frozen=True, forbid_unknown_fields=True):
+    command: Annotated[str, "restarts {node} on {host}, as `kibubu restart --with` takes it"] = ""
+    home: Annotated[OptionalPath, "instead, of a local cluster: its `KIBUBU_HOME`"] = None
+    port_base: Annotated[int, between(1_024, 65_435), "... and its `KIBUBU_PORT_BASE`"] = 7_100
+
+
+class Sso(Table, frozen=True, forbid_unknown_fields=True):
+    issuer: Annotated[str, "the URL of an OpenID Connect provider; it calls back at /sso/back"] = ""
+    client_id: Annotated[str, "the console's name there"] = ""
+    secret_file: Annotated[OptionalPath, "holds the client's secret"] = None
+
+
+class ConsoleFile(Table, frozen=True):
+    nodes: Nodes
+    analysts_file: Annotated[FilePath, "who logs in with a token alone; `kibubu fraud analyst` writes it"]
+    listen: ConsoleListen
+    tls: TlsPaths
+    people_file: Annotated[OptionalPath, "who else may log in; `kibubu console invite` writes it"] = None
+    data_dir: Annotated[OptionalPath, "for its records and its index; needed with `people_file`"] = None
+    currency: Annotated[str, one_of(CURRENCIES), "of amounts, phone numbers and days, where a page has no other"] = (
+        "KES"
+    )
+    behind_tls: Annotated[bool, "a TLS proxy stands before the console; cookies are then sent over TLS alone"] = False
+    host_names: Annotated[tuple[str, ...], Meta(title="a list of texts"), "as browsers call the proxy"] = ()
+    watch: Watch = Watch()
+    restart: Restart = Restart()
+    sso: Sso = Sso()
+    log: Log = Log()
+    traces: Traces = Traces()
+
+
+@dataclass(frozen=True, slots=True)
+class ConsoleConfig:
+    file: ConsoleFile
+    http_address: tuple[str, int]
+    metrics_address: tuple[str, int]
+    tls: TlsFiles
+    host_names: tuple[str, ...]  # as browsers call this server: its address, and what a proxy before it is called
+    sso_secret: str
+
+
+def load_config(path: Path) -> ConsoleConfig:
+    """Raises ConfigError."""
+    with reading(path, ConsoleFile) as file:
+        host, port = host_and_port(file.listen.http)
+        if not file.behind_tls and not is_loopback(host):
+            raise ConfigError(
+                "listen.http: must be a loopback address, or behind_tls = true with a TLS proxy before it: passwords "
+                "and cookies must not cross a network in the clear"
+            )
+        if file.people_file is not None and file.data_dir is None:
+            raise ConfigError("data_dir: missing, and people_file needs it")
+        own_names = [f"{host}:{port}", *([] if file.behind_tls else [f"localhost:{port}"])]  # passkeys need a name
+        return ConsoleConfig(
+            file=file,
+            http_address=(host, port),
+            metrics_address=host_and_port(file.listen.metrics),
+            tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
+            host_names=(*own_names, *file.host_names),
+            sso_secret=_sso_secret(file.sso),
+        )
+
+
+def _sso_secret(sso: Sso) -> str:
+    if sso == Sso():
+        return ""
+    if not (sso.issuer and sso.client_id and sso.secret_file):
+        raise ConfigError("sso: needs issuer, client_id and secret_file")
+    scheme, host = urlsplit(sso.issuer).scheme, urlsplit(sso.issuer).hostname or ""
+    if scheme != "https" and not (scheme == "http" and is_loopback(host)):
+        raise ConfigError(f"sso.issuer: must begin with https://, is {sso.issuer!r}")
+    return secret_in(sso.secret_file, "sso.secret_file").decode(errors="replace")

@@ -1,0 +1,1 @@
+"""The books, the trust account, float, interest and prices."""

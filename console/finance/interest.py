@@ -1,0 +1,97 @@
+"""The rule by which interest on the trust account is shared: in proportion to each holder's balances at the ends of
+the period's days. The holders' part is rounded up, and its last coins go to the largest remainders, so all is paid.
+The same ledger gives the same list, which is how a second person checks it."""
+
+from __future__ import annotations
+
+import hashlib
+import sqlite3
+from dataclasses import dataclass
+from datetime import date
+
+import numpy as np
+import numpy.typing as npt
+import tomli_w
+
+from console.finance.bank.matching import EPOCH
+from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
+from console.web.languages import N_
+from console.web.refusals import RefusedError
+from node.ledger.currencies import Currency
+
+_BALANCE_DAYS = """
+SELECT account, sum(balance_minor * (min(coalesce(until, :end), :end) - max(day, :first))) AS weight FROM (
+    SELECT account, day, balance_minor, lead(day) OVER (PARTITION BY account ORDER BY day) AS until
+    FROM balances WHERE day < :end
+) JOIN accounts ON number = account
+WHERE ledger = :ledger AND balance_minor > 0 AND coalesce(until, :end) > :first GROUP BY account ORDER BY account
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    currency: Currency
+    first_day: date
+    last_day: date
+    earned_minor: int
+    holders_percent: int
+
+    @property
+    def key(self) -> str:
+        """Of its document."""
+        return f"{self.currency.letters}/{self.first_day}"
+
+    @property
+    def holders_minor(self) -> int:
+        return -(-self.earned_minor * self.holders_percent // 100)
+
+
+@dataclass(frozen=True, slots=True)
+class Shares:
+    terms: Terms
+    rows: npt.NDArray[np.int64]  # account and amount, by rising account; nobody with nothing
+
+    def pages(self) -> list[npt.NDArray[np.int64]]:
+        return [self.rows[at : at + INTEREST_PAGE_ROWS] for at in range(0, len(self.rows), INTEREST_PAGE_ROWS)]
+
+    def document(self) -> str:
+        """As node/service/staff/interest.py reads it."""
+        terms = self.terms
+        head = {
+            "last_day": terms.last_day,
+            "earned_minor": terms.earned_minor,
+            "holders_percent": terms.holders_percent,
+        }
+        pages = (
+            f'["{hashlib.sha256(page.tobytes()).hexdigest()[:16]}",{page[:, 1].sum()}],\n' for page in self.pages()
+        )
+        return f"{tomli_w.dumps(head)}holders = {len(self.rows)}\npages = [\n{''.join(pages)}]\n"
+
+    def largest(self, count: int) -> list[list[int]]:
+        found: list[list[int]] = self.rows[np.argsort(-self.rows[:, 1], kind="stable")[:count]].tolist()
+        return found
+
+
+def shares_of(db: sqlite3.Connection, terms: Terms) -> Shares:
+    days = {"first": (terms.first_day - EPOCH).days, "end": (terms.last_day - EPOCH).days + 1}
+    found = db.execute(_BALANCE_DAYS, days | {"ledger": terms.currency.number})
+    rows = np.fromiter((value for row in found for value in row), "<i8").reshape(-1, 2)
+    if not len(rows):
+        raise RefusedError(N_("Nobody had a balance in these days."))
+    rows[:, 1] = shared(terms.holders_minor, rows[:, 1].tolist())
+    rows = rows[rows[:, 1] > 0]
+    if len(rows) > INTEREST_PAGE_ROWS * INTEREST_PAGES_MAX:
+        raise RefusedError(
+            N_("At most {count} holders can be paid at once."), count=f"{INTEREST_PAGE_ROWS * INTEREST_PAGES_MAX:,}"
+        )
+    return Shares(terms, rows)
+
+
+def shared(total_minor: int, weights: list[int]) -> list[int]:
+    """In Python's integers, since amount times weight needs more than 64 bits."""
+    whole = sum(weights)
+    shares = [total_minor * weight // whole for weight in weights]
+    by_remainder = sorted(range(len(weights)), key=lambda at: -(total_minor * weights[at] % whole))
+    for at in by_remainder[: total_minor - sum(shares)]:
+        shares[at] += 1
+    return shares

@@ -1,0 +1,184 @@
+"""Interest: one person has the shares reckoned and proposes them, another has them reckoned anew and approves, and then
+they are paid."""
+
+from __future__ import annotations
+
+import tomllib
+from dataclasses import dataclass
+from datetime import date
+from functools import partial
+
+from kibubu.config.v1 import config_pb2
+from kibubu.config.v1.config_pb2_grpc import ConfigServiceStub
+from kibubu.staff.v1 import staff_pb2
+from kibubu.staff.v1.staff_pb2_grpc import StaffServiceStub
+from starlette.responses import Response
+
+from cluster.calls import Caller
+from cluster.money import currency_named
+from cluster.setup.people import FINANCE
+from console.care.search import currencies_in_use
+from console.finance.interest import Shares, Terms, shares_of
+from console.finance.prices import propose_document
+from console.index import queries
+from console.index.file import IndexFile
+from console.jobs import Job
+from console.limits import REPORT_DAYS_MAX, ROWS_SHOWN_MAX
+from console.web.languages import N_
+from console.web.refusals import RefusedError, not_found
+from console.web.routes import Pages
+from console.web.templates import time_text
+from console.web.visit import Visit, ask
+
+pages = Pages()
+KIND, _ROLES = "interest", (FINANCE,)
+HOLDERS_PERCENT = 90  # Ghana's law
+_RECKON_S_MAX, _KEPT_S = 3_600.0, 3_600.0
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    """The shares as this console reckons them, beside a document that claims them."""
+
+    terms: Terms
+    job: Job
+    claimed: str
+    largest: list[tuple[int, str, int]]
+
+    @property
+    def fits(self) -> bool:
+        return self.job.result is not None and tomllib.loads(self.job.result.document()) == tomllib.loads(self.claimed)
+
+
+def _reckoned(index: IndexFile, terms: Terms) -> Shares:
+    if index.as_of_ns < terms.currency.clock.end_ns(terms.last_day):
+        as_of = time_text(index.as_of_ns, terms.currency.letters)
+        raise RefusedError(N_("The index has come as far as {time}. Wait until it has these days."), time=as_of)
+    with index.reading(_RECKON_S_MAX) as db:
+        return shares_of(db, terms)
+
+
+def _check(visit: Visit, terms: Terms, claimed: str = "") -> Check:
+    index = visit.parts.index
+    job = visit.start_job(f"shares {terms}", lambda caller, job: _reckoned(index, terms), fresh_s=_KEPT_S)
+    largest = job.result.largest(ROWS_SHOWN_MAX) if job.result is not None else []
+    with index.reading() as db:
+        accounts = queries.accounts_numbered(db, [number for number, _ in largest])
+    named = [(number, f"{accounts[number]['name']} {accounts[number]['handle']}", minor) for number, minor in largest]
+    return Check(terms, job, claimed, named)
+
+
+def _terms_in(key: str, body: str) -> Terms:
+    table, (letters, _, first_day) = tomllib.loads(body), key.partition("/")
+    last_day = date.fromisoformat(str(table["last_day"]))
+    return Terms(
+        currency_named(letters),
+        date.fromisoformat(first_day),
+        last_day,
+        table["earned_minor"],
+        table["holders_percent"],
+    )
+
+
+def check_of(visit: Visit, key: str, body: str) -> Check:
+    return _check(visit, _terms_in(key, body), body)
+
+
+def require_checked(visit: Visit, key: str, body: str) -> None:
+    if not check_of(visit, key, body).fits:
+        raise RefusedError(N_("These are not the shares that the rule gives, or they are still being reckoned."))
+
+
+def _agreed(visit: Visit, key: str) -> config_pb2.Document:
+    found = visit.ask(ConfigServiceStub, "GetDocument", config_pb2.GetDocumentRequest(kind=KIND, key=key))
+    if not found.found:
+        raise not_found()
+    document: config_pb2.Document = found.document
+    return document
+
+
+@pages.get("/interest", _ROLES)
+def _periods(visit: Visit) -> Response:
+    listed = visit.ask(ConfigServiceStub, "ListDocuments", config_pb2.ListDocumentsRequest(kind=KIND, page_size=1_000))
+    own = [one for one in listed.documents if one.key.startswith(visit.currency.letters)][::-1][:ROWS_SHOWN_MAX]
+    periods = [(_terms_in(one.key, _agreed(visit, one.key).body.decode()), one.author) for one in own]
+    return visit.page(
+        "finance/interest.html", periods=periods, currencies=currencies_in_use(visit), PERCENT=HOLDERS_PERCENT
+    )
+
+
+def _typed_terms(visit: Visit) -> Terms:
+    first, last = visit.day("from"), visit.day("to")
+    if not 0 <= (last - first).days < REPORT_DAYS_MAX:
+        raise RefusedError(N_("Choose 1 to {count} days."), field="from", count=REPORT_DAYS_MAX)
+    if last >= visit.today:
+        raise RefusedError(N_("The last day must be over."), field="to")
+    return Terms(
+        visit.currency,
+        first,
+        last,
+        visit.amount_minor("earned", visit.currency),
+        visit.number("percent", low=1, high=100),
+    )
+
+
+@pages.get("/interest/shares", _ROLES, back=_periods)
+def _shares(visit: Visit) -> Response:
+    return visit.page(
+        "finance/shares.html", check=_check(visit, _typed_terms(visit)), agreed=None, paying=None, names={}
+    )
+
+
+@pages.post("/interest/shares", _ROLES, back=_shares)
+def _propose(visit: Visit) -> Response:
+    check = _check(visit, _typed_terms(visit))
+    if check.job.result is None:
+        raise RefusedError(N_("These are not the shares that the rule gives, or they are still being reckoned."))
+    return propose_document(visit, KIND, check.terms.key, check.job.result.document().encode(), 0)
+
+
+def _key_in_path(visit: Visit) -> str:
+    return f"{visit.in_path('currency')}/{visit.in_path('day')}"
+
+
+@pages.get("/interest/{currency}/{day}", _ROLES)
+def _period(visit: Visit) -> Response:
+    agreed = _agreed(visit, _key_in_path(visit))
+    paying = visit.parts.jobs.find(f"interest {agreed.key}")
+    refused = list(paying.result.refused)[:ROWS_SHOWN_MAX] if paying is not None and paying.result else []
+    with visit.parts.index.reading() as db:
+        names = queries.accounts_numbered(db, refused)
+        paid_minor = queries.issued_minor(db, currency_named(visit.in_path("currency")).number, _narrative(agreed))
+    check = check_of(visit, agreed.key, agreed.body.decode())
+    return visit.page(
+        "finance/shares.html", check=check, agreed=agreed, paying=paying, names=names, paid_minor=paid_minor
+    )
+
+
+def _narrative(agreed: config_pb2.Document) -> str:
+    return f"Interest to {_terms_in(agreed.key, agreed.body.decode()).last_day}"
+
+
+@pages.post("/interest/{currency}/{day}", _ROLES, back=_period)
+def _pay(visit: Visit) -> Response:
+    agreed = _agreed(visit, _key_in_path(visit))
+    require_checked(visit, agreed.key, agreed.body.decode())
+    shares = check_of(visit, agreed.key, agreed.body.decode()).job.result
+    visit.record("paid", f"/interest/{agreed.key}")
+    visit.start_job(f"interest {agreed.key}", partial(_pay_pages, shares))
+    return visit.done(f"/interest/{agreed.key}")
+
+
+def _pay_pages(shares: Shares, caller: Caller, job: Job) -> staff_pb2.PayInterestResponse:
+    job.total, total = len(shares.rows), staff_pb2.PayInterestResponse()
+    for page in shares.pages():
+        answer = ask(
+            caller,
+            StaffServiceStub,
+            "PayInterest",
+            staff_pb2.PayInterestRequest(key=shares.terms.key, shares=page.tobytes()),
+        )
+        total.paid_minor += answer.paid_minor
+        total.refused.update(answer.refused)
+        job.done += len(page)
+    return total

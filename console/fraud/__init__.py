@@ -1,0 +1,1 @@
+"""Payments that the fraud check has held."""

@@ -1,0 +1,133 @@
+"""The index's SQLite file: one writer, any number of readers. One of another format, or a damaged one, is begun
+anew."""
+
+from __future__ import annotations
+
+import logging
+import sqlite3
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from console.limits import INDEX_READ_S_MAX
+from console.web.languages import N_
+from console.web.refusals import RefusedError
+
+FORMAT = 1
+OFFSET_BITS = 20  # a place is position << OFFSET_BITS | offset, of an event of the feed
+TABLES = """
+CREATE TABLE cursor (position INTEGER NOT NULL, offset INTEGER NOT NULL, as_of_ns INTEGER NOT NULL);
+INSERT INTO cursor VALUES (1, 0, 0);
+CREATE TABLE ledgers (ledger INTEGER PRIMARY KEY);
+CREATE TABLE accounts (number INTEGER PRIMARY KEY, ledger INTEGER, kind INTEGER, name TEXT, handle TEXT);
+CREATE VIRTUAL TABLE names USING fts5(name, content='', detail=none, columnsize=0, prefix='3 4');
+CREATE TABLE payments (
+    place INTEGER PRIMARY KEY, id BLOB, time_ns INTEGER, ledger INTEGER, kind INTEGER, payer INTEGER, payee INTEGER,
+    amount_minor INTEGER, state INTEGER, status INTEGER, receipt TEXT, reference TEXT, original BLOB,
+    payee_minor INTEGER, end_place INTEGER, end_ns INTEGER
+);
+CREATE TABLE copies (original_place INTEGER, place INTEGER, party TEXT, author TEXT, time_ns INTEGER,
+    PRIMARY KEY (original_place, place)) WITHOUT ROWID;
+CREATE TABLE revenue (
+    ledger INTEGER, day INTEGER, kind INTEGER, payments INTEGER, amount_minor INTEGER, fee_minor INTEGER,
+    duty_minor INTEGER, commission_minor INTEGER, PRIMARY KEY (ledger, day, kind)
+) WITHOUT ROWID;
+CREATE TABLE takings (account INTEGER, day INTEGER, payments INTEGER, in_minor INTEGER, back_minor INTEGER,
+    PRIMARY KEY (account, day)) WITHOUT ROWID;
+CREATE TABLE balances (account INTEGER, day INTEGER, balance_minor INTEGER, PRIMARY KEY (account, day)) WITHOUT ROWID;
+CREATE TABLE issues (
+    id TEXT PRIMARY KEY, ledger INTEGER, day INTEGER, amount_minor INTEGER, account INTEGER, text TEXT
+);
+"""
+INDEXES = """
+CREATE INDEX by_payer ON payments (payer, time_ns);
+CREATE INDEX by_payee ON payments (payee, time_ns);
+CREATE INDEX by_amount ON payments (amount_minor, time_ns);
+CREATE INDEX by_original ON payments (original) WHERE original IS NOT NULL;
+CREATE INDEX issues_by_day ON issues (ledger, day);
+CREATE INDEX issues_by_text ON issues (text COLLATE NOCASE);
+"""
+_CACHE_KIB = 256 * 1_024
+_log = logging.getLogger("kibubu.console")
+
+
+def place_of(position: int, offset: int) -> int:
+    return position << OFFSET_BITS | offset
+
+
+def position_and_offset(place: int) -> tuple[int, int]:
+    return divmod(place, 1 << OFFSET_BITS)
+
+
+class IndexFile:
+    """`folder` None: there is no index."""
+
+    def __init__(self, folder: Path | None) -> None:
+        self.path = folder / "index.sqlite" if folder is not None else None
+        self.as_of_ns = 0  # it has all up to then
+        self.is_to_begin_anew = False  # a wish to the writer
+        self._writing, self._replacing = threading.Lock(), threading.Lock()
+        self._db = sqlite3.connect(":memory:", check_same_thread=False)
+        if self.path is not None:
+            try:
+                self._open(self.path)
+            except sqlite3.DatabaseError as error:
+                _log.warning("the index is made anew: %s", error)
+                self.begin_anew()
+
+    def _open(self, path: Path) -> None:
+        self._db.close()
+        self._db = db = sqlite3.connect(path, check_same_thread=False)
+        # A power cut may take the last pages, and the cursor with them.
+        db.executescript(f"PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA cache_size = -{_CACHE_KIB}")
+        db.execute("PRAGMA wal_autocheckpoint = 25000")
+        (found,) = db.execute("PRAGMA user_version").fetchone()
+        if not found:
+            db.executescript(f"BEGIN; {TABLES} {INDEXES} PRAGMA user_version = {FORMAT}; COMMIT")
+        elif found != FORMAT:
+            raise sqlite3.DatabaseError(f"it has the format {found}")
+        (self.as_of_ns,) = db.execute("SELECT as_of_ns FROM cursor").fetchone()
+
+    def begin_anew(self) -> None:
+        assert self.path is not None
+        with self._writing, self._replacing:
+            self._db.close()
+            for end in ("-wal", "-shm", ""):
+                self.path.with_name(self.path.name + end).unlink(missing_ok=True)
+            self._open(self.path)
+            self.is_to_begin_anew = False
+
+    @contextmanager
+    def writing(self) -> Iterator[sqlite3.Connection]:
+        """One transaction."""
+        with self._writing, self._db:
+            yield self._db
+
+    @contextmanager
+    def reading(
+        self, seconds_max: float = INDEX_READ_S_MAX, beside: Path | None = None
+    ) -> Iterator[sqlite3.Connection]:
+        """Of one moment. Raises RefusedError where it takes longer. `beside`: a file to have as `records`."""
+        if self.path is None:
+            raise RefusedError(N_("This console has no index: its configuration names no data_dir."), status=501)
+        end_s = time.monotonic() + seconds_max
+        with self._replacing:
+            db = sqlite3.connect(f"{self.path.absolute().as_uri()}?mode=ro", uri=True)
+            if beside is not None:
+                db.execute("ATTACH ? AS records", (f"{beside.absolute().as_uri()}?mode=ro",))
+            db.execute("BEGIN").execute("SELECT 1 FROM cursor").fetchall()
+        db.row_factory = sqlite3.Row
+        db.set_progress_handler(lambda: time.monotonic() > end_s, 100_000)
+        with closing(db):
+            try:
+                yield db
+            except sqlite3.OperationalError as error:
+                if error.sqlite_errorcode == sqlite3.SQLITE_INTERRUPT:
+                    raise RefusedError(N_("That takes too long. Add a day, or more of the name.")) from error
+                raise
+
+    def close(self) -> None:
+        with self._writing:
+            self._db.close()

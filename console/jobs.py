@@ -1,0 +1,85 @@
+"""Work that takes longer than a page may: each in a thread, known by a key. A job ends with the process; those that
+move money can be begun again, and go on where they were."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from cluster.calls import Caller, CallError
+from cluster.operations.bulk import StoppedError
+from cluster.operations.lifecycle import ClusterError
+from console.limits import JOB_WAIT_S, JOBS_MAX, JOBS_RUNNING_MAX
+from console.web.languages import N_, Sentence
+from console.web.refusals import RefusedError
+from kibubu_tables.problems import TableError
+
+_log = logging.getLogger("kibubu.console")
+
+
+class Job:
+    def __init__(self) -> None:
+        self.lines: list[str] = []
+        self.done = self.total = 0
+        self.result: Any = None
+        self.problem: Sentence | str = ""
+        self.began_s = time.monotonic()
+        self.ended = threading.Event()
+
+    @property
+    def is_running(self) -> bool:
+        return not self.ended.is_set()
+
+
+Work = Callable[[Caller, Job], Any]
+
+
+class Jobs:
+    def __init__(self) -> None:
+        self._jobs: dict[str, Job] = {}
+        self._turn = threading.Lock()
+
+    def find(self, key: str) -> Job | None:
+        return self._jobs.get(key)
+
+    def forget(self, key: str) -> None:
+        with self._turn:
+            self._jobs.pop(key, None)
+
+    def start(self, key: str, connect: Callable[[], Caller], work: Work, *, fresh_s: float = 0.0) -> Job:
+        """Unless one with this key runs, or began within `fresh_s` and did not fail. Waits a moment for its end."""
+        with self._turn:
+            job = self._jobs.get(key)
+            is_fresh = job is not None and not job.problem and time.monotonic() - job.began_s < fresh_s
+            if job is None or not (job.is_running or is_fresh):
+                caller = self._with_room(key, connect)
+                job = self._jobs[key] = Job()
+                threading.Thread(target=_run, args=(job, caller, work), daemon=True, name="kibubu-job").start()
+        job.ended.wait(JOB_WAIT_S)
+        return job
+
+    def _with_room(self, key: str, connect: Callable[[], Caller]) -> Caller:
+        ended = [other for other, job in self._jobs.items() if not job.is_running]
+        if len(self._jobs) - len(ended) >= JOBS_RUNNING_MAX:
+            raise RefusedError(N_("The console is busy with other long work. Try again in a minute."), status=503)
+        if self._jobs.pop(key, None) is None and len(self._jobs) >= JOBS_MAX:
+            del self._jobs[ended[0]]
+        return connect()
+
+
+def _run(job: Job, caller: Caller, work: Work) -> None:
+    try:
+        with caller:
+            job.result = work(caller, job)
+    except RefusedError as error:
+        job.problem = error.sentence
+    except (CallError, ClusterError, StoppedError, TableError) as error:
+        job.problem = str(error)
+    except Exception:
+        _log.exception("a job has failed")
+        job.problem = Sentence(N_("Something went wrong in the console. Its log says what."))
+    finally:
+        job.ended.set()

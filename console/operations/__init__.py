@@ -1,0 +1,1 @@
+"""Nodes and gateways, bulk payments, keys and outlets."""

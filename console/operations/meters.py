@@ -1,0 +1,108 @@
+"""Rates and queues, read from the processes' own metrics while somebody looks: so they are there without Prometheus."""
+
+from __future__ import annotations
+
+import threading
+import time
+import urllib.request
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from http.client import HTTPException
+
+from prometheus_client.parser import text_string_to_metric_families
+
+WINDOW_S, FRESH_S = 60.0, 1.5
+_FETCH_S, _BYTES_MAX = 1.0, 8 << 20
+_STARTED = "process_start_time_seconds"
+_GATEWAYS = {
+    "kibubu_ussd_steps_total": ("USSD", "gateway", {
+        "error", "store_down", "unknown", "not_applied", "bad_request", "forbidden", "gateway_too_often",
+    }),
+    "kibubu_api_requests_total": ("API", "dialect", {"unavailable", "unknown_outcome", "older_release", "fault"}),
+    "kibubu_sms_texts_total": ("SMS", "", {"failed", "throttled", "refused", "too_old"}),
+}  # fmt: skip
+_QUEUES = {
+    "kibubu_callback_queue_length": "callbacks",
+    "kibubu_sms_queue_length": "texts",
+    "kibubu_held_transfers": "held",
+}
+_WANTED = (_STARTED, "kibubu_payments_total", "kibubu_queue_entries", *_GATEWAYS, *_QUEUES)
+_DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+Sample = dict[tuple[str, tuple[tuple[str, str], ...]], float]
+
+
+def fetch_all(addresses: Sequence[str], path: str) -> list[bytes | None]:
+    """All at once. None = that one did not answer."""
+
+    def fetch(address: str) -> bytes | None:
+        try:
+            with _DIRECT.open(f"http://{address}{path}", timeout=_FETCH_S) as answer:
+                return bytes(answer.read(_BYTES_MAX))
+        except (OSError, HTTPException):
+            return None
+
+    with ThreadPoolExecutor(max(len(addresses), 1)) as threads:
+        return list(threads.map(fetch, addresses))
+
+
+@dataclass(slots=True)
+class Reading:
+    """Rates are of the last minute, or of as much of it as was watched; at the first look, of a process's whole
+    life."""
+
+    payments_per_s: float = 0.0
+    gateways: dict[str, list[float]] = field(default_factory=lambda: defaultdict(lambda: [0.0, 0.0]))  # all, errors
+    queues: Counter[str] = field(default_factory=Counter)
+    silent: list[str] = field(default_factory=list)
+
+
+class Meters:
+    def __init__(
+        self, addresses: Sequence[str], time_s: Callable[[], float] = time.time,
+        fetch: Callable[[Sequence[str], str], list[bytes | None]] = fetch_all,
+    ) -> None:  # fmt: skip
+        self.addresses, self._time_s, self._fetch = addresses, time_s, fetch
+        self._samples: dict[str, deque[tuple[float, Sample]]] = defaultdict(deque)
+        self._turn = threading.Lock()
+        self._last = (0.0, Reading())
+
+    def read(self) -> Reading:
+        with self._turn:
+            if not 0 <= self._time_s() - self._last[0] < FRESH_S:
+                reading = Reading()
+                for address, body in zip(self.addresses, self._fetch(self.addresses, "/metrics"), strict=True):
+                    if sample := _parsed(body or b""):
+                        self._add(reading, self._samples[address], sample)
+                    else:
+                        reading.silent.append(address)
+                self._last = self._time_s(), reading
+            return self._last[1]
+
+    def _add(self, reading: Reading, earlier: deque[tuple[float, Sample]], sample: Sample) -> None:
+        now_s, started_s = self._time_s(), sample.get((_STARTED, ()), 0.0)
+        while earlier and (earlier[0][0] < now_s - WINDOW_S or earlier[0][1].get((_STARTED, ())) != started_s):
+            earlier.popleft()
+        then_s, then = earlier[0] if earlier else (started_s, {})
+        earlier.append((now_s, sample))
+        for (name, pairs), value in sample.items():
+            labels, rate = dict(pairs), (value - then.get((name, pairs), 0.0)) / max(now_s - then_s, 1.0)
+            if name == "kibubu_payments_total":
+                reading.payments_per_s += rate
+            elif name in _GATEWAYS and value:
+                kind, label, errors = _GATEWAYS[name]
+                rates = reading.gateways[f"{kind} {labels.get(label, '')}".strip()]
+                rates[0] += rate
+                rates[1] += rate * (labels["outcome"] in errors)
+            elif queue := labels.get("queue") or _QUEUES.get(name):
+                reading.queues[queue] = max(reading.queues[queue], int(value))
+
+
+def _parsed(body: bytes) -> Sample:
+    text = "".join(f"{line}\n" for line in body.decode(errors="replace").splitlines() if line.startswith(_WANTED))
+    try:
+        samples = [one for family in text_string_to_metric_families(text) for one in family.samples]
+    except ValueError:
+        return {}
+    return {(one.name, tuple(sorted(one.labels.items()))): one.value for one in samples}

@@ -1,0 +1,139 @@
+"""Nodes, queues and gateways as they are now; restart and hand-over by the code of `kibubu restart`, with its
+checks."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+from kibubu.admin.v1 import admin_pb2
+from kibubu.admin.v1.admin_pb2_grpc import AdminServiceStub
+from starlette.responses import Response
+
+from cluster.calls import Caller
+from cluster.layout import PORT_BASE_DEFAULT, Layout
+from cluster.operations import rolling
+from cluster.operations.health import find_leader, node_status
+from cluster.operations.lifecycle import ClusterError
+from cluster.operations.same_settings import setting_lines
+from cluster.operations.wellness import wait_well
+from cluster.remote import RemoteLayout
+from cluster.setup.people import OPERATIONS
+from console.jobs import Job, Work
+from console.web.languages import N_
+from console.web.refusals import RefusedError
+from console.web.routes import Pages
+from console.web.visit import Visit
+
+pages = Pages()
+_ROLES = (OPERATIONS,)
+_JOB = "nodes"  # one key, so that two persons cannot take two nodes away at once
+_WELL_S = 10.0
+QUEUES = {
+    "payments": N_("Payments"), "transfers": N_("Transfers"), "commands": N_("Changes"), "scoring": N_("To be scored"),
+    "callbacks": N_("Callbacks"), "texts": N_("Texts"), "held": N_("Held payments"),
+}  # fmt: skip
+Statuses = dict[str, admin_pb2.GetStatusResponse | None]
+
+
+def _statuses(visit: Visit) -> Statuses:
+    """By address."""
+    addresses = visit.parts.config.file.nodes
+    with ThreadPoolExecutor(len(addresses)) as threads:
+        return dict(zip(addresses, threads.map(partial(node_status, visit.caller), addresses), strict=True))
+
+
+def _layout(visit: Visit, found: Statuses) -> Layout:
+    restart = visit.parts.config.file.restart
+    if restart.home is not None:
+        return Layout(home=restart.home, port_base=restart.port_base)
+    nodes = {status.node_id if status is not None else address: address for address, status in found.items()}
+    return RemoteLayout(home=Path(), port_base=PORT_BASE_DEFAULT, nodes=nodes, sidecars=(), certificate_folder=Path())
+
+
+def state_of(status: admin_pb2.GetStatusResponse | None, others: int) -> tuple[str, str]:
+    if status is None:
+        return N_("Does not answer"), "bad"
+    for is_so, words, tone in (
+        (status.role == "stuck", N_("Its disk hangs"), "bad"),
+        (status.storage in ("low", "full"), N_("No room on its disk"), "bad"),
+        (not status.voter, N_("Catching up"), "wait"),
+        (status.role == "leader", N_("Leader"), "good"),
+        (not status.leader_id, N_("Knows no leader"), "bad"),
+        (status.peers_connected < others, N_("Misses a node"), "wait"),
+    ):
+        if is_so:
+            return words, tone
+    return N_("Follower"), ""
+
+
+@pages.get("/nodes", _ROLES)
+def _nodes(visit: Visit) -> Response:
+    found, restart = _statuses(visit), visit.parts.config.file.restart
+    answered = {one.node_id: one for one in found.values() if one is not None}
+    return visit.page(
+        "operations/nodes.html", found=found, state_of=partial(state_of, others=len(found) - 1), QUEUES=QUEUES,
+        leader=max((one for one in answered.values() if one.role == "leader"), key=lambda one: one.term, default=None),
+        committed=max((one.commit_position for one in answered.values()), default=0),
+        differences=setting_lines(answered),
+        reading=visit.parts.meters.read(), job=visit.parts.jobs.find(_JOB),
+        may_restart=bool(restart.home or restart.command),
+    )  # fmt: skip
+
+
+def _begin(visit: Visit, work: Work, action: str, detail: str) -> Response:
+    running = visit.parts.jobs.find(_JOB)
+    if running is not None and running.is_running:
+        raise RefusedError(N_("Another restart or hand-over is under way."))
+    visit.record(action, "/nodes", detail)
+    visit.start_job(_JOB, work)
+    return visit.done("/nodes")
+
+
+@pages.post("/nodes/restart", _ROLES, back=_nodes)
+def _restart(visit: Visit) -> Response:
+    layout, node, command = (
+        _layout(visit, _statuses(visit)),
+        visit.text("node"),
+        visit.parts.config.file.restart.command,
+    )
+    if node and node not in layout.node_ids:
+        raise RefusedError(N_("Choose one of the list."), field="node")
+    nodes = [node] if node else list(layout.node_ids)
+    remark = N_("One at a time, and only while all nodes are well. Payments go on.")
+    visit.confirm(N_("Restart?"), [(N_("Nodes"), ", ".join(nodes))], "/nodes", remark=remark)
+    return _begin(
+        visit,
+        lambda caller, job: rolling.restart(layout, caller, nodes, job.lines.append, command),
+        "restarted",
+        ", ".join(nodes),
+    )
+
+
+@pages.post("/nodes/hand-over", _ROLES, back=_nodes)
+def _hand_over(visit: Visit) -> Response:
+    layout, node = _layout(visit, _statuses(visit)), visit.text("node")
+    if node not in layout.node_ids:
+        raise RefusedError(N_("Choose one of the list."), field="node")
+    return _begin(visit, partial(_lead_to, layout, node), "handed_over", node)
+
+
+def _lead_to(layout: Layout, node: str, caller: Caller, job: Job) -> None:
+    if ailments := wait_well(layout, caller, _WELL_S, job.lines.append):
+        raise ClusterError(f"{'; '.join(map(str, ailments))} (the lead stays where it is)")
+    if (leader := find_leader(caller, layout)) != node:
+        request = admin_pb2.TransferLeadershipRequest(target_node_id=node)
+        address = layout.api_address(leader or node)
+        if not caller.one(address, lambda channel: AdminServiceStub(channel).TransferLeadership, request).transferred:
+            raise ClusterError(f"{node} did not take the lead in time")
+    job.lines.append(f"{node} leads")
+
+
+@pages.post("/nodes/index", _ROLES, back=_nodes)
+def _make_index_anew(visit: Visit) -> Response:
+    remark = N_("Until it has caught up, names and amounts are not found. Receipts and numbers are.")
+    visit.confirm(N_("Make the index anew?"), [], "/nodes", remark=remark)
+    visit.parts.index.is_to_begin_anew = True
+    visit.record("restarted", "/nodes", "index")
+    return visit.done("/nodes", N_("The index is being made anew."))

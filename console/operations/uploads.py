@@ -1,0 +1,144 @@
+"""A file of bulk payments before anybody signs: what is wrong with it, line by line, and who would get what."""
+
+from __future__ import annotations
+
+import io
+from bisect import bisect_left
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from kibubu.bulk.v1 import bulk_pb2
+from kibubu.config.v1 import config_pb2
+from kibubu.config.v1.config_pb2_grpc import ConfigServiceStub
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
+from starlette.responses import Response
+
+from cluster.calls import Caller
+from cluster.money import currency_named
+from cluster.operations.bulk_submit import Submission
+from cluster.setup.people import FINANCE, OPERATIONS
+from cluster.tables.columns import PHONE
+from cluster.tables.salaries import AMOUNT, CORRECTS, read_salaries
+from console.finance.floats import outlet_in_form
+from console.jobs import Job
+from console.operations import batches
+from console.web.guards import Upload
+from console.web.languages import N_
+from console.web.refusals import RefusedError
+from console.web.routes import Pages
+from console.web.sheets import attachment
+from console.web.uploads import as_file, saved_as
+from console.web.visit import Visit, ask
+from kibubu_tables.table import Line, Saved
+
+pages = Pages()
+_ROLES = (FINANCE, OPERATIONS)
+_LOOKUPS_MAX = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class Draft:
+    submission: Submission
+    file_name: str
+    payer: ledger_pb2.Account
+    rows: list[tuple[Line, bulk_pb2.Row, str, int]]  # the good ones, with the payee's name and the fee
+
+    @property
+    def total_minor(self) -> int:
+        return sum(row.amount_minor for _, row, _, _ in self.rows)
+
+    @property
+    def fees_minor(self) -> int:
+        return sum(fee_minor for *_, fee_minor in self.rows)
+
+
+@pages.post("/bulk", _ROLES, back=batches.listed, takes_file=True)
+def _upload(visit: Visit) -> Response:
+    kind = "paybill" if visit.text("kind") == "paybill" else "till"
+    upload, payer, letters = visit.file(), outlet_in_form(visit, kind), visit.currency.letters
+    batch_id = f"{visit.today:%Y%m%d}-{visit.request_id[-5:].hex()}"
+    named = (batch_id, f"{kind}:{visit.text('number').replace(' ', '')}", letters)
+    visit.start_job(
+        _key(visit, batch_id), partial(_read, upload, saved_as(visit), bool(visit.text("doubles")), payer, named)
+    )
+    return visit.done(f"/bulk/uploads/{batch_id}")
+
+
+def _key(visit: Visit, batch_id: str) -> str:
+    return f"upload {visit.login.name} {batch_id}"
+
+
+def _read(
+    upload: Upload, saved: Saved, allow_duplicates: bool, payer: ledger_pb2.Account, named: tuple[str, str, str],
+    caller: Caller, job: Job,
+) -> Draft:  # fmt: skip
+    letters = named[2]
+    with as_file(upload) as path:
+        salaries = read_salaries(path, letters, saved, allow_duplicates=allow_duplicates)
+    submission = Submission(caller, *named, salaries)
+    submission.validate()
+    good, bands = salaries.good(), _bands(caller, letters)
+    uppers, rows = [band.upto_minor for band in bands], []
+    job.total = len(good)
+    for (line, row), account in zip(good, _accounts(caller, [row for _, row in good], letters, job), strict=True):
+        if not account.account_number:
+            salaries.table.refuse(line, PHONE, f"{row.payee} has no account in {letters}")
+        elif (band := bisect_left(uppers, row.amount_minor)) == len(bands):
+            salaries.table.refuse(line, AMOUNT, "the tariff has no price for it")
+        else:
+            rows.append((line, row, account.name, bands[band].payer_fee_minor))
+    return Draft(submission, upload.name, payer, rows)
+
+
+def _bands(caller: Caller, letters: str) -> Sequence[config_pb2.TariffBand]:
+    tables = ask(caller, ConfigServiceStub, "GetTariff", config_pb2.GetTariffRequest(currency=letters)).tables
+    return next((one.bands for one in tables if one.kind == "bulk_payout" and not one.is_commission), [])
+
+
+def _accounts(caller: Caller, rows: Sequence[bulk_pb2.Row], letters: str, job: Job) -> list[ledger_pb2.Account]:
+    found, ledger = [], currency_named(letters).number
+    for at in range(0, len(rows), _LOOKUPS_MAX):
+        handles = [
+            ledger_pb2.Handle(key="msisdn", value=row.payee, ledger=ledger) for row in rows[at : at + _LOOKUPS_MAX]
+        ]
+        found += ask(
+            caller, LedgerServiceStub, "LookupAccounts", ledger_pb2.LookupAccountsRequest(handles=handles)
+        ).accounts
+        job.done = len(found)
+    return found
+
+
+def _job(visit: Visit) -> Job:
+    job = visit.parts.jobs.find(_key(visit, visit.in_path("batch")))
+    if job is None:
+        raise RefusedError(N_("This upload is gone. Bring the file again."), status=404)
+    return job
+
+
+@pages.get("/bulk/uploads/{batch}", _ROLES)
+def _draft(visit: Visit) -> Response:
+    job, batch_id = _job(visit), visit.in_path("batch")
+    if job.result is not None and visit.text("as"):
+        table, text = job.result.submission.salaries.table, io.StringIO()
+        table.write_errors(
+            text, {CORRECTS: lambda line: table.text(line, CORRECTS)} if CORRECTS in table.places else {}
+        )
+        return attachment(text.getvalue().encode("utf-8-sig"), "text/csv", f"errors-{batch_id}.csv")
+    signing = visit.parts.jobs.find(f"submit {batch_id}")
+    if signing is not None and signing.result is not None:
+        return visit.done(f"/bulk/{batch_id}", N_("It waits for a second person."))
+    return visit.page("operations/upload.html", job=job, draft=job.result, signing=signing)
+
+
+@pages.post("/bulk/uploads/{batch}", _ROLES, back=_draft)
+def _sign(visit: Visit) -> Response:
+    draft, batch_id = _job(visit).result, visit.in_path("batch")
+    if draft is None or not draft.rows:
+        raise RefusedError(N_("There is nothing to pay in this file."))
+    if draft.submission.salaries.table.problems and not visit.text("leave_out"):
+        raise RefusedError(N_("Mend the file, or tick that these lines are left out."), field="leave_out")
+    visit.record("proposed", f"/bulk/{batch_id}", draft.file_name[:200])
+    visit.start_job(f"submit {batch_id}", lambda caller, job: replace(draft.submission, caller=caller).submit())
+    return visit.done(f"/bulk/uploads/{batch_id}")

@@ -1,0 +1,1 @@
+"""What all pages share: guards, routes, templates, languages, files to download."""

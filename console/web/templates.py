@@ -1,0 +1,64 @@
+"""The templates, once for each language, and how values are written in them. Jinja2 escapes every value."""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import re
+from collections.abc import Collection, Mapping, Sequence
+from itertools import count
+from pathlib import Path
+
+from jinja2 import Environment, PackageLoader, StrictUndefined
+from markupsafe import Markup
+
+from cluster.money import currency_named, currency_of, money
+from console import limits, words
+from console.web import languages, navigation
+from kibubu_client.phones import national
+from kibubu_process.country_clock import clock_of
+
+STATIC = {path.name: path.read_bytes() for path in (Path(__file__).parents[1] / "static").iterdir()}
+_VERSION = hashlib.sha256(b"".join(STATIC[name] for name in sorted(STATIC))).hexdigest()[:12]
+
+
+def render(language: str, template: str, values: Mapping[str, object]) -> str:
+    return _environment(language).get_template(template).render(values)
+
+
+@functools.cache
+def _environment(language: str) -> Environment:
+    environment = Environment(
+        loader=PackageLoader("console"), autoescape=True, undefined=StrictUndefined, trim_blocks=True,
+        lstrip_blocks=True, auto_reload=False,
+    )  # fmt: skip
+    environment.globals.update(
+        _=functools.partial(languages.say, language), LANGUAGES=languages.LANGUAGES, VERSION=_VERSION, limits=limits,
+        words=words, navigation=navigation,
+    )  # fmt: skip
+    environment.filters.update(
+        money=lambda amount_minor, letters: money(letters, amount_minor).replace(" ", "\N{NO-BREAK SPACE}"),
+        amount=lambda amount_minor, letters: currency_named(letters).text(amount_minor),
+        letters=lambda ledger: currency_of(ledger).letters,
+        count=lambda number: f"{number:,.0f}",
+        phone=national,
+        time=time_text,
+        labelled=_labelled,
+    )
+    return environment
+
+
+def time_text(timestamp_ns: int, letters: str) -> str:
+    """In the currency's country, as in texts and statements."""
+    return f"{clock_of(letters).local(timestamp_ns):%Y-%m-%d %H:%M:%S}"
+
+
+def _labelled(cells: Markup, titles: Sequence[str], numbers: Collection[int]) -> Markup:
+    """Each cell with its column's title, which a narrow screen shows beside it. What people typed has no bare `<`."""
+    columns = count()
+
+    def label(_: re.Match[str]) -> str:
+        at = next(columns)
+        return Markup('<td data-label="{}"{}>').format(titles[at], Markup(' class="number"') if at in numbers else "")
+
+    return Markup(re.sub("<td>", label, str(cells)))

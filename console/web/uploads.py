@@ -1,0 +1,26 @@
+"""An uploaded table for the readers of the commands, which take a path."""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from console.web.guards import Upload
+from console.web.visit import Visit
+from kibubu_tables.table import Saved
+
+
+@contextmanager
+def as_file(upload: Upload) -> Iterator[Path]:
+    """Its name appears in messages, and its ending says what it is."""
+    with tempfile.TemporaryDirectory(prefix="kibubu-") as folder:
+        path = Path(folder) / (re.sub(r"[^0-9A-Za-z._-]", "_", upload.name)[-80:].lstrip(".") or "file")
+        path.write_bytes(upload.content)
+        yield path
+
+
+def saved_as(visit: Visit) -> Saved:
+    return Saved(decimal_mark={"point": ".", "comma": ","}.get(visit.text("decimal_mark"), ""))
