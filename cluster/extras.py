@@ -18,24 +18,29 @@ _SERVER = ("uvloop", "opentelemetry-sdk", "opentelemetry-exporter-otlp-proto-htt
 _HTTP_SERVER = (*_SERVER, "uvicorn", "httptools")
 _NODE = (*_KERNELS, *_SERVER, "grpcio-reflection", "pysyncobj", "lmdb", "blake3", "zlib-ng", "pyarrow")
 _EDGE = (*_HTTP_SERVER, "redis", "smpplib", "httpx", "falcon", "swagger-ui-bundle", "aiohttp")
-_FRAUD = (*_MODEL, *_HTTP_SERVER, "grpcio-reflection", "starlette")
+_CONSOLE = (
+    *_HTTP_SERVER, "starlette", "jinja2", "itsdangerous", "python-multipart", "argon2-cffi", "pyotp", "segno",
+    "webauthn", "authlib", "httpx2",
+)  # fmt: skip
+_FRAUD = (*_MODEL, *_CONSOLE, "grpcio-reflection")  # with it came the analysts' page, so the console does
 LIBRARIES = {
     "node": _NODE,
     "edge": _EDGE,
     "fraud": _FRAUD,
+    "console": _CONSOLE,
     "pdf": ("fpdf2", "uharfbuzz", "anyascii", "matplotlib"),  # the fonts are those of matplotlib
     "training": (*_MODEL, "polars", "pyarrow", "lightgbm", "scikit-learn", "matplotlib"),
     "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "psycopg"),  # it starts whole clusters
 }
 OF_SERVICE = {
-    "node": "node", "backup": "node", "fraud": "fraud", "review": "fraud",
+    "node": "node", "backup": "node", "fraud": "fraud", "review": "console",
     "edge": "edge", "sms": "edge", "smpp": "edge", "api": "edge",
 }  # fmt: skip
 OF_LOCAL_CLUSTER = ("node", "edge", "fraud")
 # Several extras have the same library, so the code that wants it decides which of them is advised.
 _OF_CODE = {
     "cluster.bench": "bench", "cluster.chaos": "bench", "cluster.operations.statement_pdf": "pdf",
-    "fraud": "training", "node": "node",
+    "fraud": "training", "node": "node", "console": "console",
 }  # fmt: skip
 _LIBRARY_OF_MODULE = {"fpdf": "fpdf2", "sklearn": "scikit-learn", "grpc_reflection": "grpcio-reflection"}
 

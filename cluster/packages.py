@@ -21,6 +21,7 @@ TEST_PACKAGES = {  # above all what `kibubu chaos` uses, and leaves out with a r
     "kill": "procps",
     "mkfs.ext4": "e2fsprogs",
     "nft": "nftables",
+    "npm": "npm",  # brings axe-core, which checks the console's accessibility
     "nsenter": "util-linux",
     "restic": "restic",
     "scp": "openssh-client",

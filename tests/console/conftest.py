@@ -1,31 +1,77 @@
-"""The page's certificates and configuration."""
+"""The console's certificates and configuration, and the console itself without a cluster behind it."""
 
-from __future__ import annotations
+import asyncio
 
-from pathlib import Path
-
+import httpx
 import pytest
-from fraud.review_page.config import PageConfig, load_config
+from prometheus_client import CollectorRegistry
 
 from cluster.setup.certificates import ensure_certificates, tls_paths
+from console.app import application
+from console.config import load_config
+from console.parts import Parts
+from tests.console.client import Client
 
 HOST = "127.0.0.1:7171"
 
 
-@pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+@pytest.fixture(scope="session")
+def authority_folder(tmp_path_factory):
     folder = tmp_path_factory.mktemp("certificates")
     ensure_certificates(folder, [("review", "review")])
     return folder
 
 
 @pytest.fixture
-def config(tmp_path: Path, folder: Path) -> PageConfig:
-    tls = tls_paths(folder, "review", "review")
-    file = tmp_path / "review.toml"
+def config_file(tmp_path, authority_folder):
+    tls, file = tls_paths(authority_folder, "review", "review"), tmp_path / "review.toml"
     file.write_text(
-        f'nodes = ["127.0.0.1:1"]\nanalysts_file = "analysts.json"\n[listen]\nhttp = "{HOST}"\n'
-        f'metrics = "127.0.0.1:7173"\n[tls]\nca = "{tls.ca}"\ncert = "{tls.cert}"\nkey = "{tls.key}"\n',
+        'nodes = ["127.0.0.1:1"]\nanalysts_file = "analysts.json"\npeople_file = "people.json"\ndata_dir = "data"\n'
+        f'[listen]\nhttp = "{HOST}"\nmetrics = "127.0.0.1:7173"\n'
+        f'[tls]\nca = "{tls.ca}"\ncert = "{tls.cert}"\nkey = "{tls.key}"\n',
         encoding="utf-8",
     )
-    return load_config(file)
+    return file
+
+
+class Served(httpx.BaseTransport):
+    """The application, called in this process."""
+
+    def __init__(self, config_file):
+        self.now_ns, self.registry = 1_800_000_000 * 10**9, CollectorRegistry()
+        self.parts = Parts(load_config(config_file), self.registry, lambda: self.now_ns)
+        self._application = httpx.ASGITransport(application(self.parts, follows=False))
+
+    def handle_request(self, request):
+        async def answer():
+            asked = httpx.Request(request.method, request.url, headers=request.headers, content=request.read())
+            response = await self._application.handle_async_request(asked)
+            return httpx.Response(
+                response.status_code, headers=response.headers, content=b"".join([one async for one in response.stream])
+            )
+
+        return asyncio.run(answer())
+
+    def client(self, url=f"http://{HOST}"):
+        return Client(httpx.Client(transport=self, base_url=url))
+
+
+@pytest.fixture
+def serve(config_file):
+    """With these lines before and after the usual configuration."""
+    made = []
+
+    def start(before="", after=""):
+        file = config_file.with_name("changed.toml")
+        file.write_text(before + config_file.read_text(encoding="utf-8") + after, encoding="utf-8")
+        made.append(Served(file))
+        return made[-1]
+
+    yield start
+    for one in made:
+        one.parts.close()
+
+
+@pytest.fixture
+def served(serve):
+    return serve()

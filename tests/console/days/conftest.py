@@ -1,0 +1,120 @@
+"""A cluster of its own for the console's days, so that its books hold only what these tests have done."""
+
+import itertools
+import shutil
+
+import httpx
+import pytest
+from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
+from selenium.webdriver import Chrome, ChromeOptions
+from selenium.webdriver.chrome.service import Service
+
+from cluster.bench.unary import ready
+from cluster.calls import operator_caller
+from cluster.ids import new_id
+from cluster.layout import Layout, free_port_base
+from cluster.operations import fraud_mode, lifecycle, people
+from cluster.operations.accounts import find_account
+from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
+from cluster.setup import demo
+from cluster.vocabulary import AccountKind
+from tests.cluster.command import kibubu
+from tests.console.client import Client
+from tests.console.days.desk import AXE, Desk
+
+_numbers = itertools.count(1)
+
+
+class Town:
+    """What happens outside the console."""
+
+    def __init__(self, layout, caller):
+        self.layout, self.caller = layout, caller
+
+    def customer(self, name, opening_minor=1_000_000, **more):
+        phone = f"254733{next(_numbers):06}"
+        one = demo.DemoAccount(
+            name, "msisdn", phone, AccountKind.CUSTOMER, pin=demo.DEMO_PIN, opening_minor=opening_minor, **more
+        )
+        demo.create_accounts(self.caller, [one])
+        return phone
+
+    def outlet(self, kind, name, opening_minor=0):
+        number = str(700_000 + next(_numbers))
+        one = demo.DemoAccount(
+            name, kind, number, AccountKind[kind.upper()], pin=demo.DEMO_PIN, opening_minor=opening_minor
+        )
+        demo.create_accounts(self.caller, [one])
+        return number
+
+    def pay(self, payer, payee, amount_minor, kind="SEND_MONEY", pin=demo.DEMO_PIN, reference=""):
+        payment = payments_pb2.Payment(
+            payment_id=new_id(), kind=f"PAYMENT_KIND_{kind}", payer_msisdn=payer, payee=payee,
+            amount_minor=amount_minor, currency="KES", reference=reference,
+        )  # fmt: skip
+        request = payments_pb2.MakePaymentRequest(payment=payment, pin=pin)
+        return self.caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).MakePayment, request).outcome
+
+    def account(self, name):
+        return find_account(self.caller, name)
+
+    def kibubu(self, *arguments, fails=False):
+        return kibubu(self.layout, *arguments, fails=fails)
+
+
+@pytest.fixture(scope="package")
+def town(tmp_path_factory):
+    layout = Layout(home=tmp_path_factory.mktemp("console"), port_base=free_port_base())
+    try:
+        lifecycle.up(layout, lambda _: None, with_prometheus=False)
+        with operator_caller(layout, deadline_s=20) as caller:
+            fraud_mode.change(caller, fraud_mode.WATCH, "test")  # whom the model asks depends on the hour
+            yield Town(layout, caller)
+        assert "Traceback" not in layout.log_file("review").read_text(encoding="utf-8")
+    finally:
+        lifecycle.down(layout, lambda _: None)
+
+
+@pytest.fixture(scope="package")
+def browser():
+    ensure_packages(EDGE_TEST_PACKAGES | {"npm": "npm"})
+    if not (shutil.which("chromium") and shutil.which("chromedriver") and shutil.which("npm")):
+        pytest.skip("Debian's chromium and npm are not here and cannot be installed")
+    assert ready(AXE.parents[2]) == ""
+    options = ChromeOptions()
+    options.binary_location = shutil.which("chromium")
+    for argument in (
+        "--headless=new",
+        "--no-sandbox",
+        "--disable-dev-shm-usage",
+        "--disable-gpu",
+        "--disable-background-networking",
+        "--hide-scrollbars",
+    ):
+        options.add_argument(argument)
+    options.set_capability("goog:loggingPrefs", {"browser": "SEVERE"})
+    with Chrome(options=options, service=Service(shutil.which("chromedriver"))) as made:
+        yield made
+
+
+@pytest.fixture
+def desk(browser, town):
+    made = Desk(browser, town.layout)
+    yield made
+    browser.get("about:blank")
+    assert made.problems_of_the_browser() == []
+
+
+@pytest.fixture
+def at_desk(town):
+    """Logs somebody in without a browser: a second person, or one who sends what no page offers."""
+    opened = []
+
+    def log_in(name):
+        opened.append(client := Client(httpx.Client(base_url=town.layout.console_url, timeout=60, verify=False)))
+        client.post("/login", name=name, password=people.demo_logins(town.layout)[1])
+        return client
+
+    yield log_in
+    for client in opened:
+        client.http.close()

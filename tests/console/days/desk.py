@@ -1,0 +1,127 @@
+"""A person at the console, in headless Chromium, on a screen of 360 pixels.
+
+Every page that a test names with `see` is checked by axe-core and must fit the screen. With KIBUBU_PICTURES=FOLDER
+(`make pictures`) it is also checked on a wide screen, and a picture is taken of both.
+"""
+
+import base64
+import os
+import re
+from pathlib import Path
+
+from selenium.common.exceptions import WebDriverException
+from selenium.webdriver.common.by import By
+from selenium.webdriver.support.ui import Select, WebDriverWait
+
+from cluster.operations import people
+
+NARROW, WIDE = 360, 1280
+WAIT_S = 60
+AXE = Path(__file__).parents[1] / "node_modules" / "axe-core" / "axe.min.js"
+_CHECK = """
+const done = arguments[0];
+axe.run({resultTypes: ["violations"], rules: {"target-size": {enabled: true}}}).then((found) => done(
+  found.violations.map((one) => `${one.id}: ${one.nodes.map((node) => node.html.slice(0, 150)).slice(0, 3)}`)));
+"""
+
+
+class Desk:
+    def __init__(self, browser, layout, url=""):
+        self.browser, self.layout, self.url = browser, layout, (url or layout.console_url).rstrip("/")
+        self._resize(NARROW)
+
+    def _resize(self, width, height=740):
+        metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+        self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
+
+    def log_in(self, name, password=""):
+        self.browser.delete_all_cookies()
+        self.go("/login")
+        self.send("#login", name=name, password=password or people.demo_logins(self.layout)[1])
+
+    def go(self, path):
+        self.browser.get(self.url + path)
+
+    @property
+    def path(self):
+        return self.browser.current_url.removeprefix(self.url)
+
+    def one(self, selector):
+        return self.browser.find_element(By.CSS_SELECTOR, selector)
+
+    def all(self, selector):
+        return self.browser.find_elements(By.CSS_SELECTOR, selector)
+
+    def text(self, selector="main"):
+        """In one line. Empty where there is no such thing, as between two pages."""
+        found = self.browser.execute_script("return document.querySelector(arguments[0])?.innerText ?? ''", selector)
+        return " ".join(found.split())
+
+    def fill(self, form, **fields):
+        self.browser.execute_script("arguments[0].closest('details')?.setAttribute('open', '')", self.one(form))
+        for name, value in fields.items():
+            field = self.one(f'{form} [name="{name}"]')
+            if field.tag_name == "select":
+                Select(field).select_by_value(str(value))
+            elif value is True:
+                field.click()
+            elif isinstance(value, Path):
+                field.send_keys(str(value))
+            else:
+                self.browser.execute_script("arguments[0].value = arguments[1]", field, str(value))
+
+    def send(self, form, button="button:not([hidden])", **fields):
+        self.fill(form, **fields)
+        self.press(f"{form} {button}")
+
+    def press(self, selector):
+        self.until_next_page(self.one(selector).click)
+
+    def follow(self, words):
+        self.until_next_page(self.browser.find_element(By.PARTIAL_LINK_TEXT, words).click)
+
+    def until_next_page(self, act):
+        self.browser.execute_script("window.isOld = true")
+        act()
+        self.until(lambda: self.browser.execute_script("return !window.isOld && document.readyState == 'complete'"))
+
+    def until(self, happened):
+        waiting = WebDriverWait(self.browser, WAIT_S, poll_frequency=0.05, ignored_exceptions=[WebDriverException])
+        try:
+            waiting.until(lambda _: happened())
+        except WebDriverException as error:
+            raise AssertionError(f"it did not come about at {self.path}: {self.text()}") from error
+
+    def shows(self, words, selector="main", *, reloads=False):
+        """`reloads`: the page does not keep itself up to date."""
+
+        def is_there():
+            if reloads and words not in self.text(selector):
+                self.browser.refresh()
+            return words in self.text(selector)
+
+        self.until(is_there)
+
+    def search(self, words):
+        self.send("form.find", q=words)
+
+    def see(self, name):
+        """Returns the page's text."""
+        folder = os.environ.get("KIBUBU_PICTURES")
+        self.browser.execute_script(AXE.read_text(encoding="utf-8"))
+        for width in (WIDE, NARROW) if folder else (NARROW,):
+            self._resize(width)
+            assert self.browser.execute_async_script(_CHECK) == [], name
+            assert self.browser.execute_script("return document.documentElement.scrollWidth") <= width, name
+            if folder:
+                self._resize(width, self.browser.execute_script("return document.documentElement.scrollHeight"))
+                picture = self.browser.execute_cdp_cmd("Page.captureScreenshot", {})["data"]
+                Path(folder).mkdir(parents=True, exist_ok=True)
+                (Path(folder) / f"{name}-{width}.png").write_bytes(base64.b64decode(picture))
+                self._resize(width)
+        return self.text()
+
+    def problems_of_the_browser(self):
+        """Scripts that failed, and what the content policy has blocked; not the statuses of refusals."""
+        messages = (entry["message"] for entry in self.browser.get_log("browser"))
+        return [one for one in messages if not re.search("status of [45]0[0-9]|ERR_CONNECTION", one)]

@@ -1,0 +1,157 @@
+"""A day in a shop, whose two people begin with their invitations: one with an app's codes, one with a passkey."""
+
+import re
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from urllib.parse import quote
+
+import httpx
+import pyotp
+import pytest
+from selenium.webdriver.common.virtual_authenticator import VirtualAuthenticatorOptions
+
+from console.app import DOORS
+from console.web.navigation import EVERYBODY
+
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
+PASSWORD = "sukuma wiki na ugali"
+
+
+class Accepting(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["content-length"]))
+        self.send_response(200)
+        self.send_header("content-length", "0")
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+@pytest.fixture
+def shop_system():
+    with HTTPServer(("127.0.0.1", 0), Accepting) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        yield f"127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+@pytest.fixture
+def authenticator(browser):
+    browser.add_virtual_authenticator(VirtualAuthenticatorOptions(has_user_verification=True, is_user_verified=True))
+    yield
+    browser.remove_virtual_authenticator()
+
+
+def begin(desk, town, name, till):
+    invitation = town.kibubu(
+        "console", "invite", name, "--role", "business", "--business", "soko", "--account", f"till:{till}"
+    )
+    desk.browser.delete_all_cookies()
+    desk.go("/")
+    desk.send("#invited", token=invitation.strip())
+    desk.fill("main form", new_password=PASSWORD, again=PASSWORD)
+
+
+def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator):
+    till, customer, supplier = (
+        town.outlet("till", "Soko la Mboga", 2_000_000),
+        town.customer("Wanjiru <i>"),
+        town.customer("Kimani", 0),
+    )
+    begin(desk, town, "rehema", till)
+    desk.see("welcome")
+    desk.press("[data-passkey]")
+    desk.follow("rehema")
+    assert "Passkeys: 1" in desk.see("own-login")
+    begin(desk, town, "juma", till)
+    desk.send("main form", code=pyotp.TOTP(desk.text("#code-secret").replace(" ", "")).now())
+    assert "No payments on this day" in desk.see("business-today-empty")
+
+    desk.follow("Callbacks")
+    desk.send("#address", url=f"http://{shop_system}/paid")
+    desk.follow("Today")
+    receipt = town.pay(customer, till, 45_000, "PAY_TILL").receipt
+    desk.shows("Today's takings KES 450.00")  # by itself
+    seen = desk.see("business-today")
+    assert f"Wanjiru <i> 07*****{customer[-3:]} {receipt}" in seen
+    desk.follow("Give back")
+    desk.see("business-refund")
+    before_minor = town.account(customer).balance_minor
+    desk.send("#refund", amount="100")
+    desk.shows("Paid", "#now")
+    assert town.account(customer).balance_minor == before_minor + 10_000
+    desk.follow("Callbacks")
+    desk.shows("Delivered", reloads=True)
+    desk.see("business-callbacks")
+    assert f"The business's system was called back at {shop_system}." in at_desk("care").get("/search", q=receipt)
+
+    town.kibubu("api", "account", f"till:{till}", "--approval-above", "1000")
+    desk.follow("Pay-outs")
+    desk.send("#pay", phone=f"0{supplier[3:]}", amount="5,000", reference="Nyanya")
+    assert "Goes to Kimani" in desk.text()
+    desk.press("#confirm button")
+    assert "Waiting for a second person" in desk.text()
+    assert desk.all('[value="approve"]') == []
+    desk.follow("API keys")
+    desk.send("#key", holder="Till program", **{"right-3": True})
+    secret = desk.text(".secret")
+    desk.see("business-keys")
+
+    desk.press("header button")
+    desk.see("login")
+    desk.send("#login", name="Rehema", password=PASSWORD)
+    desk.see("login-second-step")
+    desk.press("[data-passkey]")
+    desk.follow("Pay-outs")
+    desk.see("business-pay-outs")
+    assert town.account(supplier).balance_minor == 0
+    desk.press('[value="approve"]')
+    desk.until(lambda: town.account(supplier).balance_minor == 500_000)
+
+    def status_at_the_api():
+        url = f"http://{town.layout.api_edge_address}/oauth/v1/generate?grant_type=client_credentials"
+        return httpx.get(url, auth=(key_id, secret), verify=False).status_code
+
+    operations = at_desk("operations")
+    operations.get("/approvals")
+    proposal, key_id = re.search(
+        r'href="(/proposals/[^"]+)">API key ([^<]+)</a></td><td[^>]*>juma', operations.last.text
+    ).groups()
+    assert status_at_the_api() != 200
+    operations.approve(proposal)
+    desk.until(lambda: status_at_the_api() == 200)
+
+    town.kibubu("console", "remove", "rehema")
+    desk.go("/business/today")
+    assert desk.path == "/login"
+
+
+def test_a_business_sees_nothing_of_another(town, at_desk):
+    other = town.outlet("till", "Duka la Jirani")
+    receipt, business = town.pay(town.customer("Mteja"), other, 7_700, "PAY_TILL").receipt, at_desk("business")
+    assert "Mteja" not in business.get("/business/today", account=town.account(f"till:{other}").account_number)
+    assert business.last.status_code == 404
+    assert "None of your payments has this receipt" in business.get("/business/refund", receipt=receipt)
+    assert "None of your payments has this receipt" in business.post("/business/refund", receipt=receipt, amount="77")
+    assert "Sandbox" not in business.get("/business/keys")
+    business.post("/business/keys/00000000-0000-4000-8000-000000000001", change="withdraw")
+    assert business.last.status_code == 404
+
+
+@pytest.mark.parametrize("role", EVERYBODY)
+def test_each_role_has_its_own_pages_and_no_rubbish_breaks_them(town, at_desk, role):
+    client, fields = (
+        at_desk(role),
+        "q day from to currency account number kind amount node tier party earned percent receipt before older delivery settlement phone url as".split(),
+    )
+    for door in (one for one in DOORS if one.roles is not None and one.method != "*" and one.path != "/logout"):
+        for word in ("7", "9" * 25, "\x00<é>\u202e'\"{0}%s", "00" * 16) if role in door.roles else ("7",):
+            path, typed = re.sub(r"\{\w+\}", quote(word, safe=""), door.path), dict.fromkeys(fields, word)
+            client.get(path, **typed) if door.method == "GET" else client.post(path, **typed)
+            status = client.last.status_code
+            assert status == 403 if role not in door.roles else status in (200, 400, 404), (
+                door.path,
+                word,
+                client.last.text,
+            )

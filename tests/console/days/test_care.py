@@ -1,0 +1,204 @@
+"""A day at the help desk, and one of the fraud analysts."""
+
+import json
+import re
+
+import pytest
+from selenium.webdriver import ActionChains, Keys
+
+from cluster.operations import fraud_mode
+from tests.cluster.phone import wait_for
+
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
+MARKUP = "<b>Njeri</b> {x} =1+1"
+LONG = "Oluwadamilolaoluwaseun Adébáyọ̀-Ng'ang'a Chukwuemeka wa Mũgo"
+
+
+def texts_to(town, phone):
+    lines = map(json.loads, town.layout.sms_file.read_text(encoding="utf-8").splitlines())
+    return [one["text"] for one in lines if one["msisdn"] == phone]
+
+
+def test_the_money_has_not_arrived(desk, town):
+    payer, payee = town.customer("Kipchoge Mutai", tier=1), town.customer(LONG, 0)
+    town.customer(MARKUP), town.customer("Njeri Kamau")
+    receipt = town.pay(payer, payee, 123_400).receipt
+    town.pay(payer, payee, 9_900_000)
+    desk.log_in("care")
+    desk.see("care-search")
+
+    desk.search(f"{receipt.lower()} Confirmed. You have received")
+    desk.shows("A text to Kipchoge Mutai was handed", reloads=True)
+    desk.shows(f"A text to {LONG} was handed", reloads=True)
+    story = desk.path
+    assert [one.text for one in desk.all(".story b")] == ["Asked", "Scored", "Paid", "Texted", "Texted"]
+    assert f"{LONG} received KES 1,234.00." in desk.text()
+    desk.search("1,234 today")
+    assert desk.path == story
+    account = f"/accounts/{town.account(payer).account_number}"
+    for typed in (f"0{payer[3:6]} {payer[6:9]} {payer[9:]}", f"+{payer}", "mutai kipch"):
+        desk.search(typed)
+        assert desk.path == account, typed
+    desk.search("adebayo nganga")
+    assert desk.text("h1") == LONG
+    desk.see("care-account-long-name")
+    desk.search("njeri")
+    assert MARKUP in desk.see("care-found")
+    desk.search("nobody at all")
+    assert "Nothing was found" in desk.see("care-nothing-found")
+
+    desk.go(account)
+    desk.press(".card:nth-of-type(2) td a")
+    assert "The payer was told: “Not enough money" in desk.see("care-story-refused")
+
+    desk.go(story)
+    desk.press('#text [value="payee"]')
+    wait_for(lambda: len(texts_to(town, payee)) == 2)
+    first, copy = texts_to(town, payee)
+    assert copy == f"Copy: {first}"
+    desk.shows("care asked for a copy", reloads=True)
+
+    desk.send("#reverse", reason="Wrong number", amount="abc")
+    assert desk.one('[aria-invalid="true"]').get_attribute("name") == "amount"
+    assert "Write an amount in KES" in desk.see("care-story-error")
+    desk.send("#reverse", amount="1,000")
+    assert f"Taken from {LONG}" in desk.see("confirm")
+    desk.press("#confirm button")
+    reversal = desk.path
+    assert "another person must approve" in desk.text()
+    assert desk.all("#decide") == []
+    assert (town.account(payee).available_minor, town.account(payee).balance_minor) == (23_400, 123_400)
+
+    desk.log_in("finance")
+    desk.go("/approvals")
+    desk.see("approvals")
+    desk.go(reversal)
+    seen = desk.see("approvals-reversal")
+    assert re.search(r"1,234.00 -1,000.00 234.00.*Asked by care Reason Wrong number", seen)
+    desk.press('[value="approve"]')
+    assert town.account(payee).balance_minor == 23_400
+
+    desk.log_in("care")
+    desk.go(story)
+    desk.shows("is about this payment: KES 1,000.00", reloads=True)
+    desk.see("care-story")
+
+
+def test_freeze_thaw_unblock_and_a_new_pin(desk, town, at_desk):
+    phone, other = town.customer("Akinyi Odhiambo", tier=1), town.customer("Baraka")
+    account = f"/accounts/{town.account(phone).account_number}"
+    desk.log_in("care")
+    desk.go(account)
+    desk.send("#freeze", froze_reason="Phone stolen")
+    assert town.pay(phone, other, 5_000).status_name == "payer_frozen"
+    desk.send("#thaw", thawed_reason="Found again")
+    assert [town.pay(phone, other, 5_000, pin="1357").status_name for _ in range(3)][-1] == "pin_wrong_and_now_locked"
+    desk.shows("Tried, and not paid", reloads=True)
+    desk.browser.refresh()
+    seen = desk.see("care-account")
+    assert "PIN locked" in seen
+    assert "care Customer care froze the account Phone stolen" in seen
+    desk.send("#unblock", unblocked_reason="Knows the ID")
+    assert town.pay(phone, other, 5_000).status_name == "ok"
+
+    desk.send("#pin", reset_pin_reason="Forgotten")
+    pin = desk.text(".secret")
+    desk.see("care-temporary-pin")
+    assert town.pay(phone, other, 5_000, pin=pin).status_name == "pin_is_temporary"
+    desk.browser.refresh()
+    assert desk.all(".secret") == []
+    signed = town.kibubu("--json", "document", "history", "staff_changes", str(town.account(phone).account_number))
+    assert signed.count('"care"') == 4
+
+    desk.send("#tier", tier=2, changed_reason="No ID seen")
+    assert "tier 2, Kenya, basic a payment: KES 5,000.00" in desk.see("approvals-own-proposal")
+    assert town.account(phone).usage.tier == 1
+    assert "It is done." in at_desk("operations").approve(desk.path)
+    assert town.account(phone).usage.tier == 2
+    assert re.search(
+        rf"care Customer care looked {account} Akinyi Odhiambo", at_desk("operations").get("/trail", person="care")
+    )
+
+
+def test_by_keyboard_alone_and_in_each_language(desk, town):
+    phone = town.customer("Zawadi Chebet")
+    desk.log_in("care")
+    desk.until_next_page(ActionChains(desk.browser).send_keys(phone, Keys.ENTER).perform)
+    ActionChains(desk.browser).send_keys(Keys.TAB).perform()
+    assert desk.browser.switch_to.active_element.text == "Skip to the page"
+    keys = (Keys.ENTER, *[Keys.TAB] * 3, Keys.ENTER, Keys.TAB, "Asked for it", Keys.ENTER)
+    desk.until_next_page(ActionChains(desk.browser).send_keys(*keys).perform)
+    assert "The account is frozen" in desk.text()
+    english = desk.text()
+    for language in ("sw", "fr"):
+        desk.press(f'footer [value="{language}"]')
+        seen = desk.see(f"care-account-{language}")
+        assert desk.one("html").get_attribute("lang") == language
+        assert "Zawadi Chebet" in seen
+        assert [one for one in ("Statement", "Available", "Frozen") if one in english and one not in seen] == [
+            "Statement",
+            "Available",
+            "Frozen",
+        ]
+
+
+@pytest.fixture
+def hold(town, tmp_path):
+    def make(amount_minor):
+        payer, payee = town.customer("Mwangi Githinji", 10_000_000), town.customer("Chebet Rono")
+        for small_minor in (5_000, 7_000):
+            town.pay(payer, payee, small_minor)
+        rules = tmp_path / "rules.toml"
+        rules.write_text(f'lists = [{{msisdn = "{payee}", verdict = "hold", until = 2100-01-01}}]', encoding="utf-8")
+        town.kibubu("document", "put", "fraud_rules", rules, "--accept-unusual")
+        outcome = town.pay(payer, payee, amount_minor)
+        assert outcome.status_name == "held_for_review"
+        return payer, payee, outcome.receipt
+
+    yield make
+    fraud_mode.change(town.caller, fraud_mode.WATCH, "test")
+
+
+def test_an_analyst_reads_and_releases(desk, town, hold):
+    _, payee, receipt = hold(2_000_000)
+    before_minor = town.account(payee).balance_minor
+    desk.log_in("analyst")
+    assert "the hold-list names payer or payee" in desk.see("analyst-queue")
+    desk.follow("20,000.00")
+    desk.see("analyst-payment")
+    assert len(desk.all("svg.history circle")) >= 4
+    assert desk.all("svg.links path.paid")
+    desk.fill("#verdict", comment="called him: his sister")
+    desk.one('[name="comment"]').send_keys(Keys.ENTER)
+    assert town.account(payee).balance_minor == before_minor
+    desk.press('[value="release"]')
+    assert (desk.text(".message"), desk.text("#state"), desk.all("#verdict")) == ("It is released.", "Released", [])
+    assert town.account(payee).balance_minor == before_minor + 2_000_000
+    assert "analyst says release: called him: his sister" in town.kibubu("fraud", "show", desk.path.rpartition("/")[2])
+    desk.search(receipt)
+    desk.shows("Chebet Rono received KES 20,000.00.")
+    assert [one.text for one in desk.all(".story b")][:3] == ["Asked", "Scored", "Reserved"]
+    desk.press("header button")
+    desk.go("/payments")
+    assert desk.path == "/login"
+
+
+def test_above_the_amount_another_analyst_must_agree(desk, town, hold):
+    """Both log in as in release 0.1.0, by a token, with which they see nothing else."""
+    payer, _, _ = hold(6_000_000)
+    balance_minor = town.account(payer).balance_minor
+    for name, said in (
+        ("amina", "Your opinion is recorded. Another analyst must agree."),
+        ("baraka", "It is refused."),
+    ):
+        desk.browser.delete_all_cookies()
+        desk.go("/")
+        desk.send("#invited", token=town.kibubu("fraud", "analyst", name).strip())
+        desk.follow("60,000.00")
+        for _ in range(1 + (name == "amina")):  # twice the same person is one opinion
+            desk.send("#verdict", '[value="refuse"]', comment="a mule")
+            assert desk.text(".message") == said
+    assert desk.text("#opinions") == "amina Refuse a mule baraka Refuse a mule"
+    assert town.account(payer).available_minor == balance_minor
+    desk.go("/search")
+    assert "Your role does not include this page" in desk.see("not-allowed")

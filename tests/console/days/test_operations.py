@@ -1,0 +1,122 @@
+"""A day in operations."""
+
+import re
+
+import pytest
+
+from cluster.operations import lifecycle, processes
+from cluster.operations.health import find_leader
+from cluster.operations.wellness import wait_well
+from tests.cluster.phone import dial
+
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
+
+
+def test_nodes_live_restart_and_hand_over(desk, town):
+    layout, leader = town.layout, find_leader(town.caller, town.layout)
+    follower, other = (node for node in layout.node_ids if node != leader)
+    dial(layout, "254712000001", "")
+    desk.log_in("operations")
+    desk.shows("USSD africastalking")
+    assert re.search(rf"{leader} \S+ Leader", desk.see("operations-nodes"))
+    desk.send("#hand-over", node=follower)
+    desk.shows(f"{follower} leads", "#ended")
+    assert find_leader(town.caller, layout) == follower
+
+    processes.kill(layout.pid_file(other))
+    try:
+        desk.shows("Does not answer", "#now")  # by itself
+        desk.send("#restart", node=leader)
+        desk.press("#confirm button")
+        desk.shows("nothing was restarted")
+        assert f"{other} does not run" in desk.see("operations-nodes-unwell")
+    finally:
+        lifecycle.start_node(layout, town.caller, other)
+    assert wait_well(layout, town.caller, 60) == []
+
+    pid = processes.find_process(layout.pid_file(leader)).pid
+    desk.send("#restart", node=leader)
+    desk.press("#confirm button")
+    desk.shows(f"restarted {leader}", "#ended")
+    assert processes.find_process(layout.pid_file(leader)).pid != pid
+
+    desk.press("#index button")
+    desk.press("#confirm button")
+    desk.search("achieng")
+    desk.shows("Customer 0712000003", reloads=True)
+
+
+def test_salaries_are_seen_before_anybody_signs(desk, town, at_desk, tmp_path):
+    paybill = town.outlet("paybill", "Shule ya Msingi", 5_000_000)
+    first, second, frozen = (town.customer(name, 0) for name in ("Mwalimu Juma", "Mwalimu Rehema", "Mlinzi Simiyu"))
+    town.kibubu("account", "freeze", frozen)
+    file = tmp_path / "Mishahara <Dec>.csv"
+    file.write_text(
+        f"Mishahara ya Desemba\nSimu;Kiasi;Maelezo\n0{first[3:]};12000,50;=Desemba\n+{second};8000;Desemba\n0733999999;100;\n"
+        f"07331;100;\n{frozen};500;\n{second[3:]}1;abc;\n",
+        encoding="cp1252",
+    )
+    desk.log_in("operations")
+    desk.follow("Bulk payments")
+    desk.see("operations-bulk")
+    desk.send("#upload", file=file, number=paybill)
+    desk.shows("Will be paid KES 20,500.50")
+    seen = desk.see("operations-bulk-upload")
+    assert "5 phone 254733999999 has no account in KES" in seen
+    assert "6 phone must be a phone number" in seen
+    assert "Mwalimu Juma" in seen
+    desk.press("#sign button")
+    assert "Mend the file, or tick" in desk.text()
+    desk.send("#sign", leave_out=True)
+    desk.shows("another person must approve")
+    batch = desk.path
+    assert "who submitted a batch may not decide" in at_desk("operations").post(
+        batch, decision="approve", digest=_digest(at_desk("finance"), batch)
+    )
+
+    desk.log_in("finance")
+    desk.go(batch)
+    desk.shows("Cannot be paid as things are")
+    assert "payee frozen" in desk.see("approvals-batch")
+    desk.press('[value="approve"]')
+    desk.shows("Paid KES 20,000.50 Rows: 2 / 3")
+    town.kibubu("account", "thaw", frozen)
+    desk.press("#pay button")
+    desk.shows("Paid KES 20,500.50 Rows: 3 / 3")
+    desk.see("operations-batch-paid")
+    assert [town.account(one).balance_minor for one in (first, second, frozen)] == [1_200_050, 800_000, 50_000]
+
+
+def _digest(client, batch):
+    client.get(batch)
+    return client.hidden()["digest"]
+
+
+def test_a_new_till_and_its_key_need_two(desk, town, at_desk):
+    finance = at_desk("finance")
+    desk.log_in("operations")
+    desk.follow("New outlet")
+    desk.send("#outlet", kind="till", number="123456", name="Duka Jipya")
+    assert "Mama Mboga has this number" in desk.see("operations-outlet")
+    desk.send("#outlet", number="654321")
+    assert "there is no account" in town.kibubu("account", "show", "till:654321", fails=True)
+    assert "till:654321" in finance.get(desk.path)
+    finance.approve(desk.path)
+    assert town.account("till:654321").name == "Duka Jipya"
+
+    desk.follow("API keys")
+    desk.send("#key", holder="Rehema", business="duka-jipya", kind="till", number="654321", **{"right-3": True})
+    assert len(desk.text(".secret")) == 32
+    desk.see("operations-keys")
+    assert town.kibubu("api", "key", "list", "duka-jipya").strip() == "no keys"
+    desk.follow("Approvals")
+    desk.follow("API key ")
+    assert "Rehema" in finance.get(desk.path)
+    finance.approve(desk.path)
+    assert "Rehema" in town.kibubu("api", "key", "list", "duka-jipya")
+    desk.go("/keys?of=duka-jipya")
+    desk.press('[value="withdraw"]')
+    desk.press("#confirm button")
+    assert town.kibubu("api", "key", "list", "duka-jipya").strip() == "no keys"
+    desk.go("/trail?person=operations")
+    assert "withdrew" in desk.see("operations-trail")
