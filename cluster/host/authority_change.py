@@ -21,12 +21,11 @@ from cluster.host.plan import EXTERNAL, OWN, Plan
 from cluster.host.requests import read_certificates
 from cluster.host.services import HostError
 from cluster.layout import OPERATOR
-from cluster.setup import authority, certificates
+from cluster.setup import authority, certificates, people
 from cluster.setup.certificates import tls_paths
 from kibubu_client.certificates import authority_id, caller_id, signers_of
 
 _SUCCESSOR, _SUCCESSOR_KEY = "successor.crt", "successor.key"
-_ANALYST = "analyst"
 _CUTS_OFF = "nothing was changed, since it would cut these off (--without NAME leaves out a host or a caller):"
 
 
@@ -75,6 +74,12 @@ class _Holder:
         return read_certificates(self.cert)[0].not_valid_before_utc
 
 
+def _people_in(keys: Path) -> list[_Holder]:
+    analysts = [_Holder(people.ANALYST, one.stem, one) for one in sorted(keys.glob("analysts/*.crt"))]
+    invited = people.read_people(keys / "people.json").items()
+    return analysts + [_Holder(one.role, name, keys / "people" / f"{name}.crt") for name, one in invited]
+
+
 class Change:
     """The steps after `begin`. `withdrawn`: by ROLE/NAME, from when on certificates are good. `without`: the hosts and
     callers that may be cut off. Each method raises HostError."""
@@ -96,17 +101,16 @@ class Change:
                 f"{revived} is withdrawn, and a new certificate would let it in again: take it out of the plan, or say "
                 f"`kibubu certificate withdraw {revived} --replace`"
             )
-        analysts = (_Holder(_ANALYST, one.stem, one) for one in sorted(plan.pin_key_file.parent.glob("analysts/*.crt")))
-        self._analysts = [one for one in analysts if not self._is_withdrawn(one)]
+        self._people = [one for one in _people_in(plan.pin_key_file.parent) if not self._is_withdrawn(one)]
 
     def certify_staff(self) -> list[str]:
         self._require(self._distrusting)
         return self._certify([one for one in self._planned if one.role == OPERATOR])
 
     def certify_hosts(self) -> list[str]:
-        """With them the analysts, whose certificates lie on the page's host."""
+        """With them the console's people, whose certificates lie on its host."""
         self._require(self._distrusting, self._callers_behind)
-        return self._certify([*self._planned, *(self._analysts if self._plan.file.authority == OWN else ())])
+        return self._certify([*self._planned, *(self._people if self._plan.file.authority == OWN else ())])
 
     def drop(self, confirm: Callable[[], None]) -> None:
         self._require(self._uncertified, self._distrusting, self._processes_behind, self._callers_behind)
@@ -123,7 +127,7 @@ class Change:
         for one in waiting:
             if self._plan.file.authority != OWN:
                 requests.request(self._plan, one.role, one.name)
-            elif one.role == _ANALYST:
+            elif one not in self._planned:
                 certificates.sign_anew(self._folder, one.cert, one.role, one.name)
             elif one.cert.exists():
                 certificates.renew(tls_paths(self._folder, one.role, one.name), one.role, one.name, one.begins)
@@ -152,7 +156,7 @@ class Change:
         return [f"{one} uses its old certificate: install its bundle" for one in behind]
 
     def _uncertified(self, found: list[InUse]) -> list[str]:
-        holders = [*self._planned, *(one for one in self._analysts if str(one) not in self._without)]
+        holders = [*self._planned, *(one for one in self._people if str(one) not in self._without)]
         return [
             f"{one} has no certificate of the new authority in {one.cert}" for one in holders if not self._is_new(one)
         ]
@@ -160,7 +164,7 @@ class Change:
     def _callers_behind(self, found: list[InUse]) -> list[str]:
         """The staff, and whoever else has called since both are trusted, until they call with a new certificate."""
         calls = {call for one in found for call in one.callers}
-        known = map(str, (*self._planned, *self._analysts, *self._withdrawn, *self._without))
+        known = map(str, (*self._planned, *self._people, *self._withdrawn, *self._without))
         strangers = {caller for caller, _ in calls} - set(map(caller_id, known))
         names = {caller_id(str(one)): str(one) for one in self._planned if one.role == OPERATOR}
         names |= {caller: caller for caller in sorted(strangers)}

@@ -12,7 +12,7 @@ from cluster.layout import LOOPBACK
 from cluster.setup.certificates import tls_paths
 
 PIN_KEY, CA, CERT, KEY = "pin.key", "ca.crt", "tls.crt", "tls.key"
-_SESSION_KEY, _ANALYSTS = "session.key", "analysts.json"
+_SESSION_KEY, _ANALYSTS, _PEOPLE = "session.key", "analysts.json", "people.json"
 
 
 def files_of(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
@@ -67,10 +67,18 @@ def _planned(plan: Plan, host: str, service: Service) -> Values:
         case "sms":
             return nodes | to_dial | {"book_file": str(service.data / "outbox.sqlite"), "standby": True}
         case "review":
-            return nodes | {"analysts_file": _ANALYSTS}
+            return nodes | _of_console(plan) | {"currency": file.currency, "data_dir": str(service.data)}
         case "api":
             return nodes
     return {}
+
+
+def _of_console(plan: Plan) -> Values:
+    def metrics_of(*names: str) -> list[str]:
+        return [plan.address(host, name, "metrics") for name in names for host in plan.hosts_of(name)]
+
+    watched = {"watch.metrics": metrics_of("node", "edge", "api"), "watch.outboxes": metrics_of("sms")}
+    return {"analysts_file": _ANALYSTS, "people_file": _PEOPLE, **watched}
 
 
 def _of_node(plan: Plan, host: str) -> Values:
@@ -103,6 +111,6 @@ def _sources(plan: Plan, host: str, service: Service) -> dict[str, Path]:
             sources |= models.for_bundles(plan.folder)
         case "review":
             keys = plan.pin_key_file.parent
-            logins = [*sorted(keys.glob("analysts/[!.]*")), *keys.glob(_ANALYSTS)]
-            sources |= {str(path.relative_to(keys)): path for path in logins}
+            logins = [path for form in ("analysts/[!.]*", _ANALYSTS, "people/[!.]*", _PEOPLE) for path in keys.glob(form)]
+            sources |= {str(path.relative_to(keys)): path for path in sorted(logins)}
     return sources

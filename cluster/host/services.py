@@ -59,7 +59,7 @@ SERVICES = {
                 {"http": 7151, "metrics": 7153}, ("gateways", "service_code")),
         Service("sms", "SMS outbox", "ussd_edge.sms", "ussd_edge.sms.config", "outbox", "sms",
                 {"metrics": 7163}, ("gateway.kind",)),
-        Service("review", "analysts' page", "fraud.review_page", "fraud.review_page.config", "review", "review",
+        Service("review", "console", "console", "console.config", "review", "review",
                 {"http": 7171, "metrics": 7173}),
         Service("api", "API edge", "api_edge", "api_edge.config", "api", "api_edge",
                 {"http": 7181, "metrics": 7183}),

@@ -154,7 +154,7 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "The analysts' page does not answer; `kibubu fraud queue` still works"
+          summary: "The console does not answer; `kibubu fraud queue` still works"
           runbook: "Read `journalctl -u kibubu-review` and start it; held payments wait meanwhile"
       - alert: KibubuApiEdgeDown
         expr: up{job="api_edge"} == 0
@@ -344,7 +344,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The analysts' page cannot read the labels: nothing is known of the fraud model's calibration"
+          summary: "The console cannot read the labels: nothing is known of the fraud model's calibration"
           runbook: "Read `journalctl -u kibubu-review`, and check its certificate and its way to the nodes; no payment depends on it"
   - name: kibubu-days  # what is seen over days is looked at once a minute
     interval: 1m

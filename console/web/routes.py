@@ -69,6 +69,10 @@ class Door:
         except _EXPECTED as error:
             status = _note(visit, error)
             is_ledger_away = isinstance(error, NotAppliedError | UnknownOutcomeError)
+        except Exception:
+            _log.exception("a page has failed: %s %s", self.method, self.path)
+            visit.problem = visit.say(N_("The console has a fault here. Check before you try again."))
+            return _error_page(visit, 500)
         if is_ledger_away and visit.form:  # the same form with the same id, which the ledger takes only once
             response = visit.page("again.html", fields=visit.form, can_repeat=visit.upload is None)
         elif self.back is None or status in (403, 404):

@@ -7,12 +7,12 @@ import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from fraud.review_page.config import PageFile
 from msgspec import NODEFAULT
 from msgspec.structs import FieldInfo, fields
 
 from api_edge.config import ApiFile
 from cluster.host.services import SERVICES
+from console.config import ConsoleFile
 from fraud.config import FraudFile
 from kibubu_process.config import Declaration, Table
 from node.service.config_file import NodeFile
@@ -27,7 +27,7 @@ DECLARED: dict[str, type[Table]] = {
     "ussd_edge.sms": SmsFile,
     "api_edge": ApiFile,
     "fraud": FraudFile,
-    "fraud.review_page": PageFile,
+    "console": ConsoleFile,
 }
 _EXAMPLE_AND_TABLE = re.compile(r"(```toml\n# ([\w.]+)\n[^`]*```\n)(?:\n(?:\|.*\n)+)?")
 

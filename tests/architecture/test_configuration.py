@@ -8,10 +8,10 @@ from collections.abc import Callable
 from dataclasses import fields
 from pathlib import Path
 
-import fraud.review_page.config
 import pytest
 
 import api_edge.config
+import console.config
 import fraud.config
 import node.service.config
 import ussd_edge.config
@@ -33,7 +33,7 @@ READERS: dict[str, Callable[[Path], object]] = {
     "ussd_edge.sms": ussd_edge.sms.config.load_config,
     "api_edge": api_edge.config.load_config,
     "fraud": fraud.config.load_config,
-    "fraud.review_page": fraud.review_page.config.load_config,
+    "console": console.config.load_config,
 }
 
 

@@ -29,6 +29,7 @@ PACKAGES = (
     "api_edge",
     "fraud",
     "cluster",
+    "console",
     "tests",
     "proto",
 )

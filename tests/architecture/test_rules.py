@@ -12,7 +12,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-PACKAGES = ("node", "kibubu_client", "kibubu_process", "kibubu_tables", "ussd_edge", "api_edge", "fraud", "cluster")
+PACKAGES = (
+    "node", "kibubu_client", "kibubu_process", "kibubu_tables", "ussd_edge", "api_edge", "fraud", "cluster", "console",
+)  # fmt: skip
 FORBIDDEN_MODULES = {"pickle", "marshal", "shelve", "dill", "cloudpickle", "jsonpickle"}
 FORBIDDEN_CALLS = {"eval", "exec", "compile", "__import__"}
 
@@ -59,6 +61,7 @@ def test_imports_point_one_way() -> None:
         ("api_edge/frame.py", "import api_edge.dialects.mtn.codes", "only in its own folder BROKEN"),
         ("api_edge/dialects/mtn/codes.py", "import api_edge.dialects.daraja.codes", "knows another BROKEN"),
         ("kibubu_process/start.py", "import ussd_edge.app", "knows no process BROKEN"),
+        ("cluster/money.py", "import console.words", "nobody knows the console BROKEN"),
         ("cluster/chaos/checker/model.py", "import node.ledger.statuses", "a model of its own BROKEN"),
         ("cluster/chaos/arena.py", "import cluster.chaos.faults.kinds", "no circle of imports BROKEN"),
     ],

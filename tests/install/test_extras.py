@@ -25,6 +25,7 @@ CODE = {
     "": "cluster.commands cluster.host cluster.setup cluster.tables kibubu_tables",
     "node": "node",
     "edge": "ussd_edge api_edge",
+    "console": "console",
     "training": "fraud",
     "bench": "cluster.bench cluster.chaos",
     "pdf": "cluster.operations.statement_pdf cluster.operations.customer_statement",

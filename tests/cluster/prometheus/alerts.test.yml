@@ -255,7 +255,7 @@ tests:
         alertname: KibubuReviewPageDown
         exp_alerts:
           - exp_labels: {severity: warning, job: review}
-            exp_annotations: {summary: "The analysts' page does not answer; `kibubu fraud queue` still works"}
+            exp_annotations: {summary: "The console does not answer; `kibubu fraud queue` still works"}
       - eval_time: 30s
         alertname: KibubuEdgeDown
         exp_alerts:

@@ -139,7 +139,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: review}
             exp_annotations:
-              summary: "The analysts' page cannot read the labels: nothing is known of the fraud model's calibration"
+              summary: "The console cannot read the labels: nothing is known of the fraud model's calibration"
   - name: a take-over is quiet, no sender and two senders are not
     interval: 10s
     input_series:

@@ -70,7 +70,7 @@ def town(tmp_path_factory):
         with operator_caller(layout, deadline_s=20) as caller:
             fraud_mode.change(caller, fraud_mode.WATCH, "test")  # whom the model asks depends on the hour
             yield Town(layout, caller)
-        assert "Traceback" not in layout.log_file("review").read_text(encoding="utf-8")
+        assert " ERROR " not in layout.log_file("review").read_text(encoding="utf-8")
     finally:
         lifecycle.down(layout, lambda _: None)
 

@@ -28,9 +28,9 @@ axe.run({resultTypes: ["violations"], rules: {"target-size": {enabled: true}}}).
 class Desk:
     def __init__(self, browser, layout, url=""):
         self.browser, self.layout, self.url = browser, layout, (url or layout.console_url).rstrip("/")
-        self._resize(NARROW)
+        self.resize(NARROW)
 
-    def _resize(self, width, height=740):
+    def resize(self, width, height=740):
         metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
         self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
 
@@ -110,15 +110,15 @@ class Desk:
         folder = os.environ.get("KIBUBU_PICTURES")
         self.browser.execute_script(AXE.read_text(encoding="utf-8"))
         for width in (WIDE, NARROW) if folder else (NARROW,):
-            self._resize(width)
+            self.resize(width)
             assert self.browser.execute_async_script(_CHECK) == [], name
             assert self.browser.execute_script("return document.documentElement.scrollWidth") <= width, name
             if folder:
-                self._resize(width, self.browser.execute_script("return document.documentElement.scrollHeight"))
+                self.resize(width, self.browser.execute_script("return document.documentElement.scrollHeight"))
                 picture = self.browser.execute_cdp_cmd("Page.captureScreenshot", {})["data"]
                 Path(folder).mkdir(parents=True, exist_ok=True)
                 (Path(folder) / f"{name}-{width}.png").write_bytes(base64.b64decode(picture))
-                self._resize(width)
+                self.resize(width)
         return self.text()
 
     def problems_of_the_browser(self):

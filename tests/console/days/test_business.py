@@ -15,6 +15,8 @@ from console.web.navigation import EVERYBODY
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 PASSWORD = "sukuma wiki na ugali"
+FIELDS = """q day from to currency account number kind amount node tier party earned percent receipt before older
+    delivery settlement phone url as"""
 
 
 class Accepting(BaseHTTPRequestHandler):
@@ -141,17 +143,10 @@ def test_a_business_sees_nothing_of_another(town, at_desk):
 
 @pytest.mark.parametrize("role", EVERYBODY)
 def test_each_role_has_its_own_pages_and_no_rubbish_breaks_them(town, at_desk, role):
-    client, fields = (
-        at_desk(role),
-        "q day from to currency account number kind amount node tier party earned percent receipt before older delivery settlement phone url as".split(),
-    )
+    client, fields = at_desk(role), FIELDS.split()
     for door in (one for one in DOORS if one.roles is not None and one.method != "*" and one.path != "/logout"):
         for word in ("7", "9" * 25, "\x00<é>\u202e'\"{0}%s", "00" * 16) if role in door.roles else ("7",):
             path, typed = re.sub(r"\{\w+\}", quote(word, safe=""), door.path), dict.fromkeys(fields, word)
             client.get(path, **typed) if door.method == "GET" else client.post(path, **typed)
             status = client.last.status_code
-            assert status == 403 if role not in door.roles else status in (200, 400, 404), (
-                door.path,
-                word,
-                client.last.text,
-            )
+            assert status in ((200, 400, 404) if role in door.roles else (403,)), (door.path, word, client.last.text)

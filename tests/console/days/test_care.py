@@ -11,7 +11,7 @@ from tests.cluster.phone import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 MARKUP = "<b>Njeri</b> {x} =1+1"
-LONG = "Oluwadamilolaoluwaseun Adébáyọ̀-Ng'ang'a Chukwuemeka wa Mũgo"
+LONG = "Oluwadamilolaoluwaseun Adébáyọ̀-Ng'ang'a Chukwuemeka Mũgo"
 
 
 def texts_to(town, phone):
@@ -135,11 +135,8 @@ def test_by_keyboard_alone_and_in_each_language(desk, town):
         seen = desk.see(f"care-account-{language}")
         assert desk.one("html").get_attribute("lang") == language
         assert "Zawadi Chebet" in seen
-        assert [one for one in ("Statement", "Available", "Frozen") if one in english and one not in seen] == [
-            "Statement",
-            "Available",
-            "Frozen",
-        ]
+        for word in ("Statement", "Available", "Frozen"):
+            assert (word in english, word in seen) == (True, False), word
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 
 import csv
 import io
-import re
 import time
 from dataclasses import replace
 from datetime import timedelta
@@ -66,7 +65,8 @@ def test_float_and_the_banks_statement(desk, town, at_desk, tmp_path):
     opening = (issued_minor - 5_000_000) / 100
     statement = tmp_path / "Kontoauszug.csv"
     statement.write_text(
-        f"Benki ya Mfano\n\nDate;Narrative;Debit;Credit;Balance\n{today:%d-%b-%Y};Deposit ft26359;;50000.00;{opening + 50_000:.2f}\n"
+        "Benki ya Mfano\n\nDate;Narrative;Debit;Credit;Balance\n"
+        f"{today:%d-%b-%Y};Deposit ft26359;;50000.00;{opening + 50_000:.2f}\n"
         f"{today:%d-%b-%Y};=Ledger fee <i>;35.00;;{opening + 49_965:.2f}\n",
         encoding="utf-16",
     )
@@ -101,10 +101,8 @@ def test_prices_and_what_one_may_do_alone(desk, town, at_desk, tmp_path):
     desk.send("#file", file=tariff)
     assert desk.one('[aria-invalid="true"]').get_attribute("name") == "file"
     sample = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_text(encoding="utf-8")
-    tariff.write_text(
-        re.sub(r"(upto = 500, fee = )7\b", r"\g<1>8", sample.replace("= 2023-07-29", f"= {next_year}")),
-        encoding="utf-8",
-    )
+    dearer = sample.replace("[101, 500, 7]", "[101, 500, 8]", 1).replace("= 2023-07-29", f"= {next_year}")
+    tariff.write_text(dearer, encoding="utf-8")
     desk.send("#file", file=tariff)
     assert f"From {next_year} on. send_money 101-500: 7.00 -> 8.00" in desk.see("approvals-tariff")
     desk.press('[value="refuse"]')
@@ -149,10 +147,12 @@ def tomorrow(town):
 def test_interest_is_paid_by_rule(desk, town, at_desk, tomorrow):
     """In shillings of Uganda, where nobody else has a balance."""
     holders = [f"25677210000{number}" for number in (1, 2, 3)]
-    demo.create_accounts(town.caller, [
+    named = zip(("Nakato A.", "Okello B.", "Auma C."), holders, (100_000, 200_000, 400_000), strict=True)
+    opened = [
         demo.DemoAccount(name, "msisdn", phone, demo.AccountKind.CUSTOMER, opening_minor=minor, ledger=800)
-        for name, phone, minor in zip(("Nakato A.", "Okello B.", "Auma C."), holders, (100_000, 200_000, 400_000), strict=True)
-    ])  # fmt: skip
+        for name, phone, minor in named
+    ]
+    demo.create_accounts(town.caller, [*demo.ABROAD, *opened])
     town.kibubu("account", "freeze", holders[2])
     today = HOME.date_of(time.time_ns())
     tomorrow()

@@ -52,7 +52,8 @@ def test_salaries_are_seen_before_anybody_signs(desk, town, at_desk, tmp_path):
     town.kibubu("account", "freeze", frozen)
     file = tmp_path / "Mishahara <Dec>.csv"
     file.write_text(
-        f"Mishahara ya Desemba\nSimu;Kiasi;Maelezo\n0{first[3:]};12000,50;=Desemba\n+{second};8000;Desemba\n0733999999;100;\n"
+        "Mishahara ya Desemba\nSimu;Kiasi;Maelezo\n"
+        f"0{first[3:]};12000,50;=Desemba\n+{second};8000;Desemba\n0733999999;100;\n"
         f"07331;100;\n{frozen};500;\n{second[3:]}1;abc;\n",
         encoding="cp1252",
     )
