@@ -92,6 +92,9 @@ class Proposals:
         stored = self.find(proposal_id)
         if stored is None and self._store.references(_ids(transfers)).all():
             return "", Status.OK
+        if stored is not None and stored.proposed.transfers != transfers:
+            # An id is short enough for its maker to find two with the same: the approval is of the stored ones alone.
+            raise InvalidRequestError("transfers: another proposal has the id that these would get; give them new ids")
         if stored is None:
             await self._admission.submit(commands=[command])
         elif stored.decision is not None:
