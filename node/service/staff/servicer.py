@@ -17,7 +17,7 @@ from node.ledger.currencies import BY_NUMBER, CURRENCIES, Currency
 from node.ledger.records import BATCH_TRANSFERS_MAX, OutcomeFlag, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
 from node.service.calls.admission import Admission
-from node.service.calls.auth import person_of
+from node.service.calls.auth import AuthContext, person_of
 from node.service.calls.codec import id_from_bytes, pack_transfers, status_name
 from node.service.calls.errors import InvalidRequestError
 from node.service.calls.guard import Guard
@@ -51,24 +51,35 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             await self._barrier()
             transfer, shown = self._float_transfer(request), context.auth_context()
             packed = pack_transfers([transfer])
-            is_known = self._store.lookup_transfer(id_from_bytes(transfer.id, "transfer_id")) is not None
-            is_alone = not is_known and self._two_persons.of_transfers(packed) is None
-            if is_alone:
-                is_alone = await self._allowances.take(shown, FLOAT, transfer.ledger, transfer.amount_minor, packed)
             proposal_id, status = "", Status.OK
-            if not is_alone:
+            if not await self._may_move_alone(transfer, packed, shown):
                 proposal_id, status = await self._proposals.propose_transfers(person_of(shown), packed)
             if status is Status.OK:
                 status = Status(int((await self._pipeline.create(packed))["status"][0]))
             return pb.MoveFloatResponse(status_name=status_name(status), proposal_id=proposal_id)
 
+    async def _may_move_alone(self, transfer: ledger_pb2.Transfer, packed: bytes, shown: AuthContext) -> bool:
+        """A retry takes the way of the first try. What waits stays so under the next day's allowance, or the second
+        person would refuse money that has moved."""
+        is_known = self._store.lookup_transfer(int.from_bytes(transfer.id, "big")) is not None
+        proposal_id, _ = self._proposals.proposing(person_of(shown), transfers=packed)
+        if is_known or self._proposals.find(proposal_id) or self._two_persons.of_transfers(packed) is not None:
+            return False
+        return await self._allowances.take(shown, FLOAT, transfer.ledger, transfer.amount_minor, packed)
+
     def _float_transfer(self, request: pb.MoveFloatRequest) -> ledger_pb2.Transfer:
         number = request.account_number
+        if not id_from_bytes(request.transfer_id, "transfer_id"):
+            raise InvalidRequestError("transfer_id: must not be zero")
+        if not request.reference.isprintable():  # a line break would forge a line of what the second person reads
+            raise InvalidRequestError("reference: must be characters that can be printed")
         if rules.kind_of(self._store, number) in _WITHOUT_FLOAT:
             raise InvalidRequestError("account_number: must be an agent's, a business's or one of the operator's")
         if not 0 < abs(request.amount_minor) < 1 << 63:
             raise InvalidRequestError("amount_minor: must not be zero")
-        currency = BY_NUMBER[int(self._store.columns[number, Column.LEDGER])]
+        currency = BY_NUMBER.get(int(self._store.columns[number, Column.LEDGER]))
+        if currency is None:
+            raise InvalidRequestError("account_number: its ledger is no currency")
         debit, credit = (self._issuance(currency), number)[:: 1 if request.amount_minor > 0 else -1]
         return ledger_pb2.Transfer(
             id=request.transfer_id, debit_account=debit, credit_account=credit, amount_minor=abs(request.amount_minor),
