@@ -196,10 +196,12 @@ class DocumentChanges:
         return changes
 
     def _of_interest(self, put: raft_pb2.PutDocument) -> Changes:
-        agreed = interest.interest_from(put.body)
-        for other in interest.overlapping(self._store, put.key, agreed):
-            raise ValueError(f"key: {other.key} pays for some of the same days")
-        total = CURRENCIES[put.key.partition("/")[0]].text(sum(total for _, total in agreed.pages))
+        agreed, currency = interest.interest_from(put.body), CURRENCIES[put.key.partition("/")[0]]
+        if agreed.last_day >= currency.clock.date_of(max(self._time_ns(), self._store.last_timestamp_ns)):
+            raise ValueError("last_day: must be over")  # a slip of the year would use up those days for ever
+        if other := interest.paying_key(self._store, put.key, agreed):
+            raise ValueError(f"key: {other} pays for some of the same days")
+        total = currency.text(sum(total for _, total in agreed.pages))
         return Changes([f"{total} to {agreed.holders:,} holders, up to {agreed.last_day}"])
 
     def _of_table(self, put: raft_pb2.PutDocument) -> Changes:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import hashlib
 import tomllib
-from collections.abc import Iterator
 from datetime import date
 from typing import Annotated
 
@@ -20,7 +19,6 @@ import msgspec
 import numpy as np
 
 from node.ledger.currencies import CURRENCIES
-from node.ledger.history import Document
 from node.ledger.records import TRANSFER, Records
 from node.service.documents.pages import pages_of
 from node.storage.books.ledger_store import LedgerStore
@@ -61,14 +59,21 @@ def check_document(key: str, body: bytes) -> str:
     return key
 
 
-def overlapping(store: LedgerStore, key: str, interest: Interest) -> Iterator[Document]:
-    """The documents that pay for one of the same days."""
-    letters, _, first_day = key.partition("/")
-    for page in pages_of(store, KIND):
-        for one in page:
-            is_of_the_days = f"{letters}/" < one.key <= f"{letters}/{interest.last_day}"
-            if is_of_the_days and first_day <= str(interest_from(one.body).last_day):
-                yield one
+def paying_key(store: LedgerStore, key: str, interest: Interest) -> str:
+    """Of a document that pays for one of these days, "" = none. Two that overlap may have waited at the same time and
+    both have been approved: the later one pays nothing, and so keeps nobody from paying for its other days."""
+    letters = key.partition("/")[0]
+    documents = [one for page in pages_of(store, KIND) for one in page if one.key.startswith(f"{letters}/")]
+    paying: dict[str, str] = {}  # first and last day, written as keys are, which sort as the days do
+    for one in sorted(documents, key=lambda one: (one.position, one.key)):
+        last = f"{letters}/{interest_from(one.body).last_day}"
+        if not _overlapped(paying, one.key, last):
+            paying[one.key] = last
+    return _overlapped(paying, key, f"{letters}/{interest.last_day}")
+
+
+def _overlapped(periods: dict[str, str], first: str, last: str) -> str:
+    return next((begin for begin, end in periods.items() if begin <= last and first <= end), "")
 
 
 def digest_of(shares: bytes) -> str:

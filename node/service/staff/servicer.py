@@ -116,9 +116,8 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
         if document is None:
             raise InvalidRequestError("key: no such interest was agreed on")
         agreed = interest.interest_from(document.body)
-        for other in interest.overlapping(self._store, request.key, agreed):
-            if other.key != request.key and other.position <= document.position:
-                raise InvalidRequestError(f"key: {other.key} pays for some of the same days")
+        if (other := interest.paying_key(self._store, request.key, agreed)) != request.key:
+            raise InvalidRequestError(f"key: {other} pays for some of the same days")
         count, rest = divmod(len(request.shares), interest.SHARE.itemsize)
         if rest or not 0 < count <= BATCH_TRANSFERS_MAX:
             raise InvalidRequestError(f"shares: must be 1 to {BATCH_TRANSFERS_MAX} whole records")
