@@ -136,11 +136,15 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             if request.party not in ("payer", "payee"):
                 raise InvalidRequestError("party: must be payer or payee")
             await self._barrier()
-            if self._store.remembered(request.request_id) is not None:
-                return pb.TextAgainResponse()
-            if await asyncio.to_thread(self._feed.payment_at, request.position, request.offset) is None:
-                raise InvalidRequestError("position: no payment's event is there")
             key = f"{request.position}.{request.offset}.{request.party}"
+            if (first := self._store.remembered(request.request_id)) is not None:
+                positions = [one.position for one in self._store.document_versions(TEXT_COPY, key)]
+                if first.outcome.status != CommandStatus.OK or first.outcome.position not in positions:
+                    raise InvalidRequestError("request_id: it was refused, or was of another request; take a new one")
+                return pb.TextAgainResponse()
+            event = await asyncio.to_thread(self._feed.payment_at, request.position, request.offset)
+            if event is None or event.payment.outcome.duplicate:  # a retry's event has made no text
+                raise InvalidRequestError("position: no payment's event is there")
             before = self._store.document(TEXT_COPY, key)
             copies = before.version if before is not None else 0
             if copies >= TEXT_COPIES_MAX:
