@@ -3,14 +3,17 @@ InvalidRequestError."""
 
 from __future__ import annotations
 
-import hashlib
+from collections.abc import Iterable
 
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.currencies import BY_NUMBER
 from node.ledger.ruleset import RELATIONS
 from node.service.calls.errors import InvalidRequestError
+from node.service.documents.puts import Puts
+from node.service.documents.two_persons import TwoPersonRules
 from node.service.staff.roles import CARE, STAFF
 from node.storage.books.ledger_store import LedgerStore
 
@@ -43,21 +46,36 @@ def check_update(store: LedgerStore, role: str, update: ledger_pb2.AccountUpdate
         check_upgraded(store)
 
 
-def signature_of(update: ledger_pb2.AccountUpdate, person: str) -> raft_pb2.Command:
-    """A change of an account names nobody, so a document in the same entry does: its key is the account's number."""
-    change = str(update.WhichOneof("change"))
-    if change == "change_flags":
-        change += f" +{update.change_flags.add} -{update.change_flags.remove}"
-    put = raft_pb2.PutDocument(kind=CHANGES, key=str(update.account_number), body=change.encode(), author=person)
-    return raft_pb2.Command(request_id=hashlib.blake2b(update.request_id, digest_size=16).digest(), put_document=put)
+def needs_two(two_persons: TwoPersonRules, update: ledger_pb2.AccountUpdate) -> bool:
+    """Beyond what operators need two for. Unlocking counts also where the account is not locked now: a block just
+    before it, in the same call or another, would let one person wipe out the wrong tries as often as needed."""
+    unlocks = bool(update.change_flags.remove & _LOCKED)
+    return update.HasField("set_tier") or (unlocks and two_persons.of_later_pin(update.account_number))
+
+
+def signatures(updates: Iterable[ledger_pb2.AccountUpdate], person: str, now_ns: int) -> list[raft_pb2.Command]:
+    """A change of an account names nobody, so a document in the same entry does: its key is the account's number.
+    Their ids are random, since a caller could use up beforehand one that follows from the request."""
+    puts = Puts(person, now_ns)
+    for update in updates:
+        change = str(update.WhichOneof("change"))
+        if change == "change_flags":
+            change += f" +{update.change_flags.add} -{update.change_flags.remove}"
+        puts.add(CHANGES, str(update.account_number), change.encode())
+    return puts.commands
 
 
 def check_new_account(store: LedgerStore, new: ledger_pb2.NewAccount) -> None:
     may_owe = new.overdraft_limit_minor or new.flags != AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
     if new.kind not in OUTLETS or may_owe or new.pin:
         raise InvalidRequestError("accounts: must be tills, paybills or agents that may owe nothing and have no PIN")
-    if not {handle.key for handle in new.handles} <= {AccountKind(new.kind).name.lower(), "msisdn"}:
-        raise InvalidRequestError("handles: must be its own number, and a phone's")
+    # The second person knows its kind by its number, and reads a line for each fact.
+    if {handle.key for handle in new.handles} - {"msisdn"} != {AccountKind(new.kind).name.lower()}:
+        raise InvalidRequestError("handles: must be its own number, and at most a phone's besides")
+    if not new.name.isprintable():
+        raise InvalidRequestError("name: must be characters that can be printed")
+    if new.ledger not in BY_NUMBER:
+        raise InvalidRequestError("ledger: must be a currency's number")
     check_upgraded(store)
 
 

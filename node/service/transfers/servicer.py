@@ -185,17 +185,19 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if not commands:
                 return ledger_pb2.UpdateAccountsResponse()
             proposals: dict[int, str] = {}
-            role = role_of(context.auth_context())
+            role, person = role_of(context.auth_context()), person_of(context.auth_context())
             for i, update in enumerate(request.updates):
+                needs_two = self._two_persons.of_update(update)
                 if role in STAFF:
                     staff_rules.check_update(self._store, role, update)
-                needs_two = self._two_persons.of_update(update) or (role in STAFF and update.HasField("set_tier"))
+                    needs_two = needs_two or staff_rules.needs_two(self._two_persons, update)
                 if needs_two and self._store.remembered(update.request_id) is None:
-                    maker = person_of(context.auth_context())
-                    proposals[i], commands[i] = self._proposals.proposing(maker, commands[i : i + 1])
+                    proposals[i], commands[i] = self._proposals.proposing(person, commands[i : i + 1])
             beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
             if role in STAFF:
-                beside += [staff_rules.signature_of(one, person_of(context.auth_context())) for one in request.updates]
+                at_once = (one for i, one in enumerate(request.updates) if i not in proposals)  # those name their maker
+                new = (one for one in at_once if self._store.remembered(one.request_id) is None)
+                beside += staff_rules.signatures(new, person, self._time_ns())
             applied = await self._admission.submit(commands=[*commands, *beside])
             results = _command_results(applied)[: len(commands)]
             for i, proposal_id in proposals.items():
