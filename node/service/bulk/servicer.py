@@ -106,6 +106,9 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
 
     async def _may_pay_alone(self, stored: Stored, context: Any) -> bool:
         batch, shown = stored.batch, context.auth_context()
+        if batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
+            # No allowance is used for what is decided; a retry hears its outcome on any later day.
+            return is_same_person(batch.checker, batch.maker)
         ledger = CURRENCIES[batch.currency].number
         return await self._allowances.take(shown, BULK, ledger, batch.total_minor, batch.batch_id.encode())
 

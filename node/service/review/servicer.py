@@ -10,11 +10,12 @@ from node.ledger import layout
 from node.ledger.records import OutcomeFlag, TransferFlag
 from node.ledger.statuses import PaymentStatus, Status, TransferCode
 from node.service.calls.admission import Admission
-from node.service.calls.auth import is_same_person, person_of
+from node.service.calls.auth import is_same_person, person_of, role_of
 from node.service.calls.codec import id_from_bytes, page_size, status_name
 from node.service.calls.errors import InvalidRequestError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
+from node.service.documents.puts import Puts
 from node.service.limits import ANALYST_BYTES_MAX, REVIEW_COMMENT_BYTES_MAX, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX
 from node.service.payments.kinds.reversals import propose_reversal
 from node.service.payments.past import id_of, receipt_text
@@ -26,9 +27,11 @@ from node.service.review.opinions import REFUSE, RELEASE, Opinion
 from node.service.review.queue import ReviewQueue, maker_of
 from node.service.review.verdicts import Verdicts
 from node.service.staff.allowances import REVERSAL, Allowances
+from node.service.staff.roles import STAFF
 from node.storage.books.held_chains import HeldChain
 from node.storage.books.ledger_store import StoredPayment
 
+FIRST_APPROVAL = "reversal_approval"  # a document without a body, whose key is the reversal's id
 _DONE = {
     review_pb2.VERDICT_RELEASE: review_pb2.REVIEW_STATE_RELEASED,
     review_pb2.VERDICT_REFUSE: review_pb2.REVIEW_STATE_REFUSED,
@@ -175,6 +178,11 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             is_maker = is_same_person(approver.decode(), maker_of(stored).decode(errors="replace"))
             if is_maker and not (release and await self._may_reverse_alone(stored, context)):
                 raise InvalidRequestError("approver: must not be who proposed the reversal")
+            if release and not maker_of(stored) and not await self._is_seconded(stored, context):
+                waits = Status.WAITS_FOR_ANOTHER_PERSON
+                return review_pb2.DecideReversalResponse(
+                    status=waits, status_name=status_name(waits), state=review_pb2.REVIEW_STATE_WAITING
+                )
             end = TransferFlag.POST if release else TransferFlag.VOID
             narrative = (b"approve:" if release else b"refuse:") + approver
             packed = self._view.past.pack_end(stored, narrative, end, TransferCode.REVERSAL_END)
@@ -189,9 +197,31 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             )
 
     async def _may_reverse_alone(self, stored: StoredPayment, context: Any) -> bool:
+        if (state := self._queue.state(stored)) != review_pb2.REVIEW_STATE_WAITING:
+            # Nothing moves any more, so no allowance is used; a retry hears its outcome on any later day.
+            return state == review_pb2.REVIEW_STATE_RELEASED and role_of(context.auth_context()) in STAFF
         ledger, amount_minor = int(stored.record["ledger"]), int(stored.transfers["amount_minor"].sum())
         use_id = id_of(stored).to_bytes(16, "big")
         return await self._allowances.take(context.auth_context(), REVERSAL, ledger, amount_minor, use_id)
+
+    async def _is_seconded(self, stored: StoredPayment, context: Any) -> bool:
+        """Of a reversal that the payer asked for. The payer is no second person, since it may be the approver's own
+        phone: beyond the allowance the first of the staff who approves is noted, and another one releases it."""
+        shown, key = context.auth_context(), f"{id_of(stored):032x}"
+        if role_of(shown) not in STAFF or self._queue.state(stored) != review_pb2.REVIEW_STATE_WAITING:
+            return True
+        store, person = self._view.store, person_of(shown)
+        first = store.document(FIRST_APPROVAL, key)
+        if first is not None and not is_same_person(person, first.author):
+            return True
+        if await self._may_reverse_alone(stored, context):
+            return True
+        if first is None:
+            puts = Puts(person, self._view.time_ns())
+            puts.add(FIRST_APPROVAL, key, b"", 0)
+            await self._admission.submit(commands=puts.commands)
+            first = store.document(FIRST_APPROVAL, key)  # of two at once, it is the other one's
+        return first is not None and not is_same_person(person, first.author)
 
     def _reversal_of(self, original_id: int) -> StoredPayment | None:
         """The one that waits; where none does the last, so that a retry hears how it was decided."""
