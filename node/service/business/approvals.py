@@ -69,3 +69,14 @@ def check_person(keys: Keys, operation: Operation, decision: Decision.ValueType,
     ):
         sentence = f"{person} has seen a secret of the key that asks, so another person must approve"
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, sentence)
+    if decision == DECISION_APPROVE and key is not None and _is_in_one_hand(keys, operation, key):
+        sentence = "one person has seen the secrets of this key and of the one that asks, so another key must approve"
+        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, sentence)
+
+
+def _is_in_one_hand(keys: Keys, operation: Operation, key: Key) -> bool:
+    """Only by secrets that a business's people made: an operator makes both keys of many a business. The maker's name
+    counts too, since somebody who is invited anew has another key."""
+    hands = keys.hands_on(key.key_id)
+    is_of_maker = len(hands) > 1 and any(is_same_person(operation.maker, one) for one in keys.secret_makers(key.key_id))
+    return is_of_maker or not hands.isdisjoint(keys.hands_on(operation.key_id))

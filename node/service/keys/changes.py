@@ -12,6 +12,8 @@ from node.service.keys.records import BoundAccount, BusinessAccount, StoredKey, 
 from node.service.payments.parties import BUSINESS_KEYS
 from node.storage.books.ledger_store import LedgerStore
 
+_SPENDING = frozenset(map(Right.Name, (Right.RIGHT_PAY_OUT, Right.RIGHT_REVERSE)))
+
 
 def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | None, author: str) -> StoredKey:
     """Raises InvalidRequestError."""
@@ -111,19 +113,22 @@ def widens_key(before: StoredKey | None, after: StoredKey) -> bool:
 
 
 def is_within(key: StoredKey, own: Key) -> bool:
-    """Whether it has only accounts and rights of the other one."""
+    """Whether it has only accounts and rights of the other one, and may spend no more in a day."""
+    spends = not _SPENDING.isdisjoint(key.rights)
+    limited = {one.currency for one in key.accounts if spends and one.currency in own.daily_max_minor}
     return (
         key.business == own.business
         and {one.account_number for one in key.accounts} <= {one.account_number for one in own.accounts}
         and set(key.rights) <= set(map(Right.Name, own.rights))
+        and not any(_is_raised(own.daily_max_minor[one], key.daily_max_minor.get(one)) for one in limited)
     )
 
 
-def check_power(own: Key, before: StoredKey | None, after: StoredKey) -> None:
+def check_power(own: Key, key: StoredKey) -> None:
     """Of a business's person over another key. Raises InvalidRequestError."""
     if Right.RIGHT_APPROVE not in own.rights:
         raise InvalidRequestError("credential: who changes keys needs the right to approve")
-    if not is_within(after, own) or not is_within(before or after, own):
+    if not is_within(key, own):
         raise InvalidRequestError("key: must be of the caller's business, and able to do no more than the caller")
 
 

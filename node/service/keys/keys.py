@@ -25,6 +25,7 @@ from node.service.keys.records import BusinessAccount, SecretOwner, StoredKey, h
 from node.storage.books.ledger_store import LedgerStore
 
 _TOKEN = re.compile(rf"({KEY_ID_FORM.pattern})\.([0-9]{{1,12}})\.[0-9a-f]{{40}}")
+_OF_KEY = "key/"  # no name in a certificate has a slash
 _NS = 1_000_000_000
 _NEVER_NS = 1 << 63
 
@@ -76,6 +77,11 @@ class Keys:
     def secret_makers(self, key_id: str) -> tuple[str, ...]:
         stored = read(self._store, StoredKey, key_id)
         return stored.secret_makers if stored is not None else ()
+
+    def hands_on(self, key_id: str) -> set[str]:
+        """The key, and the keys of a business's people who made one of its secrets. Where two keys have one of these
+        in common, one person can use both, whoever is named as their holders."""
+        return {_OF_KEY + key_id, *(one for one in self.secret_makers(key_id) if one.startswith(_OF_KEY))}
 
     def new_token(self, key_id: str, secret: str) -> str:
         """For a secret that `check` has accepted."""

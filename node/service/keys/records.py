@@ -33,7 +33,7 @@ class StoredKey(Record, frozen=True):
     former_secret_lifetime_s: int = 0
     secret_version: int = 1  # the version of this document that brought the secret; the lifetime counts from it
     withdrawn: bool = False
-    secret_makers: tuple[str, ...] = ()  # the operators who have seen one of its secrets
+    secret_makers: tuple[str, ...] = ()  # who has seen one of its secrets: persons, and Keys.hands_on
 
 
 class SecretOwner(Record, frozen=True):

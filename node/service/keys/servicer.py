@@ -1,4 +1,4 @@
-"""CredentialsService for API edges, and KeysService for operators."""
+"""CredentialsService for API edges, and KeysService for operators and the console's people."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Any
 
 from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
 
 from node.ledger.statuses import CommandStatus
 from node.service.callbacks.signing import first_salts
@@ -62,9 +63,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
             own, document = self._own_key(request, context), self._keys.document(key_id)
             before, version = (decoded(document.body, StoredKey), document.version) if document else (None, 0)
-            after = changes.key_after(self._store, request, before, author)
-            if own is not None:
-                changes.check_power(own, before, after)
+            after = self._key_after(request, before, author, own)
             if after != before:
                 if request.key.version != version:
                     raise InvalidRequestError(_CHANGED_MEANWHILE if request.key.version else "key_id: it exists")
@@ -73,10 +72,24 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                     await self._write([*salts, *self._claims(key_id, after, author)])
                 command = putting(key_id, after, author, version)
                 needs_two = self._two_persons.of_api_key() or role_of(context.auth_context()) in (OPERATIONS, BUSINESS)
-                proposal_id = await self._write_or_propose(
-                    command, waits=needs_two and changes.widens_key(before, after)
-                )
+                is_faster = before is not None and after.requests_per_s_max > before.requests_per_s_max
+                widens = changes.widens_key(before, after) or (own is not None and is_faster)
+                proposal_id = await self._write_or_propose(command, waits=needs_two and widens)
             return keys_pb2.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
+
+    def _key_after(
+        self, request: keys_pb2.PutKeyRequest, before: StoredKey | None, author: str, own: keys_pb2.Key | None
+    ) -> StoredKey:
+        if own is None:
+            return changes.key_after(self._store, request, before, author)
+        if before is not None:
+            changes.check_power(own, before)  # first, since other refusals tell whose key it is
+        after = changes.key_after(self._store, request, before, author)
+        changes.check_power(own, after)
+        if before is not None and after.secret_hash == before.secret_hash:
+            return after
+        makers = (*after.secret_makers, *sorted(self._keys.hands_on(own.key_id)))
+        return replace(after, secret_makers=tuple(dict.fromkeys(makers)))
 
     async def GetKey(self, request: keys_pb2.GetKeyRequest, context: Any) -> keys_pb2.GetKeyResponse:  # noqa: N802
         async with self._guard.call("GetKey", context):
