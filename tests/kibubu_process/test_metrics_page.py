@@ -5,6 +5,7 @@ import httpx
 import pytest
 from prometheus_client import CollectorRegistry, Gauge
 
+from kibubu_process.metrics_page import MetricsPage
 from kibubu_process.start import serve_metrics
 
 
@@ -43,3 +44,15 @@ def test_closing_waits_for_a_scrape_and_refuses_the_next(served):
         threading.Timer(0.05, may_end.set).start()
     assert "rows 7.0" in first.result().text
     assert (scrape().status_code, events) == (503, ["read", "closed"])
+
+
+def test_another_page_answers_its_query_and_only_until_the_process_stops(caplog):
+    page = MetricsPage(CollectorRegistry(), {"/share": lambda query: b"[%d]" % (6 // int(query))})
+    with httpx.Client(transport=httpx.WSGITransport(page), base_url="http://process") as client:
+        answer = client.get("/share?2")
+        assert (answer.json(), answer.headers["content-type"]) == ([3], "application/json")
+        assert [client.get(path).status_code for path in ("/share?x", "/share?0")] == [400, 500]
+        assert len([one for one in caplog.records if one.exc_info]) == 1
+        assert client.get("/metrics").headers["content-type"].startswith("text/plain")
+        page.close()
+        assert client.get("/share?2").status_code == 503

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.service.one_node import OneNode
+from tests.service.staff.desk import Desk
 from tests.service.street import Street
 
 
@@ -24,3 +25,11 @@ async def street(tmp_path: Path) -> AsyncIterator[Street]:
     yield made
     made.town.node.assert_balanced()
     made.town.node.store.close()
+
+
+@pytest.fixture
+async def desk(tmp_path: Path) -> AsyncIterator[Desk]:
+    made = Desk(tmp_path)
+    yield made
+    made.town.node.assert_balanced()
+    made.store.close()

@@ -107,3 +107,22 @@ async def test_the_newest_attempts_are_shown_and_long_errors_are_cut(
         found = await office.call("GetDelivery", number=1)
         assert [one.error for one in found.attempts] == [one * limits.TEXT_KEPT_CHARACTERS_MAX for one in shown]
         assert found.delivery.attempts == attempts + 1
+
+
+async def test_the_newest_that_a_key_may_see_within_one_walk(office: Office, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert await numbers(office, newest_first=True) == ([], 0)
+    reader = put_key(office.node, "shop", [office.paybill.account], rights=[RIGHT_READ])
+    office.end_operations(account_number=office.paybill.account)
+    office.end_operations(3)
+    assert await numbers(office, newest_first=True, page_size=3) == ([4, 3, 2], 0)
+    for walk_max, expected in ((4, [1]), (3, [])):
+        monkeypatch.setattr(history, "LIST_WALK_MAX", walk_max)
+        assert await numbers(office, newest_first=True, credential=reader) == (expected, 0)
+
+
+async def test_staff_name_a_business_and_a_business_s_person_cannot(office: Office) -> None:
+    office.end_operations()
+    assert await numbers(office, role="care", business="shop", credential=None) == ([1], 0)
+    stranger = put_key(office.node, "other", [])
+    assert await numbers(office, role="business", business="shop", credential=stranger) == ([], 0)
+    assert (await office.call("ListDeliveries", "business", business="shop", credential=None)).HasField("refusal")

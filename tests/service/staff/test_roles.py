@@ -1,0 +1,81 @@
+"""Which of the console's roles passes the door of which method, for every method that the protos have."""
+
+from __future__ import annotations
+
+import importlib
+from pathlib import Path
+from types import SimpleNamespace
+
+import grpc
+import pytest
+
+from cluster import vocabulary
+from node.service.calls.auth import RoleChecks
+from node.service.staff import interest, roles
+from tests.service.street import AbortedError, Context
+
+PROTOS = Path(__file__).parents[3] / "proto"
+OF_ALL_STAFF = "LookupAccounts GetCustomerStatement LookupPayment ListReversals GetBusinessAccount ListDeliveries"
+OF_PROPOSALS = "GetDocument ListProposals GetProposal DecideProposal"
+OF_SECOND_PERSONS = (
+    f"{OF_ALL_STAFF} {OF_PROPOSALS} PreviewDocument GetTariff QuoteTariff ListDocuments "
+    "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches"
+)
+# Written out a second time, by role, so that a new right cannot come in unseen.
+RIGHTS = {
+    "review": "LookupAccounts Follow ListHeldPayments GetHeldPayment ListLabels",
+    "care": f"{OF_ALL_STAFF} {OF_PROPOSALS} UpdateAccounts GetRegistration ProposeReversal DecideReversal TextAgain",
+    "analyst": f"{OF_ALL_STAFF} UpdateAccounts ListHeldPayments GetHeldPayment DecideHeldPayment",
+    "finance": f"{OF_SECOND_PERSONS} GetTrialBalance DecideReversal PutDocument MoveFloat PayInterest",
+    "operations": f"{OF_SECOND_PERSONS} CreateAccounts GetStatus TransferLeadership PutKey ListKeys",
+    "business": "PutKey ListKeys CheckCredential GetAccount SubmitOperations GetOperations ListOperations "
+    "DecideOperation ListDeliveries GetAddresses RegisterAddresses ResendDeliveries SwitchAddressOn",
+}
+
+
+@pytest.fixture(scope="module")
+def methods() -> list[str]:
+    names = (".".join(path.relative_to(PROTOS).with_suffix("").parts) for path in PROTOS.glob("kibubu/*/v1/*.proto"))
+    files = (importlib.import_module(f"{name}_pb2").DESCRIPTOR for name in names)
+    services = (service for file in files for service in file.services_by_name.values())
+    return [f"/{service.full_name}/{method.name}" for service in services for method in service.methods]
+
+
+async def passed(role: str, methods: list[str]) -> list[str]:
+    async def answer(request, context):
+        return None
+
+    doors, found = [], []
+    inner = SimpleNamespace(service=lambda details: grpc.unary_unary_rpc_method_handler(answer))
+    RoleChecks(SimpleNamespace(add_generic_rpc_handlers=doors.extend)).add_generic_rpc_handlers([inner])
+    for method in methods:
+        try:
+            await doors[0].service(SimpleNamespace(method=method)).unary_unary(None, Context(f"{role}/amina"))
+        except AbortedError:
+            continue
+        found.append(method)
+    return found
+
+
+def test_every_method_that_is_named_exists(methods: list[str]) -> None:
+    assert not set(roles.ROLES_BY_METHOD) - set(methods)
+
+
+@pytest.mark.parametrize("role", RIGHTS)
+async def test_a_role_is_refused_everything_else(role: str, methods: list[str]) -> None:
+    assert sorted(one.rpartition("/")[2] for one in await passed(role, methods)) == sorted(RIGHTS[role].split())
+
+
+async def test_operators_keep_every_method_that_they_share(methods: list[str]) -> None:
+    assert not set(roles.ROLES_BY_METHOD) - set(await passed("operator", methods))
+
+
+@pytest.mark.parametrize("role", ["edge", "api", "auditor", "outbox", "node", "prometheus"])
+async def test_no_other_process_calls_what_is_for_staff(role: str, methods: list[str]) -> None:
+    assert not await passed(role, [one for one in methods if "StaffService" in one or "KeysService" in one])
+
+
+def test_the_command_uses_the_same_words() -> None:
+    assert set(vocabulary.CONSOLE_ROLES) == roles.STAFF | {roles.BUSINESS}
+    assert set().union(*roles.ROLES_BY_METHOD.values()) == {*vocabulary.CONSOLE_ROLES, roles.CONSOLE} == set(RIGHTS)
+    assert interest.CODE == vocabulary.CODE_INTEREST
