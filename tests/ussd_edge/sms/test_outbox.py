@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import stat
 from collections.abc import AsyncIterator
@@ -34,6 +35,7 @@ from ussd_edge.sms.seam import (
     ignore,
 )
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
+from ussd_edge.sms.text_log import TextLog
 from ussd_edge.sms.writing import Style
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
@@ -92,12 +94,13 @@ def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @contextlib.asynccontextmanager
 async def running(
-    books: Books, book: OutboxStore, gateway: SmsGateway, ahead_ns: int = 0, **settings: object
-) -> AsyncIterator[CollectorRegistry]:
+    books: Books, book: OutboxStore, gateway: SmsGateway, ahead_ns: int = 0, text_log: TextLog | None = None,
+    **settings: object,
+) -> AsyncIterator[CollectorRegistry]:  # fmt: skip
     registry = CollectorRegistry()
     chosen = OutboxSettings(Style(), **({"from_beginning": True} | settings))  # type: ignore[arg-type]
     async with books.client("outbox") as client:
-        metrics = Metrics(registry)
+        metrics = Metrics(registry, text_log)
         outbox = Outbox(client, book, gateway, WORDS_OF, chosen, metrics, clock_ns=lambda: books.now_ns + ahead_ns)
         task = asyncio.create_task(outbox.run())
         try:
@@ -124,6 +127,20 @@ async def test_both_parties_get_a_text_with_names_and_balances(books: Books, tmp
         while book.waiting:
             await asyncio.sleep(0.005)
         assert value(registry, "kibubu_sms_texts_total", outcome="sent") == 2
+    book.close()
+
+
+async def test_the_log_of_texts_hears_what_became_of_each(books: Books, tmp_path: Path) -> None:
+    gateway, book, log = Gateway(), OutboxStore(tmp_path / "outbox.sqlite"), TextLog()
+    gateway.failures = [SmsRefusedError("no such number")]
+    log.open(tmp_path / "outbox.texts")
+    async with running(books, book, gateway, text_log=log):
+        position = (await books.pay(1)).position
+        await gateway.until(1)
+        while book.waiting:
+            await asyncio.sleep(0.005)
+    assert sorted(outcome for _, outcome, _ in json.loads(log.page(f"event={position}.0"))) == ["refused", "sent"]
+    log.close()
     book.close()
 
 
