@@ -12,7 +12,7 @@ from node.service.keys.records import BoundAccount, BusinessAccount, StoredKey, 
 from node.service.payments.parties import BUSINESS_KEYS
 from node.storage.books.ledger_store import LedgerStore
 
-_SPENDING = frozenset(map(Right.Name, (Right.RIGHT_PAY_OUT, Right.RIGHT_REVERSE)))
+_SPENDING = frozenset(map(Right.Name, (Right.RIGHT_COLLECT, Right.RIGHT_PAY_OUT, Right.RIGHT_REVERSE)))
 
 
 def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | None, author: str) -> StoredKey:

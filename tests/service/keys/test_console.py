@@ -113,3 +113,11 @@ async def test_nobody_is_their_own_second_person_by_keys_that_they_made(desk: De
     for key_id in ("their-key-1", "their-key-2"):
         await make(desk, None, key_id, "operator/wafula")
     assert may_approve("their-key-1", "their-key-2")
+
+
+@pytest.mark.parametrize("right", [k.RIGHT_COLLECT, k.RIGHT_REVERSE])
+async def test_the_daily_maximum_binds_every_right_that_it_counts(desk: Desk, right: int) -> None:
+    own = login(desk, rights=[right, k.RIGHT_APPROVE])
+    with pytest.raises(AbortedError, match="no more than the caller"):
+        await make(desk, own, "new-key-1", rights=[right], daily_max_minor={})
+    assert (await make(desk, own, "new-key-1", rights=[right])).proposal_id
