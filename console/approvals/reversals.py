@@ -15,6 +15,7 @@ from console.web.languages import N_
 from console.web.refusals import RefusedError
 from console.web.routes import Pages
 from console.web.visit import Visit
+from node.ledger.statuses import Status
 
 pages = Pages()
 _DECIDING = (CARE, FINANCE)
@@ -35,10 +36,12 @@ def _reversal(visit: Visit) -> Response:
     reasons = visit.parts.trail.newest(subject=here, action="proposed", count=1)
     is_own = reversal.maker == visit.login.name
     alone_minor = allowances_minor(visit, currency_named(reversal.currency))["reversal"] if is_own else 0
+    back_minor = reversal.amount_minor + reversal.fee_minor
     visit.record("looked", here)
     return visit.page(
         "approvals/reversal.html", reversal=reversal, original=original, reason=reasons[0]["detail"] if reasons else "",
-        is_own=is_own, may_decide=visit.role in _DECIDING and (not is_own or alone_minor >= reversal.amount_minor),
+        is_own=is_own, may_decide=visit.role in _DECIDING and (not is_own or alone_minor >= back_minor),
+        approvals=visit.parts.trail.newest(subject=here, action="approved", count=1),
     )  # fmt: skip
 
 
@@ -47,8 +50,11 @@ def _decide(visit: Visit) -> Response:
     payment_id, approve = visit.id_in_path(), visit.text("decision") == "approve"
     verdict = review_pb2.VERDICT_RELEASE if approve else review_pb2.VERDICT_REFUSE
     request = review_pb2.DecideReversalRequest(payment_id=payment_id, verdict=verdict)
-    if visit.ask(ReviewServiceStub, "DecideReversal", request).status:
+    status, here = visit.ask(ReviewServiceStub, "DecideReversal", request).status, f"/reversals/{payment_id.hex()}"
+    if status not in (Status.OK, Status.WAITS_FOR_ANOTHER_PERSON):
         raise RefusedError(N_("It was decided before. Nothing was changed."))
-    visit.record("approved" if approve else "refused", f"/reversals/{payment_id.hex()}")
+    visit.record("approved" if approve else "refused", here)
+    if status == Status.WAITS_FOR_ANOTHER_PERSON:  # the payer has asked, and is not one of the two
+        return visit.done(here, N_("It waits for a second person."))
     done = N_("The money has gone back.") if approve else N_("The money stays with the receiver.")
     return visit.done(f"/stories/{payment_id.hex()}", done)

@@ -177,6 +177,7 @@ class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
             checker = person_of(context.auth_context())
             if role_of(context.auth_context()) == CARE and not is_same_person(checker, stored.header.author):
                 raise InvalidRequestError("proposal_id: customer care may only take back its own")
+            staff_rules.check_second_person(role_of(context.auth_context()), stored.proposed)
             decided = await self._proposals.decide(stored, checker, request.digest, approve=request.approve)
             return config_pb2.DecideProposalResponse(proposal=decided)
 

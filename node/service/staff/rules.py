@@ -14,10 +14,12 @@ from node.ledger.ruleset import RELATIONS
 from node.service.calls.errors import InvalidRequestError
 from node.service.documents.puts import Puts
 from node.service.documents.two_persons import TwoPersonRules
+from node.service.keys.records import BusinessAccount, StoredKey
 from node.service.staff.roles import CARE, STAFF
 from node.storage.books.ledger_store import LedgerStore
 
 DOCUMENTS = ("tariff", "tiers", "rates", "allowances", "interest")  # that they read, and put with a second person
+_OF_KEYS = (StoredKey.KIND, BusinessAccount.KIND)
 CHANGES = "staff_changes"
 OUTLETS = (AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
 HOLDERS = (AccountKind.CUSTOMER, *OUTLETS)
@@ -32,6 +34,13 @@ def kind_of(store: LedgerStore, account: int) -> int:
 def check_document(role: str, kind: str) -> None:
     if role in STAFF and kind not in DOCUMENTS:
         raise InvalidRequestError(f"kind: the role {role} has only {', '.join(DOCUMENTS)}")
+
+
+def check_second_person(role: str, proposed: raft_pb2.Proposed) -> None:
+    """The rules themselves, as who needs a second person or what the fraud check holds, stay with operators."""
+    for command in proposed.commands:
+        if command.HasField("put_document") and command.put_document.kind not in _OF_KEYS:
+            check_document(role, command.put_document.kind)
 
 
 def check_update(store: LedgerStore, role: str, update: ledger_pb2.AccountUpdate) -> None:

@@ -102,6 +102,7 @@ def desk(browser, town):
     made = Desk(browser, town.layout)
     yield made
     browser.get("about:blank")
+    made.forget()
     assert made.problems_of_the_browser() == []
 
 

@@ -34,8 +34,11 @@ class Desk:
         metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
         self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
 
+    def forget(self):
+        self.browser.execute_cdp_cmd("Network.clearBrowserCookies", {})
+
     def log_in(self, name, password=""):
-        self.browser.delete_all_cookies()
+        self.forget()
         self.go("/login")
         self.send("#login", name=name, password=password or people.demo_logins(self.layout)[1])
 

@@ -49,7 +49,7 @@ def begin(desk, town, name, till):
     invitation = town.kibubu(
         "console", "invite", name, "--role", "business", "--business", "soko", "--account", f"till:{till}"
     )
-    desk.browser.delete_all_cookies()
+    desk.forget()
     desk.go("/")
     desk.send("#invited", token=invitation.strip())
     desk.fill("main form", new_password=PASSWORD, again=PASSWORD)

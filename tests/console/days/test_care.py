@@ -10,7 +10,7 @@ from cluster.operations import fraud_mode
 from tests.cluster.phone import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
-MARKUP = "<b>Njeri</b> {x} =1+1"
+MARKUP = "Njeri <b>{x}</b> =1+1"
 LONG = "Oluwadamilolaoluwaseun Adébáyọ̀-Ng'ang'a Chukwuemeka Mũgo"
 
 
@@ -188,7 +188,7 @@ def test_above_the_amount_another_analyst_must_agree(desk, town, hold):
         ("amina", "Your opinion is recorded. Another analyst must agree."),
         ("baraka", "It is refused."),
     ):
-        desk.browser.delete_all_cookies()
+        desk.forget()
         desk.go("/")
         desk.send("#invited", token=town.kibubu("fraud", "analyst", name).strip())
         desk.follow("60,000.00")

@@ -150,3 +150,13 @@ async def test_other_documents_are_neither_read_nor_put(desk: Desk) -> None:
         for method in ("PutDocument", "PreviewDocument", "GetDocument", "ListDocuments"):
             with pytest.raises(AbortedError, match="the role finance has only"):
                 await desk.call(method, FINANCE, kind=kind)
+
+
+async def test_only_an_operator_agrees_that_one_person_may_do_more(desk: Desk) -> None:
+    desk.ask_for_two('accounts = ["pin"]')
+    looser = await desk.put("two_persons", "all", "accounts = []", "operator/wafula")
+    assert looser.status_name == WAITS
+    for who in (FINANCE, OPERATIONS):
+        with pytest.raises(AbortedError, match="has only tariff"):
+            await desk.second(looser.proposal_id, who)
+    assert (await desk.second(looser.proposal_id, "operator/achieng")).checker == "achieng"
