@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from node.consensus.comparing import BROADCAST_EVERY_S
+from node.consensus.comparing import BROADCAST_EVERY_S, KEPT_MAX
 from node.consensus.messages import StateHash
 from node.consensus.seams import StateDiffersError
 from tests.consensus.test_guards import Alone
@@ -100,3 +100,14 @@ def test_a_peer_that_connects_anew_may_have_another_disk() -> None:
     node.engine.step()
     assert node.engine.status().differing == 0
     assert ("b", 5_000) in told(node)[before:]
+
+
+@pytest.mark.parametrize("above", [0, 1])
+def test_hashes_that_are_kept_for_a_node_that_is_behind(above: int) -> None:
+    node = Alone()
+    ledger = Ledger(node, RIGHT, 0)
+    for number in range(1, KEPT_MAX + above + 1):
+        node.tell("b", StateHash(0, number * 1_000, WRONG if number == 1 else RIGHT))
+    ledger.applied = 1_000
+    node.tell("c", StateHash(0, 1_000, RIGHT))
+    assert node.engine.status().differing == 1 - above

@@ -13,7 +13,7 @@ from catboost import CatBoostClassifier, Pool, sum_models
 
 from fraud.model import AMOUNT, SHIPPED, Model, load_model, strongest
 from fraud.simulate import simulate
-from fraud.trees import TreesError, parse, trees_of
+from fraud.trees import DEPTH_MAX, TreesError, parse, trees_of
 from node.ledger import features
 from node.ledger.fraud_costs import challenges, decisions
 
@@ -119,3 +119,16 @@ def test_what_is_not_such_a_model_is_refused(tmp_path: Path, change: Any, compla
     change(export)
     with pytest.raises(TreesError, match=complaint):
         parse(export)
+
+
+def test_the_deepest_tree_that_is_read() -> None:
+    def exported(depth: int) -> dict[str, Any]:
+        splits = [{"float_feature_index": 0, "border": level, "split_type": "FloatFeature"} for level in range(depth)]
+        tree = {"splits": splits, "leaf_values": list(range(1 << depth)), "leaf_weights": [1] * (1 << depth)}
+        features = {"float_features": [{"feature_index": 0, "flat_feature_index": 0}]}
+        return {"oblivious_trees": [tree], "features_info": features, "scale_and_bias": [1, [0]]}
+
+    rows = np.array([[-1], [DEPTH_MAX]], dtype=np.float32)
+    assert parse(exported(DEPTH_MAX)).raw(rows).tolist() == [0, (1 << DEPTH_MAX) - 1]
+    with pytest.raises(TreesError, match=f"{DEPTH_MAX + 1} deep"):
+        parse(exported(DEPTH_MAX + 1))

@@ -10,6 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from kibubu_process.config import ConfigError
 from node.consensus.contract import ProposalStatus
+from node.ledger.scoring import SCORED_CODES_MAX
 from node.service.calls.auth import role_of
 from node.service.calls.guard import Guard
 from node.service.config import load_config
@@ -155,3 +156,14 @@ async def test_a_storage_failure_in_a_call_ends_the_node() -> None:
     async with guard.call("GetStatement", Context()):
         raise ValueError("a bug in one call is not the end of the node")
     assert [str(error) for error in failures] == ["a bit", "no"]
+
+
+def test_as_many_scored_codes_as_may_be_and_one_more(tmp_path: Path) -> None:
+    def loaded(count: int) -> tuple[int, ...]:
+        table = f"[fraud]\nscore_transfers = true\nscored_codes = {list(range(1_001, 1_001 + count))}\n[pin]"
+        (tmp_path / "n.toml").write_text(GOOD.replace("[pin]", table, 1) + PEERS, encoding="utf-8")
+        return load_config(tmp_path / "n.toml").scored_codes
+
+    assert len(loaded(SCORED_CODES_MAX)) == SCORED_CODES_MAX
+    with pytest.raises(ConfigError, match=f"must be 1 to {SCORED_CODES_MAX}"):
+        loaded(SCORED_CODES_MAX + 1)

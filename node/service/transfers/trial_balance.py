@@ -44,7 +44,7 @@ def parse_parts(store: LedgerStore, token: str, to_ns: int) -> list[Part] | None
     if older is not None:
         parts = _as_parts(store, int(older[1]), int(older[2]), to_ns)
     else:
-        found = [_PART.fullmatch(text) for text in token.split(",", _PARTS_MAX)]
+        found = [_PART.fullmatch(text) for text in token.split(",", _PARTS_MAX - 1)]
         parts = [_part(one) for one in found if one is not None]
         if len(parts) < len(found):
             return None

@@ -15,7 +15,7 @@ from fraud.paysim import train as training
 from fraud.paysim.errors import DataError
 from fraud.paysim.history import History, Labels
 from fraud.paysim.pace import EVERY_S, Pace
-from fraud.paysim.reading import Block, blocks, summarise
+from fraud.paysim.reading import STEP_MAX, Block, blocks, summarise
 from fraud.paysim.train import train
 from fraud.paysim.unpacking import readable
 from tests.fraud.paysim.test_train import GOOD, HEADER, read, silent
@@ -181,3 +181,17 @@ def test_a_long_reading_says_how_far_it_is(plain: Path) -> None:
     assert said == ["read 600 of 900 rows", "read 1,200 of 900 rows"]
     rows: list[int] = []
     assert summarise(plain, rows.append).rows == sum(rows)
+
+
+def test_the_last_step_and_the_rows_of_one_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def rows_read(*steps: int) -> int:
+        lines = [HEADER, *(f"{step}{GOOD[1:]}" for step in steps)]
+        (tmp_path / "steps.csv").write_text("\n".join(lines) + "\n", encoding="utf-8")
+        return sum(map(len, blocks(tmp_path / "steps.csv")))
+
+    monkeypatch.setattr("fraud.paysim.reading.STEP_ROWS_MAX", 2)
+    assert rows_read(1, STEP_MAX, STEP_MAX) == 3
+    with pytest.raises(DataError, match="step: must be"):
+        rows_read(1, STEP_MAX + 1)
+    with pytest.raises(DataError, match="more than 2 rows in one step"):
+        rows_read(1, 2, 2, 2)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import datetime
+
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
@@ -128,3 +130,12 @@ def test_a_document_with_the_clock_of_another_country_is_taken_for_a_slip(node: 
     assert changes(node, "tiers", TIER.replace(b"KES", b"USD").replace(b"180", b"120")).unusual == []  # of no country
     assert changes(node, "tiers", tier, before=tier) == Changes([f"tier 1, {complaint}"])
     assert changes(node, "tiers", tier.replace(b"180", b"60")) == Changes(["tier 1, utc_offset_minutes: 180 -> 60"])
+
+
+@pytest.mark.parametrize(("days", "is_slip"), [(2 * 366, False), (2 * 366 + 1, True)])
+def test_two_years_ahead_and_a_day_more(node: OneNode, days: int, is_slip: bool) -> None:
+    today = datetime.datetime.fromtimestamp(START_NS // 10**9, datetime.timezone(datetime.timedelta(hours=3))).date()
+    sample = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_bytes()
+    node.put_rules()
+    found = changes(node, "tariff", sample.replace(b"2023-07-29", str(today + datetime.timedelta(days)).encode()))
+    assert any("more than two years ahead" in line for line in found.unusual) == is_slip

@@ -19,6 +19,7 @@ def test_a_document_changes_what_it_names() -> None:
     assert (read.analysts_needed(100), read.analysts_needed(101)) == (1, 2)
     assert thresholds_from(read.to_toml().encode(), 4) == read
     assert thresholds_from(b"challenge_spares_h = 72").challenge_spares_h == 72
+    assert thresholds_from(b"fraud_share = 0.5").costs.fraud_share == 0.5
     assert thresholds_from(b"") == Thresholds(costs=RELEASED)
 
 
@@ -28,6 +29,7 @@ def test_a_document_changes_what_it_names() -> None:
         (b"\xff", "body: must be TOML"),
         (b"loss_share", "body: must be TOML"),
         (b"challenge_spares_h = 73", "challenge_spares_h: must be a whole number from 0 to 72"),
+        (b"fraud_share = 0.5001", "fraud_share: must be at most 0.5"),
         (b"fraud_share = 0.6", "fraud_share: must be at most 0.5"),
         (b'pin_cool_down = "refuse"', "pin_cool_down: must be ask or hold"),
         (b"nonsense = 1", "nonsense: unknown"),

@@ -9,7 +9,7 @@ import pytest
 
 from tests.ussd_edge.message_centre import DELIVER, ENQUIRE, HEADER, RESPONSE, SUBMIT, UNBIND
 from tests.ussd_edge.smpp.by_hand import ByHand, by_hand, deliver_sm
-from ussd_edge.smpp.connection import ENQUIRIES_UNANSWERED_MAX, PDU_BYTES_MAX, LinkError, Response
+from ussd_edge.smpp.connection import _SEQUENCE_MAX, ENQUIRIES_UNANSWERED_MAX, PDU_BYTES_MAX, LinkError, Response
 from ussd_edge.smpp.link import SmppLink
 
 Ends = tuple[ByHand, SmppLink]
@@ -93,3 +93,12 @@ async def test_no_more_waits_unsent_than_the_maximum(ends: Ends, monkeypatch: py
     with pytest.raises(LinkError):
         link._connection().post("submit_sm", short_message=b"x" * 101)
     assert await (await centre.bound()).is_idle()
+
+
+async def test_after_the_highest_sequence_number_comes_the_first(ends: Ends) -> None:
+    centre, link = ends
+    line = await centre.bound()
+    assert await line.is_idle()
+    link._connection()._sequence = _SEQUENCE_MAX - 1
+    for sequence in (_SEQUENCE_MAX, 1):
+        assert link._connection().post("submit_sm", short_message=b"a screen") == await line.read(SUBMIT) == sequence

@@ -62,3 +62,14 @@ def test_a_phone_is_shown_only_its_newest(tmp_path: Path, more: int) -> None:
     path, numbers = tmp_path / "sms.jsonl", range(SHOWN_MAX + more)
     path.write_text("".join(json.dumps({"id": str(number), "msisdn": SMS.msisdn}) + "\n" for number in numbers))
     assert [int(line["id"]) for line in newest_for(path, SMS.msisdn)] == list(reversed(numbers[more:]))
+
+
+@pytest.mark.parametrize("above", [0, 1])
+async def test_ids_that_are_remembered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, above: int) -> None:
+    monkeypatch.setattr("ussd_edge.sms.gateways.file_sink.FILE_IDS_REMEMBERED_MAX", 2)
+    sink = FileSink(tmp_path / "texts.jsonl")
+    for number in (*range(2 + above), 1, 0):
+        await sink.send(Sms(str(number), "254712000001", TEXT, 1))
+    await sink.close()
+    written = [line["id"] for line in reversed(newest_for(tmp_path / "texts.jsonl", "254712000001"))]
+    assert written == (["0", "1", "2", "0"] if above else ["0", "1"])
