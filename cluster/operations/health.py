@@ -115,10 +115,7 @@ def wait_healthy(
     open_checks = dict(wanted)
     deadline_s = time.monotonic() + timeout_s
     with progress.bar("starting", len(wanted)) as bar:
-        while open_checks:
-            for name, check in list(open_checks.items()):
-                if check():
-                    del open_checks[name]
+        while open_checks := {name: check for name, check in open_checks.items() if not check()}:
             gone = {name: "its process has ended" for name in open_checks if ended(name)}
             if gone:
                 return gone
