@@ -42,9 +42,9 @@ down: setup  ## stop what `up` started
 packages:
 	@$(PYTHON) -m cluster.packages
 
-# Once, so that no test spends its time limit in the compiler.
+# Once, so that no test spends its time limit in the compiler. The collector would be a seventh of that time.
 kernels: setup
-	@$(PY) -c 'from node.warm_up import warm_up; warm_up()'
+	@$(PY) -c 'import gc; gc.set_threshold(50_000); from node.warm_up import warm_up; warm_up()'
 
 # `make test test-long` is one pass, in which the long tests fill the pauses of the others.
 WANTED := $(if $(filter test-long,$(MAKECMDGOALS)),long or not long,not long)

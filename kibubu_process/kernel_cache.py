@@ -67,7 +67,7 @@ class KernelCache:
         def compiled(function: Callable[..., Any]) -> Any:
             if function.__closure__:
                 raise TypeError(f"{function.__qualname__}: what is in a closure is not in the sources")
-            dispatcher = numba.njit(**options)(function)
+            dispatcher = numba.njit(no_cfunc_wrapper=True, **options)(function)  # no kernel is called by its address
             dispatcher._cache = _KernelFiles(self, function)
             return dispatcher
 
