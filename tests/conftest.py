@@ -13,12 +13,17 @@ _ONLY_COMPUTE = (
     *(f"tests/fraud/test_{name}.py" for name in ("comparison", "journeys", "later_days", "model", "trees", "tuning")),
     *(f"tests/storage/books/test_{name}.py" for name in ("closings", "id_runs", "row_chunks", "verify")),
     *(f"tests/cluster/chaos/test_{name}.py" for name in ("checker", "saved")),
+    *(f"tests/cluster/bench/test_{name}.py" for name in ("compare", "report")),
+    "tests/service/test_warm_up.py", "tests/kibubu_client/test_phones.py", "tests/ussd_edge/test_catalogues.py",
+    "tests/ussd_edge/gateways/test_formats.py",
 )  # fmt: skip
+_INSTALLING = ("tests/install/test_application.py", "tests/install/test_extras.py")
 _UNHURRIED = [HealthCheck.too_slow, HealthCheck.function_scoped_fixture]
 settings.register_profile("default", max_examples=150, deadline=None, suppress_health_check=_UNHURRIED)
 settings.register_profile("thorough", max_examples=5_000, deadline=None, suppress_health_check=_UNHURRIED)
 settings.load_profile("default")
 gc.set_threshold(10_000)
+os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # its threads spin for a while after each start of a process
 os.environ.pop("KIBUBU_CLUSTER", None)  # on a workstation it names the real cluster, which no test may reach
 
 
@@ -32,7 +37,15 @@ def pytest_collection_modifyitems(items):
     yield
     # The shared cluster takes a fifth of a core even when idle, so the files that do without it come first.
     sharing = {item.path for item in items if "cluster" in item.fixturenames}
-    items.sort(key=lambda item: item.path in sharing)
+    items.sort(key=lambda item: (item.path in sharing, _turn(item)))
+
+
+def _turn(item):
+    """The unhurried lane first installs and compiles what the clusters' lane needs, which that one asks for late.
+    It ends with the seeds, which can use all processors."""
+    if item.nodeid.startswith(_INSTALLING):
+        return -1 if item.get_closest_marker("unhurried") else 1
+    return int(item.nodeid.startswith("tests/simulation/test_seeds.py"))
 
 
 def pytest_collection_finish():

@@ -37,7 +37,6 @@ async def test_the_node_takes_the_largest_number_that_the_edge_lets_through(api,
 async def test_the_body_of_a_batch(api, most, body_of):
     """One that is read at all is found to lack its transactions."""
     path, headers = f"{BASE}/batchtransactions", {"Content-Type": "application/json"}
-    bodies = body_of(most), body_of(most + 1)
     at, above = [
         await api.http.post(path, content=body_of(n), headers=headers, auth=api.auth) for n in (most, most + 1)
     ]

@@ -16,7 +16,7 @@ from pathlib import Path
 from tests.hosts import software, upgrading, years
 from tests.hosts.machines import Machine, machine_room, why_impossible
 from tests.hosts.sites import Site
-from tests.install.environments import ROOT, kernels, run
+from tests.install.environments import ROOT, WARM_UP, kernels, run
 
 
 def up(*, with_release: bool) -> None:
@@ -40,7 +40,7 @@ def sync(site: Site) -> None:
                 target.parent.mkdir(parents=True, exist_ok=True)
                 target.unlink(missing_ok=True)  # It may be a hard link into uv's cache.
                 shutil.copy(ROOT / name, target)
-    for cache in (folder / place / "__pycache__" for folder in installed for place in software.WARM_UP):
+    for cache in (folder / place / "__pycache__" for folder in installed for place in WARM_UP):
         shutil.copytree(kernels(), cache, dirs_exist_ok=True, ignore=shutil.ignore_patterns("lock"))
     run(sys.executable, "-m", "compileall", "-q", *(path for one in installed for path in software.own_packages(one)))
 

@@ -10,13 +10,6 @@ from tests.hosts.manual import MANUAL, page_names
 from tests.install import environments as built
 
 RELEASE = "115e40f"
-WARM_UP = {  # by the folder in which an installation looks for the kernels
-    "node/ledger": "from node.warm_up import warm_up; warm_up()",
-    "fraud": (
-        "import pathlib, fraud.serve as serve; "
-        'serve.warm_up(serve.load_model(pathlib.Path(serve.__file__).with_name("model")))'
-    ),
-}
 
 
 def has_release() -> bool:
@@ -41,7 +34,7 @@ def prepare_this_version(shelf: Path) -> None:
     manual = "".join((MANUAL / name).read_text(encoding="utf-8") for name in page_names())
     for extras in set(re.findall(rf"pip install \S*{re.escape(wheel.name)}(\[[a-z,]+\])?", manual)):
         folder = _install(shelf, wheel, extras)
-        for place, script in WARM_UP.items():
+        for place, script in built.WARM_UP.items():
             if place.partition("/")[0] in extras:
                 cache = built.site_packages(folder) / place / "__pycache__"
                 shutil.copytree(built.kernels(), cache, dirs_exist_ok=True)

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from tests.hosts import software
 from tests.hosts.sites import Site, until
+from tests.install.environments import WARM_UP
 
 _INSTALL = """
 python3 -m venv /opt/kibubu/0.1.0
@@ -32,7 +33,7 @@ for service in *; do systemctl start kibubu-$service; done
 def compile_release(site: Site) -> None:
     """Once for all hosts, and under the path that they will use: its kernels know it."""
     software.prepare_release(site.shelf)
-    script = "\n".join(software.WARM_UP.values())
+    script = "\n".join(WARM_UP.values())
     site.workstation.run(f"{_INSTALL}{_PYTHON} -c '{script}'\n{_OPEN_KERNELS}", "root")
 
 

@@ -2,6 +2,7 @@
 and kernels are those that this checkout has compiled. The files are hard links, so never change their mode or owner."""
 
 import atexit
+import fcntl
 import functools
 import os
 import runpy
@@ -19,6 +20,13 @@ ROOT = Path(__file__).resolve().parents[2]
 PROJECTS = {"kibubu": ROOT, "kibubu-host": ROOT / "packaging" / "host", "kibubu-client": ROOT / "packaging" / "client"}
 # Taken before any test moves HOME, for there are pip's settings and uv's cache.
 OUTSIDE = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "KIBUBU_", "VIRTUAL_"))}
+WARM_UP = {  # by the folder in which an installation looks for the kernels
+    "node/ledger": "import gc; gc.set_threshold(50_000); from node.warm_up import warm_up; warm_up()",
+    "fraud": (
+        "import pathlib, fraud.serve as serve; "
+        'serve.warm_up(serve.load_model(pathlib.Path(serve.__file__).with_name("model")))'
+    ),
+}
 
 
 def run(*command, env=OUTSIDE, cwd=None, status=0) -> str:
@@ -38,6 +46,19 @@ def scratch() -> Path:
     return Path(folder)
 
 
+def once(name: str, make) -> Path:
+    """A folder that `make` has filled: once for all lanes of tests/run, in the one that asks first."""
+    folder = Path(os.environ.get("TESTS_BUILT") or scratch()) / name
+    with folder.with_name(f"{name}.lock").open("a+b") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not lock.seek(0, os.SEEK_END):
+            shutil.rmtree(folder, ignore_errors=True)  # what a failed try has left
+            folder.mkdir()
+            make(folder)
+            lock.write(b"made")
+    return folder
+
+
 @functools.cache
 def _uv_variables() -> dict[str, str]:
     return OUTSIDE | runpy.run_path(str(ROOT / "packaging" / "uv_as_pip.py"))["variables"]()
@@ -52,15 +73,13 @@ def build_wheel(source: Path, into: Path) -> Path:
     return max(into.glob("*.whl"), key=lambda path: path.stat().st_mtime_ns)
 
 
-@functools.cache
 def sdist(name: str) -> Path:
-    uv("build", "--python", sys.executable, "--sdist", "--out-dir", scratch() / name, PROJECTS[name])
-    return next((scratch() / name).glob("*.tar.gz"))
+    build = ("build", "--python", sys.executable, "--sdist", PROJECTS[name], "--out-dir")
+    return next(once(f"sdist-{name}", functools.partial(uv, *build)).glob("*.tar.gz"))
 
 
-@functools.cache
 def wheel(name: str) -> Path:
-    return build_wheel(PROJECTS[name], scratch() / name)
+    return next(once(f"wheel-{name}", functools.partial(build_wheel, PROJECTS[name])).glob("*.whl"))
 
 
 @functools.cache
@@ -119,5 +138,6 @@ def kernels() -> Path:
 
     for sources in (of_ledger.SOURCES, of_fraud.SOURCES):
         folder = KernelCache(sources).folder
-        shutil.copytree(folder, scratch() / "kernels" / folder.name)
+        unfinished = shutil.ignore_patterns("tmp*")  # another lane may be compiling
+        shutil.copytree(folder, scratch() / "kernels" / folder.name, ignore=unfinished)
     return scratch() / "kernels"

@@ -2,15 +2,27 @@
 
 import re
 import sys
+from pathlib import Path
 
 import pytest
 
 from node.ledger.compiled import cache
-from tests.install.environments import ROOT, bring_bytecode, make_environment, run, scratch, sdist, site_packages, wheel
+from tests.install.environments import (
+    ROOT,
+    WARM_UP,
+    bring_bytecode,
+    make_environment,
+    once,
+    run,
+    scratch,
+    sdist,
+    site_packages,
+    wheel,
+)
 from tests.install.person import PROJECT, Person, other_pythons
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
-COMPILE = "python -c 'from node.warm_up import warm_up; warm_up()'"
+SERVICES = "node.wiring, ussd_edge.__main__, ussd_edge.sms.__main__, api_edge.__main__"
 
 
 def git_url():
@@ -30,10 +42,10 @@ def python_for(source):
     return dict(zip(("git", "sdist"), reversed(other_pythons()), strict=False)).get(source, sys.executable)
 
 
-def person_with(environment, python):
-    """The kernels of another Python are kept beside the checkout's own, where each lane of tests finds them."""
+def person_with(environment, python, home):
+    """The kernels of another Python are kept beside the checkout's own, for the next run."""
     variables = {} if python == sys.executable else {"KIBUBU_CACHE": cache.folder.parent}
-    return Person(environment, environment.with_name("home"), **variables)
+    return Person(environment, home, **variables)
 
 
 def files_in(environment):
@@ -41,25 +53,36 @@ def files_in(environment):
     return {path: path.lstat().st_mtime_ns for path in files}
 
 
+def installed_from(source, python):
+    """With the kernels and the bytecode of another Python compiled, so `up` does not spend its time limit on them."""
+
+    def install(folder):
+        environment = make_environment(folder / "environment", wheel("kibubu"), python=python, dependencies_only=True)
+        pip = run(environment / "bin" / "pip", "install", "--no-compile", SOURCES[source]())
+        assert f"Successfully installed kibubu-{PROJECT['version']}\n" in pip
+        bring_bytecode(environment)
+        if python != sys.executable:
+            before, script = files_in(environment), "; ".join([*WARM_UP.values(), f"import {SERVICES}"])
+            person_with(environment, python, folder / "home").types(f"python -c '{script}'")
+            assert files_in(environment) == before
+
+    return once(f"{source}-{Path(python).name}", install) / "environment"
+
+
 @pytest.mark.unhurried
-@pytest.mark.parametrize("python", other_pythons(), ids=lambda python: python.rpartition("/")[2])
-def test_the_kernels_compile_and_run_with_every_python(tmp_path, python):
+@pytest.mark.parametrize("python", [sys.executable, *other_pythons()], ids=lambda python: Path(python).name)
+def test_it_installs_and_its_kernels_compile_and_run_with_every_python(python):
     """This takes a minute or two of idle time, which the clusters below then need not wait for."""
-    person = person_with(make_environment(tmp_path / "environment", wheel("kibubu"), python=python), python)
-    person.types(COMPILE)
+    for source in [source for source in SOURCES if python_for(source) == python] or ["wheel"]:
+        installed_from(source, python)
 
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("source", SOURCES)
 def test_up_a_payment_down(tmp_path, source):
     python = python_for(source)
-    environment = make_environment(tmp_path / "environment", wheel("kibubu"), python=python, dependencies_only=True)
-    pip = run(environment / "bin" / "pip", "install", "--no-compile", SOURCES[source]())
-    assert f"Successfully installed kibubu-{PROJECT['version']}\n" in pip
-    bring_bytecode(environment)
-    installed, person = files_in(environment), person_with(environment, python)
-    if python != sys.executable:  # whichever lane comes first, `up` does not spend its time limit in the compiler
-        person.types(COMPILE)
+    environment = installed_from(source, python)
+    installed, person = files_in(environment), person_with(environment, python, tmp_path / "home")
     try:
         up = person.types("kibubu up --no-prometheus")
         assert "END Sent KES 500.00 to Otieno" in person.types(re.search(r"curl .*/ussd/.*", up)[0])

@@ -3,14 +3,13 @@
 import re
 import shlex
 import sys
-from functools import cache
 
 import pytest
 
 from cluster.extras import OF_SERVICE
 from cluster.layout import Launch, Layout, free_port_base
 from cluster.operations import lifecycle
-from tests.install.environments import ROOT, kernels, make_environment, run, scratch, site_packages, uv, wheel
+from tests.install.environments import ROOT, kernels, make_environment, once, run, site_packages, uv, wheel
 from tests.install.person import Person
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -31,9 +30,8 @@ CODE = {
 }
 
 
-@cache
 def with_extra(extra):
-    return make_environment(scratch() / f"with-{extra}", f"{wheel('kibubu-host')}[{extra}]")
+    return once(f"with-{extra}", lambda folder: make_environment(folder, f"{wheel('kibubu-host')}[{extra}]"))
 
 
 class EachWithItsExtra(Layout):
