@@ -113,7 +113,7 @@ def check_books(layout: Layout, caller: Caller, say: Say) -> None:
 def measure_one(
     layout: Layout, caller: Caller, setting: Setting, people: People, pace: Pace, say: Say, api: ApiRows | None = None
 ) -> Measured:
-    reference = synced_records_per_second(layout.home, setting.batch)
+    reference = synced_records_per_second(layout.home, setting.batch, min(pace.seconds, 1.0))
     load_average_before = os.getloadavg()[0]
     leader_id = find_leader(caller, layout)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
