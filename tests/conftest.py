@@ -41,10 +41,10 @@ def pytest_collection_modifyitems(items):
 
 
 def _turn(item):
-    """The unhurried lane first installs and compiles what the clusters' lane needs, which that one asks for late.
-    It ends with the seeds, which can use all processors."""
-    if item.nodeid.startswith(_INSTALLING):
-        return -1 if item.get_closest_marker("unhurried") else 1
+    """The unhurried lane first installs and compiles what clusters will need. It ends with the seeds, which can
+    use all processors."""
+    if item.nodeid.startswith(_INSTALLING) and item.get_closest_marker("unhurried"):
+        return -1
     return int(item.nodeid.startswith("tests/simulation/test_seeds.py"))
 
 
