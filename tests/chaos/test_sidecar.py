@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
 def test_every_transfer_is_answered_while_the_sidecar_is_away(tmp_path: Path) -> None:
     faults = scenarios()["sidecar"].faults
     with open_arena(Layout(home=tmp_path, port_base=0), frozenset(), print) as arena:
-        report, saved = ordeal(arena, "sidecar", Plan(faults, seconds=6.0), 1, print, think_s=0.05)
+        report, saved = ordeal(arena, "sidecar", Plan(faults, seconds=6.0), 1, print)
     assert report.problems == []
     assert {event.fault for event in report.events} == {"sidecar-killed", "sidecar-stopped"}
     assert (report.surely_not, report.unknown) == (0, 0)

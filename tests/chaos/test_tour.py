@@ -21,7 +21,6 @@ from cluster.layout import Layout
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
 ROOT = Path(__file__).resolve().parents[2]
-THINK_S = 0.05  # of a client between two calls; test_commands.py kills leaders at the usual pace
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +35,6 @@ class Tour:
 def tour(tmp_path_factory: pytest.TempPathFactory) -> Tour:
     home = tmp_path_factory.mktemp("tour")
     command = [Path(sys.executable).with_name("kibubu"), "chaos", "--scenario", "tour", "--seconds", "8"]
-    command += ["--think-ms", str(1_000 * THINK_S)]
     done = subprocess.run(
         [*command, "--output", home / "results"], cwd=ROOT, capture_output=True, text=True, check=False,
         env={"KIBUBU_HOME": str(home), "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
@@ -100,7 +98,7 @@ def test_disks_that_lie_about_syncs_are_found(tmp_path: Path) -> None:
     (lying,) = scenarios()["lying-disks"].faults
     here = Layout(home=tmp_path, port_base=0)
     with open_arena(here, lying.needs, print) as arena:
-        report, _ = ordeal(arena, "lying-disks", Plan((lying,), seconds=1.0, strikes=1), 1, print, think_s=THINK_S)
+        report, _ = ordeal(arena, "lying-disks", Plan((lying,), seconds=1.0, strikes=1), 1, print)
     found = "\n".join(report.problems)
     assert "an acknowledged transfer is not in the log" in found or "did not come back" in found, found
 
