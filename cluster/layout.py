@@ -6,11 +6,14 @@ port base, and everything else follows from the two.
 
 from __future__ import annotations
 
+import atexit
+import contextlib
 import os
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from cluster.home import default_home
 
@@ -35,7 +38,9 @@ CURRENCY = "KES"
 _MODULES = {FRAUD: "fraud.serve", EDGE: "ussd_edge", SMS: "ussd_edge.sms", REVIEW: "console", API: "api_edge"}
 # The free port search stays below the range that the kernel gives to outgoing connections.
 _FREE_PORT_LOW, _FREE_PORT_HIGH = 12_000, 30_000
-_FREE_PORT_TRIES_MAX = 200
+_FREE_PORT_TRIES_MAX, _CLAIMS_MAX = 200, 4
+_claims: list[Any] = []  # sockets
+atexit.register(lambda: [claim.close() for claim in _claims])
 
 
 class LayoutError(Exception):
@@ -268,11 +273,17 @@ def _is_free(port: int) -> bool:
 
 
 def free_port_base() -> int:
-    """A port base on which nothing listens now; for tests and for temporary clusters."""
+    """A port base on which nothing listens now; for tests and for temporary clusters. Its last port stays bound, so
+    that no other process chooses it while the cluster starts or restarts."""
     import random
+    import socket
 
     for _ in range(_FREE_PORT_TRIES_MAX):
         base = random.randrange(_FREE_PORT_LOW, _FREE_PORT_HIGH, PORTS_PER_CLUSTER)
         if all(_is_free(port) for port in Layout(home=Path(), port_base=base).ports):
-            return base
+            with contextlib.suppress(OSError):
+                _claims.append(socket.create_server((LOOPBACK, base + PORTS_PER_CLUSTER - 1)))
+                if len(_claims) > _CLAIMS_MAX:
+                    _claims.pop(0).close()
+                return base
     raise LayoutError("found no free range of ports")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tomllib
+from itertools import permutations
 from typing import Any
 
 from kibubu.config.v1 import config_pb2
@@ -26,6 +27,8 @@ from console.web.visit import Visit
 from node.ledger.columns import AccountFlag
 
 pages = Pages()
+# Of four different digits, and none that the ledger refuses as too easy.
+TEMPORARY_PINS = sorted(set(map("".join, permutations("0123456789", 4))) - {"0123", "1234", "4321", "2580"})
 _STATEMENT_LINES, _VISITS_SHOWN = 15, 10
 
 
@@ -118,7 +121,7 @@ def _unblock(visit: Visit) -> Response:
 @pages.post("/accounts/{number}/pin", (CARE,), back=_account)
 def _reset_pin(visit: Visit) -> Response:
     """Nobody chooses the PIN, and a form that is sent again brings the same one."""
-    pin = f"{int(secret_of(visit.login.key, visit.request_id), 16) % 10_000:04}"
+    pin = TEMPORARY_PINS[int(secret_of(visit.login.key, visit.request_id), 16) % len(TEMPORARY_PINS)]
     done = N_("Tell the customer this PIN. It is good only for choosing another:")
     return _change(visit, "reset_pin", done, secret=pin, reset_pin=pin)
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from PIL import Image
 
 from cluster.layout import existing_layout
+from cluster.setup.demo import DEMO_PIN
 from tests.cluster import test_browser_phone
 from tests.cluster.test_browser_phone import Phone
 from tests.console.days.desk import Desk
@@ -24,10 +25,10 @@ def _keep(png: bytes, name: str) -> None:
 def main() -> None:
     layout = existing_layout()
     with contextlib.contextmanager(test_browser_phone.browser.__wrapped__)() as browser:
-        phone, desk = Phone(browser, f"http://{layout.edge_address}/phone"), None
+        phone = Phone(browser, f"http://{layout.edge_address}/phone")
         phone.journey("1", "0712000002", "500")
         _keep(browser.find_element("css selector", ".phone").screenshot_as_png, "phone")
-        receipt = re.search(r"\b[A-Z0-9]{10}\b", _sent(phone))[0]
+        receipt = re.search(r"\b[A-Z0-9]{10}\b", phone.send(DEMO_PIN))[0]
         desk = Desk(browser, layout)
         desk.resize(1200, 640)
         desk.log_in("care")

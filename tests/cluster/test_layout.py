@@ -46,3 +46,10 @@ def test_a_free_port_base_is_whole_and_below_the_kernels_own_ports() -> None:
     base = free_port_base()
     assert base % PORTS_PER_CLUSTER == 0
     assert 12_000 <= base < 30_000
+
+
+def test_a_port_base_is_given_once_although_nothing_listens_on_it_yet(monkeypatch: pytest.MonkeyPatch) -> None:
+    base = free_port_base()
+    monkeypatch.setattr("random.randrange", lambda *_: base)
+    with pytest.raises(LayoutError, match="found no free range"):
+        free_port_base()
