@@ -25,20 +25,25 @@ _MIGRATIONS = (
     );
     CREATE INDEX trail_by_subject ON trail (subject);
     CREATE INDEX trail_by_person ON trail (person);
+    CREATE TABLE bank_accounts (
+        currency TEXT, name TEXT, first_day TEXT NOT NULL, last_day TEXT NOT NULL, opening_minor INTEGER NOT NULL,
+        closing_minor INTEGER NOT NULL, PRIMARY KEY (currency, name)
+    );
+    CREATE TABLE bank_statements (digest BLOB PRIMARY KEY, time_ns INTEGER NOT NULL, person TEXT NOT NULL);
     CREATE TABLE bank_lines (
-        id TEXT PRIMARY KEY, currency TEXT NOT NULL, bank_account TEXT NOT NULL, day TEXT NOT NULL,
-        amount_minor INTEGER NOT NULL, reference TEXT NOT NULL, text TEXT NOT NULL, settlement INTEGER
+        number INTEGER PRIMARY KEY, currency TEXT NOT NULL, bank_account TEXT NOT NULL, day TEXT NOT NULL,
+        amount_minor INTEGER NOT NULL, reference TEXT NOT NULL, text TEXT NOT NULL, settlement INTEGER,
+        was_reopened INTEGER NOT NULL DEFAULT 0
     );
     CREATE INDEX bank_lines_open ON bank_lines (currency, settlement, day);
-    CREATE TABLE bank_statements (
-        currency TEXT, bank_account TEXT, last_day TEXT, first_day TEXT NOT NULL, opening_minor INTEGER NOT NULL,
-        closing_minor INTEGER NOT NULL, person TEXT NOT NULL, PRIMARY KEY (currency, bank_account, last_day, first_day)
-    );
+    CREATE INDEX bank_lines_by_day ON bank_lines (currency, bank_account, day, amount_minor);
     CREATE TABLE settlements (
         number INTEGER PRIMARY KEY AUTOINCREMENT, currency TEXT NOT NULL, time_ns INTEGER NOT NULL,
         person TEXT NOT NULL, note TEXT NOT NULL, difference_minor INTEGER NOT NULL
     );
-    CREATE TABLE settled_issues (id TEXT PRIMARY KEY, settlement INTEGER NOT NULL);
+    CREATE TABLE settled_issues (
+        id TEXT, settlement INTEGER, amount_minor INTEGER NOT NULL, PRIMARY KEY (id, settlement)
+    );
     """,
 )
 
@@ -47,20 +52,29 @@ class Records:
     """One connection, by turns. `folder` None: nothing is kept."""
 
     def __init__(self, folder: Path | None) -> None:
-        """Raises sqlite3.Error."""
+        """Raises sqlite3.Error and OSError."""
         self.path = folder / "console.sqlite" if folder is not None else None
+        if self.path is not None:
+            self.path.touch(0o600)  # it holds a secret, and SQLite would let everybody read it
         self._db = sqlite3.connect(self.path or ":memory:", check_same_thread=False, isolation_level=None)
         self._db.row_factory, self._turn = sqlite3.Row, threading.RLock()
+        try:
+            self.secret = self._prepared()
+        except sqlite3.Error:
+            self._db.close()
+            raise
+
+    def _prepared(self) -> bytes:
+        """Returns the secret."""
         self._db.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;")
         (had,) = self._db.execute("PRAGMA user_version").fetchone()
         if had > len(_MIGRATIONS):
-            self._db.close()
             raise sqlite3.DatabaseError(f"{self.path} was written by a later release")
         for version, migration in enumerate(_MIGRATIONS[had:], had + 1):
             self._db.executescript(f"BEGIN IMMEDIATE; {migration} PRAGMA user_version = {version}; COMMIT;")
         with self.open() as db:
             db.execute("INSERT INTO secret SELECT ? WHERE NOT EXISTS (SELECT 1 FROM secret)", [secrets.token_bytes(32)])
-            self.secret: bytes = db.execute("SELECT value FROM secret").fetchone()[0]
+            return bytes(db.execute("SELECT value FROM secret").fetchone()[0])
 
     @contextmanager
     def open(self) -> Iterator[sqlite3.Connection]:

@@ -3,18 +3,19 @@ none is the list that people work off. Their sums may differ only with a note, a
 
 from __future__ import annotations
 
-import json
+import re
 import sqlite3
-from collections import defaultdict
+import unicodedata
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from datetime import date, timedelta
+from itertools import accumulate
 from typing import NamedTuple
 
 from cluster.money import currency_named, money
-from console.finance.bank.statement import Statement
+from console.finance.bank.joining import BankAccount, joined
+from console.finance.bank.statement import BankLine, Statement
 from console.index.file import IndexFile
-from console.index.names import words_of
 from console.limits import MATCH_DAYS_MAX
 from console.records import Records
 from console.web.languages import N_
@@ -22,8 +23,13 @@ from console.web.refusals import RefusedError
 from kibubu_tables.problems import TableError
 
 EPOCH = date(1970, 1, 1)
+BANK_ACCOUNTS_MAX = 50  # of one currency
 _REFERENCE_LETTERS_MIN = 4
+_REFERENCE_WORDS_MAX = 8
+_SAME_LINES_MIN = 3  # two banks may well get the same sum on the same day, and so have the same balance
 _READ_S_MAX = 20.0
+_WORD = re.compile(r"[^\W_]+")
+_ACCENT = re.compile("[\u0300-\u036f]")
 
 
 class Item(NamedTuple):
@@ -36,15 +42,6 @@ class Item(NamedTuple):
     text: str
 
 
-@dataclass(frozen=True, slots=True)
-class BankAccount:
-    name: str
-    first_day: date
-    last_day: date
-    opening_minor: int
-    closing_minor: int
-
-
 class Reconciliation:
     """Of one currency."""
 
@@ -53,73 +50,109 @@ class Reconciliation:
 
     def take_in(self, statements: Sequence[Statement], person: str) -> int:
         """All or none. Returns how many lines were new. Raises TableError."""
-        new = 0
-        with self._records.open() as db:
-            for statement in statements:
-                statement.check()
-                own = (statement.currency, statement.bank_account)
-                rows = [(key, *own, str(line.day), *line[1:]) for key, line in statement.identified()]
-                new += db.executemany(
-                    "INSERT OR IGNORE INTO bank_lines VALUES (?, ?, ?, ?, ?, ?, ?, NULL)", rows
-                ).rowcount
-                days, ends = (
-                    (str(statement.last_day), str(statement.first_day)),
-                    (statement.opening_minor, statement.closing_minor),
+        today = currency_named(self._currency).clock.date_of(self._time_ns())
+        for statement in statements:
+            statement.check()
+            if statement.currency != self._currency:
+                raise TableError(f"it is in {statement.currency}, and must be in {self._currency}")
+            if (statement.last_day - today).days > MATCH_DAYS_MAX:  # banks book a weekend's lines on the Monday
+                raise TableError(
+                    f"it goes up to {statement.last_day}, which is yet to come: are day and month swapped?"
                 )
-                db.execute("REPLACE INTO bank_statements VALUES (?, ?, ?, ?, ?, ?, ?)", (*own, *days, *ends, person))
-            for account in self.accounts():
-                reached_minor = self.balance_minor(account, account.last_day)
-                if reached_minor != account.closing_minor:
-                    missing = money(self._currency, account.closing_minor - reached_minor)
-                    raise TableError(
-                        f"it does not join the statements of {account.name} that are here: {missing} is not accounted "
-                        "for. Is a statement missing between them, or does one begin in the middle of a day?"
-                    )
-        return new
+        with self._records.open() as db:
+            # From what is known outwards, so that each finds its neighbour there.
+            begins = {one.name: one.first_day for one in self.accounts()}
+            in_order = sorted(statements, key=lambda one: (one.first_day, one.last_day))
+            earlier = [one for one in in_order if one.first_day < begins.get(one.bank_account, date.min)]
+            later = [one for one in in_order if one.first_day >= begins.get(one.bank_account, date.min)]
+            return sum(self._take_in(db, one, person) for one in (*earlier[::-1], *later))
+
+    def _take_in(self, db: sqlite3.Connection, statement: Statement, person: str) -> int:
+        seen = (statement.digest(), self._time_ns(), person)
+        if not db.execute("INSERT OR IGNORE INTO bank_statements VALUES (?, ?, ?)", seen).rowcount:
+            return 0
+        name, accounts = statement.bank_account, {one.name: one for one in self.accounts()}
+        if name in accounts:
+            account, new = self._joined(db, accounts[name], statement)
+        else:
+            self._check_is_another(db, list(accounts.values()), statement)
+            ends = statement.first_day, statement.last_day, statement.opening_minor, statement.closing_minor
+            account, new = BankAccount(name, *ends), statement.lines
+        db.execute(
+            "REPLACE INTO bank_accounts VALUES (?, ?, ?, ?, ?, ?)",
+            (self._currency, name, str(account.first_day), str(account.last_day), account.opening_minor,
+             account.closing_minor),
+        )  # fmt: skip
+        rows = ((self._currency, name, str(line.day), *line[1:]) for line in new)
+        db.executemany("INSERT INTO bank_lines VALUES (NULL, ?, ?, ?, ?, ?, ?, NULL, 0)", rows)
+        return len(new)
+
+    def _joined(
+        self, db: sqlite3.Connection, account: BankAccount, statement: Statement
+    ) -> tuple[BankAccount, list[BankLine]]:
+        asked = """SELECT day, amount_minor, count(*) FROM bank_lines
+            WHERE currency = ? AND bank_account = ? AND day BETWEEN ? AND ? GROUP BY day, amount_minor"""
+        rows = db.execute(asked, (self._currency, account.name, str(statement.first_day), str(statement.last_day)))
+        known = Counter({(date.fromisoformat(day), amount_minor): count for day, amount_minor, count in rows})
+        moved_minor = self.balance_minor(account, statement.first_day) - account.opening_minor
+        return joined(account, known, moved_minor, statement)
+
+    def _check_is_another(self, db: sqlite3.Connection, accounts: list[BankAccount], statement: Statement) -> None:
+        """One account under two names, such as its number and its IBAN, would cover the e-money twice."""
+        if len(accounts) >= BANK_ACCOUNTS_MAX:
+            raise TableError(f"a currency has at most {BANK_ACCOUNTS_MAX} accounts at banks")
+        for account in accounts:
+            try:
+                _, new = self._joined(db, account, statement)
+            except TableError:
+                continue
+            if len(statement.lines) - len(new) >= _SAME_LINES_MIN:
+                raise TableError(
+                    f"it is of {statement.bank_account}, but has the lines and balances of {account.name}: "
+                    "one account must keep one name"
+                )
 
     def accounts(self) -> list[BankAccount]:
-        by_name = defaultdict(list)
         with self._records.open() as db:
-            for row in db.execute("SELECT * FROM bank_statements WHERE currency = ? ORDER BY rowid", (self._currency,)):
-                by_name[row["bank_account"]].append(row)
-        found = []
-        for name, rows in sorted(by_name.items()):
-            first, last = min(rows, key=lambda row: row["first_day"]), max(rows[::-1], key=lambda row: row["last_day"])
-            days = date.fromisoformat(first["first_day"]), date.fromisoformat(last["last_day"])
-            found.append(BankAccount(name, *days, first["opening_minor"], last["closing_minor"]))
-        return found
+            rows = db.execute("SELECT * FROM bank_accounts WHERE currency = ? ORDER BY name", (self._currency,))
+            return [
+                BankAccount(name, date.fromisoformat(first_day), date.fromisoformat(last_day), *ends)
+                for _, name, first_day, last_day, *ends in rows
+            ]
 
     def balance_minor(self, account: BankAccount, day: date) -> int:
-        """At the end of that day."""
-        asked = (
-            "SELECT coalesce(sum(amount_minor), 0) FROM bank_lines WHERE currency = ? AND bank_account = ? AND day <= ?"
-        )
+        """At the end of that day. Reckoned back from the last, since recent days are asked for."""
+        asked = "SELECT sum(amount_minor) FROM bank_lines WHERE currency = ? AND bank_account = ? AND day > ?"
         with self._records.open() as db:
-            return account.opening_minor + int(
-                db.execute(asked, (self._currency, account.name, str(day))).fetchone()[0]
-            )
+            (later_minor,) = db.execute(asked, (self._currency, account.name, str(day))).fetchone()
+        return account.closing_minor - int(later_minor or 0)
 
     def open_lines(self) -> list[Item]:
-        asked = "SELECT * FROM bank_lines WHERE currency = ? AND settlement IS NULL ORDER BY day, rowid"
+        asked = "SELECT * FROM bank_lines WHERE currency = ? AND settlement IS NULL ORDER BY day, number"
         with self._records.open() as db:
             return [_line(row) for row in db.execute(asked, (self._currency,))]
 
     def open_issues(self) -> list[Item]:
-        """From a few days before the first statement on."""
+        """From a few days before the first statement on. A day's interest is one issue, which may grow after it was
+        settled: then the rest is open."""
         first_day = min((one.first_day for one in self.accounts()), default=None)
         if first_day is None:
             return []
-        asked = """SELECT id, day, amount_minor, text, coalesce(name || ' ' || handle, '') FROM issues
-            LEFT JOIN accounts ON number = account WHERE issues.ledger = ? AND day >= ?
-            AND id NOT IN (SELECT id FROM records.settled_issues) ORDER BY day, issues.rowid"""
+        asked = """SELECT id, day, amount_minor - (
+                SELECT coalesce(sum(amount_minor), 0) FROM records.settled_issues WHERE id = issues.id
+            ) AS open_minor, text, coalesce(name || ' ' || handle, '')
+            FROM issues LEFT JOIN accounts ON number = account
+            WHERE issues.ledger = ? AND day >= ? AND open_minor ORDER BY day, issues.rowid"""
         wanted = (currency_named(self._currency).number, (first_day - EPOCH).days - MATCH_DAYS_MAX)
         with self._index.reading(_READ_S_MAX, beside=self._records.path) as db:
             return [Item(key, EPOCH + timedelta(days=day), *rest) for key, day, *rest in db.execute(asked, wanted)]
 
     def match(self) -> int:
-        """What is beyond doubt; returns how many pairs."""
-        with self._records.open():
-            pairs = matches(self.open_lines(), self.open_issues())
+        """What is beyond doubt, unless a person has doubted it; returns how many pairs."""
+        with self._records.open() as db:
+            asked = "SELECT number FROM bank_lines WHERE currency = ? AND settlement IS NULL AND was_reopened"
+            reopened = {str(number) for (number,) in db.execute(asked, (self._currency,))}
+            pairs = [pair for pair in matches(self.open_lines(), self.open_issues()) if pair[0].id not in reopened]
             for line, issue in pairs:
                 self._write([line], [issue], "", "")
         return len(pairs)
@@ -141,11 +174,10 @@ class Reconciliation:
         with self._records.open() as db:
             row = (self._currency, self._time_ns(), person, note, _difference_minor(lines, issues))
             number = db.execute("INSERT INTO settlements VALUES (NULL, ?, ?, ?, ?, ?)", row).lastrowid
-            ids = json.dumps([one.id for one in lines])
-            db.execute(
-                "UPDATE bank_lines SET settlement = ? WHERE id IN (SELECT value FROM json_each(?))", (number, ids)
-            )
-            db.executemany("INSERT INTO settled_issues VALUES (?, ?)", [(one.id, number) for one in issues])
+            settled = [(number, int(one.id)) for one in lines]
+            db.executemany("UPDATE bank_lines SET settlement = ? WHERE number = ?", settled)
+            amounts = [(one.id, number, one.amount_minor) for one in issues]
+            db.executemany("INSERT INTO settled_issues VALUES (?, ?, ?)", amounts)
 
     def reopen(self, number: int) -> None:
         with self._records.open() as db:
@@ -153,7 +185,7 @@ class Reconciliation:
                 "DELETE FROM settlements WHERE number = ? AND currency = ?", (number, self._currency)
             ).rowcount:
                 db.execute(
-                    "UPDATE bank_lines SET settlement = NULL WHERE currency = ? AND settlement = ?",
+                    "UPDATE bank_lines SET settlement = NULL, was_reopened = 1 WHERE currency = ? AND settlement = ?",
                     (self._currency, number),
                 )
                 db.execute("DELETE FROM settled_issues WHERE settlement = ?", (number,))
@@ -171,7 +203,7 @@ class Reconciliation:
 
 
 def _line(row: sqlite3.Row) -> Item:
-    return Item(row["id"], date.fromisoformat(row["day"]), row["amount_minor"], row["reference"], row["text"])
+    return Item(str(row["number"]), date.fromisoformat(row["day"]), row["amount_minor"], row["reference"], row["text"])
 
 
 def _difference_minor(lines: Sequence[Item], issues: Sequence[Item]) -> int:
@@ -183,9 +215,10 @@ def matches(lines: Sequence[Item], issues: Sequence[Item]) -> list[tuple[Item, I
     reference and the days are near. Only where neither has another candidate."""
     by_reference = defaultdict(list)
     for issue in issues:
-        by_reference[issue.amount_minor, "".join(words_of(issue.reference))].append(issue)
+        by_reference[issue.amount_minor, "".join(_words_of(issue.reference))].append(issue)
+    amounts_minor = {amount_minor for amount_minor, key in by_reference if key}
     named = [
-        (line, issue) for line in lines for key in _keys_of(line)
+        (line, issue) for line in lines if line.amount_minor in amounts_minor for key in _keys_of(line)
         for issue in by_reference.get((line.amount_minor, key), ())[:2]
     ]  # fmt: skip
     taken = {one.id for pair in named for one in pair}
@@ -202,9 +235,14 @@ def matches(lines: Sequence[Item], issues: Sequence[Item]) -> list[tuple[Item, I
 
 def _keys_of(line: Item) -> set[str]:
     """Every row of its words that is long enough for a reference: FT 2635-9 may be written FT26359."""
-    words = words_of(f"{line.reference} {line.text}")
-    rows = ("".join(words[first : first + count]) for count in range(1, 7) for first in range(len(words)))
+    words = _words_of(f"{line.reference} {line.text}")
+    rows = (row for first in range(len(words)) for row in accumulate(words[first : first + _REFERENCE_WORDS_MAX]))
     return {row for row in rows if len(row) >= _REFERENCE_LETTERS_MIN}
+
+
+def _words_of(text: str) -> list[str]:
+    """Banks put any sign between words, as in REF:FT26359|ACME, and drop accents."""
+    return _WORD.findall(_ACCENT.sub("", unicodedata.normalize("NFKD", text)).casefold())
 
 
 def _only_ones(pairs: list[tuple[Item, Item]]) -> list[tuple[Item, Item]]:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-from collections import Counter
-from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import date
 from typing import NamedTuple
@@ -37,8 +35,7 @@ class Statement:
 
     def check(self) -> None:
         """Raises TableError."""
-        if len(self.lines) > BANK_LINES_MAX:
-            raise TableError(f"a statement has at most {BANK_LINES_MAX:,} lines")
+        check_line_count(len(self.lines))
         if not _YEAR_MIN <= self.first_day.year <= self.last_day.year <= _YEAR_MAX:
             raise TableError(f"its days must lie in the years {_YEAR_MIN} to {_YEAR_MAX}")
         reached_minor = self.opening_minor + sum(line.amount_minor for line in self.lines)
@@ -46,20 +43,16 @@ class Statement:
             reached, closing = money(self.currency, reached_minor), money(self.currency, self.closing_minor)
             raise TableError(f"its lines lead to {reached}, but it closes with {closing}: is a line missing?")
 
-    def identified(self) -> Iterator[tuple[str, BankLine]]:
-        """A line is the n-th of its amount on its day. Statements overlap, and a bank words the same line otherwise in
-        each of its formats, so its words are no part of its id."""
-        seen: Counter[tuple[date, int]] = Counter()
-        for line in self.lines:
-            seen[line.day, line.amount_minor] += 1
-            content = (
-                self.currency,
-                self.bank_account,
-                str(line.day),
-                line.amount_minor,
-                seen[line.day, line.amount_minor],
-            )
-            yield hashlib.blake2b(repr(content).encode(), digest_size=16).hexdigest(), line
+    def digest(self) -> bytes:
+        """Without the lines' words, which differ from format to format."""
+        lines = sorted((line.day.toordinal(), line.amount_minor) for line in self.lines)
+        content = (self.currency, self.bank_account, self.first_day, self.last_day, self.opening_minor, lines)
+        return hashlib.blake2b(repr(content).encode(), digest_size=16).digest()
+
+
+def check_line_count(count: int) -> None:
+    if count > BANK_LINES_MAX:
+        raise TableError(f"a file has at most {BANK_LINES_MAX:,} lines of a statement: ask the bank for fewer days")
 
 
 def account_form(typed: str) -> str:
