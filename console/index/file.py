@@ -8,7 +8,7 @@ import sqlite3
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from console.limits import INDEX_READ_S_MAX
@@ -22,7 +22,7 @@ CREATE TABLE cursor (position INTEGER NOT NULL, offset INTEGER NOT NULL, as_of_n
 INSERT INTO cursor VALUES (1, 0, 0);
 CREATE TABLE ledgers (ledger INTEGER PRIMARY KEY);
 CREATE TABLE accounts (number INTEGER PRIMARY KEY, ledger INTEGER, kind INTEGER, name TEXT, handle TEXT);
-CREATE VIRTUAL TABLE names USING fts5(name, content='', detail=none, columnsize=0, prefix='3 4');
+CREATE VIRTUAL TABLE names USING fts5(name, content='', detail=none, columnsize=0, prefix='3 4', tokenize=ascii);
 CREATE TABLE payments (
     place INTEGER PRIMARY KEY, id BLOB, time_ns INTEGER, ledger INTEGER, kind INTEGER, payer INTEGER, payee INTEGER,
     amount_minor INTEGER, state INTEGER, status INTEGER, receipt TEXT, reference TEXT, original BLOB,
@@ -50,7 +50,18 @@ CREATE INDEX issues_by_day ON issues (ledger, day);
 CREATE INDEX issues_by_text ON issues (text COLLATE NOCASE);
 """
 _CACHE_KIB = 256 * 1_024
+# Hours of work are not thrown away because another console has the file, or the disk is full.
+_NOT_THE_FILES_FAULT = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_FULL, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_READONLY)
 _log = logging.getLogger("kibubu.console")
+
+
+def is_damage(error: Exception) -> bool:
+    return _code_of(error) in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+
+
+def _code_of(error: Exception) -> int:
+    """Without the upper bits, in which SQLite tells the details."""
+    return int(getattr(error, "sqlite_errorcode", 0)) & 0xFF
 
 
 def place_of(position: int, offset: int) -> int:
@@ -59,6 +70,10 @@ def place_of(position: int, offset: int) -> int:
 
 def position_and_offset(place: int) -> tuple[int, int]:
     return divmod(place, 1 << OFFSET_BITS)
+
+
+def _read_only(path: Path) -> str:
+    return f"{path.absolute().as_uri()}?mode=ro"
 
 
 class IndexFile:
@@ -74,6 +89,9 @@ class IndexFile:
             try:
                 self._open(self.path)
             except sqlite3.DatabaseError as error:
+                if _code_of(error) in _NOT_THE_FILES_FAULT:
+                    self._db.close()
+                    raise
                 _log.warning("the index is made anew: %s", error)
                 self.begin_anew()
 
@@ -94,6 +112,7 @@ class IndexFile:
         assert self.path is not None
         with self._writing, self._replacing:
             self._db.close()
+            self.as_of_ns = 0
             for end in ("-wal", "-shm", ""):
                 self.path.with_name(self.path.name + end).unlink(missing_ok=True)
             self._open(self.path)
@@ -113,20 +132,22 @@ class IndexFile:
         if self.path is None:
             raise RefusedError(N_("This console has no index: its configuration names no data_dir."), status=501)
         end_s = time.monotonic() + seconds_max
-        with self._replacing:
-            db = sqlite3.connect(f"{self.path.absolute().as_uri()}?mode=ro", uri=True)
-            if beside is not None:
-                db.execute("ATTACH ? AS records", (f"{beside.absolute().as_uri()}?mode=ro",))
-            db.execute("BEGIN").execute("SELECT 1 FROM cursor").fetchall()
-        db.row_factory = sqlite3.Row
-        db.set_progress_handler(lambda: time.monotonic() > end_s, 100_000)
-        with closing(db):
-            try:
+        try:
+            with ExitStack() as opened:
+                with self._replacing:
+                    db = opened.enter_context(closing(sqlite3.connect(_read_only(self.path), uri=True)))
+                    if beside is not None:
+                        db.execute("ATTACH ? AS records", (_read_only(beside),))
+                    db.execute("BEGIN").execute("SELECT 1 FROM cursor").fetchall()
+                db.row_factory = sqlite3.Row
+                db.set_progress_handler(lambda: time.monotonic() > end_s, 100_000)
                 yield db
-            except sqlite3.OperationalError as error:
-                if error.sqlite_errorcode == sqlite3.SQLITE_INTERRUPT:
-                    raise RefusedError(N_("That takes too long. Add a day, or more of the name.")) from error
-                raise
+        except sqlite3.DatabaseError as error:
+            if _code_of(error) == sqlite3.SQLITE_INTERRUPT:
+                raise RefusedError(N_("That takes too long. Add a day, or more of the name.")) from error
+            # The writer may never come to the damaged page. With `beside`, the damage may be the other file's.
+            self.is_to_begin_anew |= is_damage(error) and beside is None
+            raise
 
     def close(self) -> None:
         with self._writing:

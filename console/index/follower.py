@@ -6,13 +6,15 @@ import asyncio
 import logging
 import sqlite3
 import time
+from collections import deque
+from collections.abc import Callable
 
 import grpc
 from kibubu.feed.v1 import feed_pb2
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from console.index import writer
-from console.index.file import IndexFile
+from console.index.file import IndexFile, is_damage
 from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
 from kibubu_client.feed import Feed
@@ -22,18 +24,21 @@ RETRY_S = 5.0
 LOOK_EVERY_S = 1.0  # for new accounts
 _NEW_FIRST, _NEW_MAX = 8, 1_000  # numbers asked for at once
 _REREAD = 50  # older accounts at each look, in turn, for their names
+_MARKS_MAX = 60
 _log = logging.getLogger("kibubu.console")
 
 
 class Follower:
-    def __init__(self, index: IndexFile, leader: LeaderCaller) -> None:
-        self._index, self._leader = index, leader
+    def __init__(self, index: IndexFile, leader: LeaderCaller, time_ns: Callable[[], int] = time.time_ns) -> None:
+        self._index, self._leader, self._time_ns = index, leader, time_ns
         self._accounts = self._reread = 0
         self._looked_s = 0.0
+        self._marks: deque[tuple[int, int]] = deque(maxlen=_MARKS_MAX)  # where the leader's log ended, and when
+        self._trouble = ""  # that the log has been told of
 
     async def run(self) -> None:
         """Until it is cancelled. After a failure it begins at the next node, which may run a newer release."""
-        turn, told = 0, ""
+        turn = 0
         while True:
             try:
                 if self._index.is_to_begin_anew:
@@ -43,17 +48,20 @@ class Follower:
                 _log.warning("the index is made anew: %s", error)
                 self._index.is_to_begin_anew = True
                 await asyncio.sleep(LOOK_EVERY_S)
-            except (KibubuError, grpc.RpcError, sqlite3.Error, OSError) as error:
-                if told != (told := f"{type(error).__name__}: {error}"):
-                    _log.warning("the index stands still: %s", told)
-                self._index.is_to_begin_anew |= getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_CORRUPT
-                turn += 1
+            except Exception as error:  # nobody awaits this task, so it would end in silence
+                if (trouble := f"{type(error).__name__}: {error}") != self._trouble:
+                    is_foreseen = isinstance(error, KibubuError | grpc.RpcError | sqlite3.Error | OSError)
+                    _log.warning("the index stands still: %s", trouble, exc_info=not is_foreseen)
+                self._index.is_to_begin_anew |= is_damage(error)
+                self._trouble, turn = trouble, turn + 1
                 await asyncio.sleep(RETRY_S)
 
     async def _follow(self, turn: int) -> None:
         with self._index.writing() as db:
             place = db.execute("SELECT position, offset FROM cursor").fetchone()
             (self._accounts,) = db.execute("SELECT coalesce(max(number), 0) FROM accounts").fetchone()
+        self._marks.clear()
+        self._looked_s = 0.0
         pages = aiter(Feed(self._leader.channels, *place, notices=True, first_node=turn))
         try:
             while not self._index.is_to_begin_anew:
@@ -62,13 +70,21 @@ class Follower:
             await pages.aclose()  # type: ignore[attr-defined]
 
     async def _take(self, page: feed_pb2.FollowResponse) -> None:
-        heard_ns, numbers = time.time_ns(), writer.accounts_in(page.events)
+        numbers = writer.accounts_in(page.events)
         if max(numbers, default=0) > self._accounts or time.monotonic() >= self._looked_s + LOOK_EVERY_S:
             await self._look_at_accounts()
-        as_of_ns = page.events[-1].timestamp_ns - 1 if page.events else self._index.as_of_ns
+        await asyncio.to_thread(self._write_page, page, sorted(numbers), self._as_of_ns(page))
+        self._trouble = ""
+
+    def _as_of_ns(self, page: feed_pb2.FollowResponse) -> int:
+        """That the feed's node has nothing more proves nothing, for it may be behind. Only the leader knows."""
+        times_ns = [
+            self._index.as_of_ns,
+            *(time_ns for position, time_ns in self._marks if position < page.next_position),
+        ]
         if page.next_position > page.applied_position:
-            as_of_ns = max(heard_ns, page.applied_timestamp_ns)
-        await asyncio.to_thread(self._write_page, page, sorted(numbers), as_of_ns)
+            times_ns.append(page.applied_timestamp_ns - 1)
+        return max(times_ns + [event.timestamp_ns - 1 for event in page.events[-1:]])
 
     def _write_page(self, page: feed_pb2.FollowResponse, numbers: list[int], as_of_ns: int) -> None:
         with self._index.writing() as db:
@@ -77,16 +93,14 @@ class Follower:
 
     async def _look_at_accounts(self) -> None:
         """At the leader, which has all that any page can name; and with pauses, for payments come first."""
+        await self._forget_lost_accounts()
         first = self._reread % max(self._accounts, 1) + 1
         older, count = range(first, min(first + _REREAD, self._accounts + 1)), _NEW_FIRST
         self._reread = first + len(older) - 1
         while True:
             began_s, last = time.monotonic(), self._accounts + count
-            request = ledger_pb2.LookupAccountsRequest(account_numbers=[*older, *range(self._accounts + 1, last + 1)])
-            answer = await self._leader.call(
-                ledger_pb2_grpc.LedgerServiceStub, "LookupAccounts", request, LEDGER_DEADLINE_S
-            )
-            took_s, found = time.monotonic() - began_s, [one for one in answer.accounts if one.account_number]
+            accounts = await self._look_up([*older, *range(self._accounts + 1, last + 1)])
+            took_s, found = time.monotonic() - began_s, [one for one in accounts if one.account_number]
             await asyncio.to_thread(self._write_accounts, found)
             self._accounts = max([self._accounts, *(one.account_number for one in found)])
             if self._accounts < last:
@@ -94,6 +108,30 @@ class Follower:
             older, count = range(0), min(8 * count, _NEW_MAX)
             await asyncio.sleep(took_s)
         self._looked_s = time.monotonic()
+
+    async def _forget_lost_accounts(self) -> None:
+        """Accounts are looked up ahead of the feed. So a restore may take some away, and give their numbers to others,
+        while the cursor is still in the log. It takes the newest first."""
+        while self._accounts:
+            (newest,) = await self._look_up([self._accounts])
+            with self._index.writing() as db:
+                if writer.has_account(db, newest):
+                    return
+            kept = max(self._accounts - _NEW_MAX, 0)
+            await asyncio.to_thread(self._forget_accounts_after, kept)
+            self._accounts = kept
+
+    async def _look_up(self, numbers: list[int]) -> list[ledger_pb2.Account]:
+        asked_ns, request = self._time_ns(), ledger_pb2.LookupAccountsRequest(account_numbers=numbers)
+        answer = await self._leader.call(
+            ledger_pb2_grpc.LedgerServiceStub, "LookupAccounts", request, LEDGER_DEADLINE_S
+        )
+        self._marks.append((answer.as_of_position, asked_ns))
+        return list(answer.accounts)
+
+    def _forget_accounts_after(self, number: int) -> None:
+        with self._index.writing() as db:
+            writer.forget_accounts_after(db, number)
 
     def _write_accounts(self, accounts: list[ledger_pb2.Account]) -> None:
         with self._index.writing() as db:

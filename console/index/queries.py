@@ -35,6 +35,8 @@ def ledgers(db: sqlite3.Connection) -> list[int]:
 
 def accounts_named(db: sqlite3.Connection, words: Sequence[str], count: int = ROWS_SHOWN_MAX + 1) -> Rows:
     """With all these words, newest first; where nobody has them, with words that begin so."""
+    if not words:
+        return []
     asked = """SELECT accounts.* FROM (SELECT rowid FROM names WHERE names MATCH ? ORDER BY rowid DESC LIMIT ?) found
         JOIN accounts ON number = found.rowid ORDER BY number DESC"""
     whole = " ".join(f'"{word}"' for word in words)

@@ -28,6 +28,7 @@ _MERCHANTS = (AccountKind.TILL, AccountKind.PAYBILL)
 _MOVES_NOTHING = int(TransferFlag.PENDING | TransferFlag.VOID)
 _HANDLES = ("till", "paybill", "agent", "msisdn", "system")
 _COUNT, _AMOUNT, _FEE, _DUTY, _COMMISSION = range(5)  # the sums of a row of revenue
+_EARNED: dict[int, int] = {AccountKind.FEE_REVENUE: _FEE, AccountKind.EXCISE_DUTY: _DUTY}
 
 
 class _Account(NamedTuple):
@@ -43,16 +44,33 @@ def handle_of(account: ledger_pb2.Account) -> str:
 def take_accounts(db: sqlite3.Connection, accounts: Iterable[ledger_pb2.Account]) -> None:
     """New ones, and those whose name or number has changed."""
     for account in accounts:
-        number, now = account.account_number, (account.name, handle_of(account))
-        before = db.execute("SELECT name, handle FROM accounts WHERE number = ?", (number,)).fetchone()
-        if before == now:
-            continue
-        if before is not None:
-            forget = "INSERT INTO names (names, rowid, name) VALUES ('delete', ?, ?)"
-            db.execute(forget, (number, " ".join(words_of(before[0]))))
-        db.execute("INSERT INTO names (rowid, name) VALUES (?, ?)", (number, " ".join(words_of(account.name))))
-        db.execute("REPLACE INTO accounts VALUES (?, ?, ?, ?, ?)", (number, account.ledger, account.kind, *now))
-        db.execute("INSERT OR IGNORE INTO ledgers VALUES (?)", (account.ledger,))
+        if not has_account(db, account):
+            _forget(db, account.account_number, account.account_number)
+            name = " ".join(words_of(account.name))
+            db.execute("INSERT INTO names (rowid, name) VALUES (?, ?)", (account.account_number, name))
+            db.execute("INSERT INTO accounts VALUES (?, ?, ?, ?, ?)", _row_of(account))
+            db.execute("INSERT OR IGNORE INTO ledgers VALUES (?)", (account.ledger,))
+
+
+def has_account(db: sqlite3.Connection, account: ledger_pb2.Account) -> bool:
+    """Just as it is."""
+    row = db.execute("SELECT * FROM accounts WHERE number = ?", (account.account_number,)).fetchone()
+    return bool(row == _row_of(account))
+
+
+def forget_accounts_after(db: sqlite3.Connection, number: int) -> None:
+    _forget(db, number + 1, (1 << 63) - 1)
+
+
+def _forget(db: sqlite3.Connection, first: int, last: int) -> None:
+    """The table of names keeps no text, so it must be told which words to forget."""
+    for number, name in db.execute("SELECT number, name FROM accounts WHERE number BETWEEN ? AND ?", (first, last)):
+        db.execute("INSERT INTO names (names, rowid, name) VALUES ('delete', ?, ?)", (number, " ".join(words_of(name))))
+    db.execute("DELETE FROM accounts WHERE number BETWEEN ? AND ?", (first, last))
+
+
+def _row_of(account: ledger_pb2.Account) -> tuple[int, int, int, str, str]:
+    return account.account_number, account.ledger, account.kind, account.name, handle_of(account)
 
 
 def accounts_in(events: Iterable[feed.Event]) -> set[int]:
@@ -145,11 +163,12 @@ class _Rows:
                 is_interest = transfer.code == CODE_INTEREST  # all shares of a day are one entry
                 key = f"{ledger}-{day}-{transfer.narrative}" if is_interest else transfer.id.hex()
                 self._issues.append((key, ledger, day, -change_minor, 0 if is_interest else other, transfer.narrative))
-            elif event.payment_kind:  # what is swept out of these accounts by hand is no loss
-                sums = self._revenue[ledger, day, event.payment_kind]
-                sums[_FEE] += change_minor * (kind == AccountKind.FEE_REVENUE)
-                sums[_DUTY] += change_minor * (kind == AccountKind.EXCISE_DUTY)
-                sums[_COMMISSION] -= change_minor * handle.endswith("/commissions")
+            elif not event.payment_kind:
+                continue  # what is swept out of the accounts below by hand is no loss
+            elif kind in _EARNED:
+                self._revenue[ledger, day, event.payment_kind][_EARNED[kind]] += change_minor
+            elif handle.endswith("/commissions"):
+                self._revenue[ledger, day, event.payment_kind][_COMMISSION] -= change_minor
 
     def write(self, db: sqlite3.Connection) -> None:
         db.executemany(f"INSERT INTO payments VALUES ({'?, ' * 14}NULL, NULL)", self._payments)

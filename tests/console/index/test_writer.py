@@ -1,0 +1,190 @@
+"""The index against the ledger's own accounts, for every kind of payment and whatever becomes of it."""
+
+import asyncio
+import random
+from contextlib import closing
+from itertools import pairwise
+
+import pytest
+from kibubu.feed.v1 import feed_pb2 as feed
+from kibubu.ledger.v1 import ledger_pb2
+
+from console.index import queries, writer
+from node.ledger.entry import encode_entry
+from node.ledger.records import TransferFlag
+from node.ledger.statuses import PaymentKind as Kind
+from node.ledger.statuses import TransferCode
+from node.payments.plan import Leg, pack_chain
+from node.service.staff.interest import CODE as INTEREST
+from tests.console.index.watched import DAY_S, Watched, empty_index, take
+from tests.service.every_kind.test_every_kind import ROWS
+from tests.service.every_kind.ways import CUSTOMER
+from tests.service.leader import tariffs_with_stop
+from tests.service.town import KES, UGX
+
+pytestmark = pytest.mark.timeout(400)  # the first payment of a machine waits for the compiler
+_ALSO = {
+    "send": ("released", "refused", "expired", "raced", "again", "part", "ugx"),
+    "pay a bill": ("released", "expired", "back"), "deposit cash": ("back", "part"), "take cash": ("again", "ugx"),
+    "send abroad": ("released", "refused", "ugx"), "send a voucher": ("back",), "ask back": ("spent",),
+    "the same with the fee": ("spent",),
+}  # fmt: skip
+
+
+async def _history(town):
+    for at, row in enumerate(ROWS):
+        to = row.to if row.to in ("agent", "till", "paybill") else "customer"
+        for circumstance in ("paid", *_ALSO.get(row.way, ())):
+            await town.play(row.way, to, circumstance, UGX if circumstance == "ugx" else KES)
+        if at % 5 == 0:
+            town.pass_time(town.leader(), 0.7 * DAY_S)
+    for end in (TransferFlag.POST, TransferFlag.VOID):  # a send that may be stopped, over midnight
+        leader, number = town.leader(tariffs=tariffs_with_stop(15)), next(town.ids)
+        payer, payee = town.parties([CUSTOMER, CUSTOMER], shillings=1_000)
+        sent = await leader.pay(number, payer_msisdn=payer.phone, payee=payee.phone)
+        assert sent.status_name == "may_still_be_stopped"
+        town.pass_time(leader, DAY_S)
+        assert await town.end(leader, number, end)
+    await town.play("send a voucher")
+    town.pass_time(town.leader(), 40 * DAY_S)
+    return await town.accounts(), town.events()
+
+
+@pytest.fixture(scope="module")
+def history(tmp_path_factory):
+    town = Watched(tmp_path_factory.mktemp("history"))
+    with closing(town.node.store), closing(empty_index()) as db:
+        accounts, events = asyncio.run(_history(town))
+        writer.take_accounts(db, accounts)
+        take(db, events)
+        yield town, accounts, events, db
+
+
+@pytest.fixture(scope="module")
+def town(tmp_path_factory):
+    town = Watched(tmp_path_factory.mktemp("town"))
+    with closing(town.node.store):
+        yield town
+
+
+@pytest.fixture
+def index():
+    with closing(empty_index()) as db:
+        yield db
+
+
+@pytest.mark.parametrize("ledger", [KES, UGX])
+@pytest.mark.parametrize(
+    ("account", "summed"),
+    [("fees", "fee_minor"), ("excise", "duty_minor"), ("commissions", "-commission_minor"), ("issuance", "")],
+)
+def test_each_day_has_what_the_ledger_s_own_account_gained(history, ledger, account, summed):
+    town, _, _, db = history
+    number = town.system(account, ledger)
+    table, summed = ("revenue", summed) if summed else ("issues", "-amount_minor")
+    balances = [0, *(int(balances[number]) for balances in town.closing.values())]
+    gained = {day: after - before for day, (before, after) in zip(town.closing, pairwise(balances), strict=True)}
+    found = db.execute(f"SELECT day, sum({summed}) AS s FROM {table} WHERE ledger = ? GROUP BY day HAVING s", (ledger,))
+    assert dict(found) == {day: minor for day, minor in gained.items() if minor} != {}
+
+
+def test_each_holder_has_the_ledger_s_balance_at_the_end_of_each_day(history):
+    town, accounts, _, db = history
+    holders, known = [one.account_number for one in accounts if one.kind in writer.HOLDERS], {}
+    for day, balances in town.closing.items():
+        known |= dict(db.execute("SELECT account, balance_minor FROM balances WHERE day = ?", (day,)))
+        right = {number: int(balances[number]) for number in holders if number < len(balances) and balances[number]}
+        assert {number: minor for number, minor in known.items() if minor} == right
+
+
+def test_nothing_stays_held_and_no_row_of_revenue_is_empty(history):
+    db = history[3]
+    states = {feed.PaymentState.Name(state) for (state,) in db.execute("SELECT state FROM payments")}
+    assert states == {
+        f"PAYMENT_STATE_{one}" for one in ("DONE", "REFUSED", "RELEASED", "CANCELLED", "EXPIRED", "DECIDED")
+    }
+    assert not db.execute("SELECT * FROM revenue WHERE NOT (payments OR fee_minor OR commission_minor)").fetchall()
+
+
+@pytest.mark.parametrize("size_max", [1, 40])
+def test_any_split_into_pages_gives_the_same_index(history, index, size_max):
+    _, accounts, events, whole = history
+    writer.take_accounts(index, accounts)
+    draw, at = random.Random(1), 0
+    while at < len(events):
+        take(index, events[at : (at := at + draw.randint(1, size_max))])
+    for table in ("payments", "revenue", "takings", "balances", "issues"):
+        assert index.execute(f"SELECT * FROM {table}").fetchall() == whole.execute(f"SELECT * FROM {table}").fetchall()
+
+
+SENT = {Kind.SEND_MONEY: (1, 1_200, 23, 0)}
+
+
+@pytest.mark.parametrize(
+    ("cell", "right"),
+    [
+        (("send",), SENT),
+        (("send", "customer", "again"), SENT),
+        (("send", "customer", "released"), SENT),
+        (("send", "customer", "refused"), {}),
+        (("send", "customer", "expired"), {}),
+        (("send", "customer", "part"), SENT | {Kind.REVERSAL: (1, 500, 0, 0)}),
+        (("the same with the fee",), SENT | {Kind.REVERSAL: (1, 1_200, -23, 0)}),
+        (("ask back", "customer", "spent"), SENT | {Kind.REVERSAL: (1, 700, 0, 0)}),
+        (("pay a bill", "paybill"), {Kind.PAY_BILL: (1, 1_200, 15, 0)}),
+        (("take cash", "agent"), {Kind.CASH_OUT: (1, 1_200, 29, 12)}),
+        (("deposit cash", "customer", "back"), {Kind.CASH_IN: (1, 1_200, 0, 10), Kind.REVERSAL: (1, 1_200, 0, -10)}),
+        (("cash for a voucher", "agent"),
+         {Kind.SEND_TO_UNREGISTERED: (1, 1_200, 23, 0), Kind.REDEEM_VOUCHER: (1, 1_200, 0, 12)}),
+        (("send abroad",), {Kind.REMITTANCE: (1, 1_200, 23, 0)}),
+    ],
+    ids=lambda one: ", ".join(one) if isinstance(one, tuple) else "",
+)  # fmt: skip
+async def test_each_kind_has_its_count_amount_fee_and_commission(town, index, cell, right):
+    position = town.node.store.applied_position + 1
+    await town.play(*cell)
+    await town.indexed(index, position)
+    asked = """SELECT kind, sum(payments), sum(amount_minor) / 100.0, sum(fee_minor + duty_minor) / 100.0,
+        sum(commission_minor) / 100.0 FROM revenue GROUP BY kind"""
+    assert {kind: tuple(sums) for kind, *sums in index.execute(asked)} == right
+
+
+@pytest.mark.parametrize(
+    ("cell", "right"),
+    [
+        (("pay a till", "till", "again"), (1, 120_000, 0)),
+        (("pay a till", "till", "part"), (1, 120_000, 50_000)),
+        (("pay a bill", "paybill", "released"), (1, 120_000, 0)),
+        (("pay a bill", "paybill", "refused"), (0, 0, 0)),
+        (("send abroad", "till"), (1, 33_600, 0)),
+        (("send",), (0, 0, 0)),
+    ],
+)
+async def test_takings_are_what_has_reached_a_business_and_gone_back(town, index, cell, right):
+    position = town.node.store.applied_position + 1
+    case = await town.play(*cell)
+    assert queries.takings(await town.indexed(index, position), case.payee.account, town.day) == right
+
+
+async def test_a_sweep_by_hand_is_no_loss_and_a_transfer_counts_once_and_interest_by_the_day(town, index):
+    position = town.node.store.applied_position + 1
+    case, issuance = await town.play("send"), town.system("issuance")
+    legs = [
+        Leg(town.system("fees"), issuance, 700, TransferCode.ISSUE, KES),
+        Leg(issuance, case.payer.account, 3, INTEREST, KES),
+        Leg(issuance, case.payee.account, 4, INTEREST, KES),
+    ]
+    too_much = pack_chain(town.new_id(), [Leg(case.payer.account, issuance, 10**9, TransferCode.ISSUE, KES)])
+    for transfers in (chain := pack_chain(town.new_id(), legs), chain, too_much):
+        town.node.write(encode_entry(town.now_ns, transfers=transfers))
+    await town.indexed(index, position)
+    assert [row["fee_minor"] + row["duty_minor"] for row in queries.revenue(index, KES, town.day, town.day)] == [2_300]
+    assert [row["amount_minor"] for row in queries.issues_lately(index, KES)] == [7, -700, 2_000_000, 2_000_000]
+    assert queries.issued_minor(index, KES, "") == 7
+    assert [queries.has_issue(index, ledger, -700, "") for ledger in (KES, UGX)] == [True, False]
+
+
+def test_an_account_is_found_by_its_new_name_alone(index):
+    for name in ("Achieng Odhiambo", "Achieng Odhiambo", "Achieng Ng'ang'a"):
+        writer.take_accounts(index, [ledger_pb2.Account(account_number=1, name=name)])
+    assert [len(queries.accounts_named(index, [word])) for word in ("achieng", "odhiambo", "nganga")] == [1, 0, 1]

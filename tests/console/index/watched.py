@@ -1,0 +1,88 @@
+"""A town whose balances are noted after each entry of its log, and the index that its feed gives."""
+
+import sqlite3
+from pathlib import Path
+
+from kibubu.feed.v1 import feed_pb2
+from kibubu.ledger.v1 import ledger_pb2
+
+from console.index import writer
+from console.index.file import INDEXES, TABLES
+from node.ledger.columns import AccountKind, Column
+from node.service.calls.guard import Guard
+from node.service.calls.reads import ReadBarrier
+from node.service.feed.events import FeedReader
+from node.service.transfers.servicer import LedgerServicer
+from tests.service import every_kind
+from tests.service.every_kind.all_ways import WAYS
+from tests.service.every_kind.circumstances import COLUMNS, Scene
+from tests.service.every_kind.ways import Case
+from tests.service.one_node import PIN_KEY
+from tests.service.town import KES, Town
+
+DAY_S = 86_400
+
+
+def empty_index():
+    db = sqlite3.connect(":memory:")
+    db.executescript(TABLES + INDEXES)
+    return db
+
+
+def take(db, events):
+    writer.take_page(db, feed_pb2.FollowResponse(events=events), sorted(writer.accounts_in(events)), 0)
+
+
+class Watched(Town):
+    def __init__(self, folder):
+        super().__init__(folder, Path(every_kind.__file__).with_name("prices.toml"))
+        self.closing = {}  # by day: the balances of all accounts, as the ledger itself has them
+        write = self.node.write
+
+        def noting(data):
+            result = write(data)
+            rows = self.node.store.columns[: self.node.store.accounts_total + 1]
+            self.closing[self.day] = rows[:, Column.CREDITS_POSTED] - rows[:, Column.DEBITS_POSTED]
+            return result
+
+        self.node.write = noting
+
+    @property
+    def day(self):
+        """In Nairobi and Kampala."""
+        return (self.node.store.last_timestamp_ns // 10**9 + 3 * 3_600) // DAY_S
+
+    async def play(self, way, to="customer", circumstance="paid", ledger=KES):
+        """One cell of tests/service/every_kind/answers.txt."""
+        case = Case(self, WAYS[way].leader(self), ledger)
+        WAYS[way].people(case, AccountKind[to.upper()], 0)
+        scene = Scene(WAYS[way], case)
+        await scene.set_up()
+        await COLUMNS[circumstance](scene)
+        return case
+
+    def events(self, position=1):
+        reader, last, offset, events = (
+            FeedReader(self.node.store, self.leader().view),
+            self.node.store.applied_position,
+            0,
+            [],
+        )
+        while position <= last:
+            page = reader.read(position, offset, last, payments=True, transfers=True, notices=True)
+            position, offset = page.position, page.offset
+            events += page.events
+        return events
+
+    async def accounts(self):
+        node, leader = self.node, self.leader()
+        barrier, guard = ReadBarrier(node, lambda: ""), Guard(node, leader.metrics, lambda: "")
+        servicer = LedgerServicer(node.store, leader.admission, barrier, guard, PIN_KEY, None)
+        request = ledger_pb2.LookupAccountsRequest(account_numbers=range(1, node.store.accounts_total + 1))
+        return (await servicer.LookupAccounts(request, None)).accounts
+
+    async def indexed(self, db, position=1):
+        writer.take_accounts(db, await self.accounts())
+        take(db, self.events(position))
+        db.row_factory = sqlite3.Row
+        return db
