@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import math
+import re
 import threading
 import time
+import urllib.error
 import urllib.request
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Sequence
@@ -15,7 +18,8 @@ from prometheus_client.parser import text_string_to_metric_families
 
 WINDOW_S, FRESH_S = 60.0, 1.5
 _FETCH_S, _BYTES_MAX = 1.0, 8 << 20
-_STARTED = "process_start_time_seconds"
+_STARTED = "started"  # when the process made its first counter: ours tell no other time of their start
+_CREATED = re.compile(r"^\w+_created(?:\{.*\})? ([0-9]+(?:\.[0-9]+)?(?:e\+[0-9]{1,2})?)$", re.MULTILINE)
 _GATEWAYS = {
     "kibubu_ussd_steps_total": ("USSD", "gateway", {
         "error", "store_down", "unknown", "not_applied", "bad_request", "forbidden", "gateway_too_often",
@@ -28,7 +32,7 @@ _QUEUES = {
     "kibubu_sms_queue_length": "texts",
     "kibubu_held_transfers": "held",
 }
-_WANTED = (_STARTED, "kibubu_payments_total", "kibubu_queue_entries", *_GATEWAYS, *_QUEUES)
+_WANTED = ("kibubu_payments_total", "kibubu_queue_entries", *_GATEWAYS, *_QUEUES)
 _DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 Sample = dict[tuple[str, tuple[tuple[str, str], ...]], float]
 
@@ -40,7 +44,10 @@ def fetch_all(addresses: Sequence[str], path: str) -> list[bytes | None]:
         try:
             with _DIRECT.open(f"http://{address}{path}", timeout=_FETCH_S) as answer:
                 return bytes(answer.read(_BYTES_MAX))
-        except (OSError, HTTPException):
+        except urllib.error.HTTPError as answer:
+            answer.close()
+            return None
+        except (OSError, HTTPException, ValueError):
             return None
 
     with ThreadPoolExecutor(max(len(addresses), 1)) as threads:
@@ -87,22 +94,27 @@ class Meters:
         then_s, then = earlier[0] if earlier else (started_s, {})
         earlier.append((now_s, sample))
         for (name, pairs), value in sample.items():
-            labels, rate = dict(pairs), (value - then.get((name, pairs), 0.0)) / max(now_s - then_s, 1.0)
+            labels, rate = dict(pairs), max(value - then.get((name, pairs), 0.0), 0.0) / max(now_s - then_s, 1.0)
             if name == "kibubu_payments_total":
                 reading.payments_per_s += rate
             elif name in _GATEWAYS and value:
                 kind, label, errors = _GATEWAYS[name]
                 rates = reading.gateways[f"{kind} {labels.get(label, '')}".strip()]
                 rates[0] += rate
-                rates[1] += rate * (labels["outcome"] in errors)
+                rates[1] += rate * (labels.get("outcome") in errors)
             elif queue := labels.get("queue") or _QUEUES.get(name):
                 reading.queues[queue] = max(reading.queues[queue], int(value))
 
 
 def _parsed(body: bytes) -> Sample:
-    text = "".join(f"{line}\n" for line in body.decode(errors="replace").splitlines() if line.startswith(_WANTED))
+    """Empty = these are no metrics."""
+    page = body.decode(errors="replace")
+    text = "".join(f"{line}\n" for line in page.splitlines() if line.startswith(_WANTED))
     try:
         samples = [one for family in text_string_to_metric_families(text) for one in family.samples]
-    except ValueError:
+    except (ValueError, IndexError):
         return {}
-    return {(one.name, tuple(sorted(one.labels.items()))): one.value for one in samples}
+    found = {(one.name, tuple(sorted(one.labels.items()))): one.value for one in samples if math.isfinite(one.value)}
+    if found or "# TYPE kibubu_" in page:  # an edge that has had no request yet has none of the wanted ones
+        found[_STARTED, ()] = min(map(float, _CREATED.findall(page)), default=0.0)
+    return found
