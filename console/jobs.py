@@ -46,8 +46,10 @@ class Jobs:
         return self._jobs.get(key)
 
     def forget(self, key: str) -> None:
+        """One that runs stays, or it could be begun a second time beside itself."""
         with self._turn:
-            self._jobs.pop(key, None)
+            if key in self._jobs and not self._jobs[key].is_running:
+                del self._jobs[key]
 
     def start(self, key: str, connect: Callable[[], Caller], work: Work, *, fresh_s: float = 0.0) -> Job:
         """Unless one with this key runs, or began within `fresh_s` and did not fail. Waits a moment for its end."""
@@ -65,9 +67,10 @@ class Jobs:
         ended = [other for other, job in self._jobs.items() if not job.is_running]
         if len(self._jobs) - len(ended) >= JOBS_RUNNING_MAX:
             raise RefusedError(N_("The console is busy with other long work. Try again in a minute."), status=503)
+        caller = connect()  # first, so that nothing is forgotten where it fails
         if self._jobs.pop(key, None) is None and len(self._jobs) >= JOBS_MAX:
             del self._jobs[ended[0]]
-        return connect()
+        return caller
 
 
 def _run(job: Job, caller: Caller, work: Work) -> None:
@@ -77,7 +80,7 @@ def _run(job: Job, caller: Caller, work: Work) -> None:
     except RefusedError as error:
         job.problem = error.sentence
     except (CallError, ClusterError, StoppedError, TableError) as error:
-        job.problem = str(error)
+        job.problem = str(error) or type(error).__name__  # without a problem it would count as done
     except Exception:
         _log.exception("a job has failed")
         job.problem = Sentence(N_("Something went wrong in the console. Its log says what."))

@@ -1,0 +1,95 @@
+import threading
+from contextlib import nullcontext
+
+import pytest
+
+from cluster.calls import CallError
+from console import jobs as module
+from console.jobs import Jobs
+from console.limits import JOBS_MAX, JOBS_RUNNING_MAX
+from console.web.languages import say
+from console.web.refusals import RefusedError
+
+
+@pytest.fixture
+def jobs(monkeypatch):
+    monkeypatch.setattr(module, "JOB_WAIT_S", 0)
+    return Jobs()
+
+
+@pytest.fixture
+def gate():
+    yield (made := threading.Event())
+    made.set()
+
+
+def ended(jobs, key, work=lambda caller, job: 7, **options):
+    job = jobs.start(key, nullcontext, work, **options)
+    job.ended.wait()
+    return job
+
+
+def test_a_job_has_its_own_caller_which_is_closed_at_its_end(jobs):
+    lock = threading.Lock()
+    job = jobs.start("a", lambda: lock, lambda caller, job: caller.locked())
+    job.ended.wait()
+    assert (job.result, job.problem, job.is_running, lock.locked()) == (True, "", False, False)
+
+
+def test_what_runs_is_not_begun_again_even_if_it_is_to_be_forgotten(jobs, gate):
+    job = jobs.start("a", nullcontext, lambda *_: gate.wait())
+    jobs.forget("a")
+    assert jobs.start("a", nullcontext, lambda *_: 7) is job
+    gate.set()
+    job.ended.wait()
+    jobs.forget("a")
+    assert jobs.find("a") is None
+
+
+def test_a_result_is_used_while_it_is_fresh(jobs):
+    job = ended(jobs, "a")
+    assert ended(jobs, "a", fresh_s=1e9) is job
+    assert ended(jobs, "a") is not job
+
+
+@pytest.mark.parametrize(
+    ("error", "told"),
+    [
+        (RefusedError("At most {count}.", count=3), "At most 3."), (CallError("no leader"), "no leader"),
+        (CallError(), "CallError"), (KeyError("secret"), "Something went wrong in the console. Its log says what."),
+    ],
+)  # fmt: skip
+def test_a_failure_is_told_and_never_fresh(jobs, error, told):
+    def fail(caller, job):
+        raise error
+
+    assert say("en", ended(jobs, "a", fail).problem) == told
+    assert ended(jobs, "a", fresh_s=1e9).result == 7
+
+
+def test_the_most_that_run_and_one_more(jobs, gate):
+    running = [jobs.start(str(at), nullcontext, lambda *_: gate.wait()) for at in range(JOBS_RUNNING_MAX)]
+    with pytest.raises(RefusedError, match="busy"):
+        ended(jobs, "more")
+    gate.set()
+    running[0].ended.wait()
+    assert ended(jobs, "more").result == 7
+
+
+def test_one_more_than_are_kept_takes_the_place_of_the_oldest_that_has_ended(jobs, gate):
+    jobs.start("runs", nullcontext, lambda *_: gate.wait())
+    for at in range(1, JOBS_MAX):
+        ended(jobs, str(at))
+    assert jobs.find("1") is not None
+    ended(jobs, "more")
+    assert [jobs.find(key) is not None for key in ("runs", "1", "2", "more")] == [True, False, True, True]
+
+
+def test_a_result_stays_where_the_next_job_cannot_connect(jobs):
+    def refuse():
+        raise OSError
+
+    job = ended(jobs, "a")
+    with pytest.raises(OSError):  # noqa: PT011
+        jobs.start("a", refuse, lambda *_: 8)
+    assert jobs.find("a") is job
