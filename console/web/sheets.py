@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -16,6 +17,11 @@ from console.web.languages import N_
 from console.web.refusals import RefusedError
 from kibubu_tables.table import for_spreadsheet
 from node.ledger.currencies import Currency
+
+PDF_CELL_CHARACTERS_MAX = 240  # so many fit on a page in the narrowest column; a row cannot go on to the next page
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_FORMULA_WITHIN = re.compile(r';(?="?[=+@-])')  # a spreadsheet set to French begins a cell at each semicolon
+_NOT_OF_FILE_NAME = re.compile(r"[^0-9A-Za-z._-]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +50,7 @@ def download(sheet: Sheet, ending: str) -> Response:
 
 
 def attachment(body: bytes, media_type: str, file_name: str) -> Response:
+    file_name = _NOT_OF_FILE_NAME.sub("_", file_name)
     return Response(body, media_type=media_type, headers={"content-disposition": f'attachment; filename="{file_name}"'})
 
 
@@ -57,13 +64,21 @@ def _csv(sheet: Sheet) -> bytes:
 def _for_programs(cell: Cell) -> str:
     if isinstance(cell, Amount):
         return plain(cell.minor, cell.currency)
-    return for_spreadsheet(" ".join(cell.split())) if isinstance(cell, str) else str(cell)
+    return for_spreadsheet(_FORMULA_WITHIN.sub("; ", _one_line(cell))) if isinstance(cell, str) else str(cell)
 
 
 def _for_people(cell: Cell) -> str:
     if isinstance(cell, Amount):
         return cell.currency.text(cell.minor)
-    return cell if isinstance(cell, str) else f"{cell:,}"
+    return _one_line(cell) if isinstance(cell, str) else f"{cell:,}"
+
+
+def _one_line(text: str) -> str:
+    return " ".join(_CONTROL.sub(" ", text).split())
+
+
+def _shortened(text: str) -> str:
+    return text if len(text) <= PDF_CELL_CHARACTERS_MAX else f"{text[: PDF_CELL_CHARACTERS_MAX - 1]}…"
 
 
 def _pdf(sheet: Sheet) -> bytes:
@@ -89,5 +104,5 @@ def _pdf(sheet: Sheet) -> bytes:
         cell_fill_mode=TableCellFillMode.ROWS,
     ) as table:  # fmt: skip
         for row in (sheet.titles, *sheet.rows):
-            table.row([pdf.legible(_for_people(cell)) for cell in row])
+            table.row([_shortened(pdf.legible(_for_people(cell))) for cell in row])
     return bytes(pdf.output())
