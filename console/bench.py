@@ -1,8 +1,9 @@
 """`python -m console.bench FOLDER`: how long searches and pages take beside a country's index.
 
 The index is made up, by SQL and not through the feed: a few common names and amounts, and one paybill that gets a tenth
-of all payments. It is kept in FOLDER for the next run. The ledger is a real cluster with the demo's few accounts, so
-what grows with the ledger is not in these figures. Each is the whole answer of the application, without a network.
+of all payments. It is kept in FOLDER for the next run. The ledger is a real cluster; with --whole-ledger it
+has as many accounts, and a transfer for each payment. Each figure is the whole answer of the application, without a
+network. Before them: how fast a new index takes in real payments from the feed.
 """
 
 from __future__ import annotations
@@ -18,18 +19,28 @@ from pathlib import Path
 
 import httpx
 import msgspec
+from kibubu.payments.v1.payments_pb2 import MakePaymentRequest, Payment
 from prometheus_client import CollectorRegistry
 
+from cluster.bench.people import make_customers, run_with_client
+from cluster.bench.wallets import make_wallets, store_transfers
 from cluster.calls import operator_caller
+from cluster.ids import new_id
 from cluster.layout import REVIEW, Layout
-from cluster.operations import people
+from cluster.operations import fraud_mode, people, processes
+from cluster.packed import IdSource
+from cluster.setup.demo import DEMO_PIN
 from cluster.temporary import temporary_cluster
 from console.app import application
 from console.config import Watch, load_config
-from console.index.file import FORMAT, INDEXES, OFFSET_BITS, TABLES
+from console.index.file import FORMAT, INDEXES, OFFSET_BITS, TABLES, IndexFile
+from console.index.follower import Follower
 from console.parts import Parts
+from kibubu_client import Client
+from kibubu_client.leader import LeaderCaller
 
 _DAYS, _DAY_NS, _REPEATS = 100, 86_400 * 10**9, 9
+_FOLLOWED, _PAYERS = 100_000, 2_000
 _BUSY = 10  # the demo's till
 _FIRST = (
     "Wanjiku Otieno Achieng Kamau Njeri Mwangi Akinyi Kipchoge Amina Juma Wambui Odhiambo Chebet Mutua Baraka Zawadi"
@@ -75,6 +86,31 @@ def make_index(path: Path, accounts: int, payments: int) -> None:
     partial.replace(path)
 
 
+async def _pay(client: Client, phones: list[str]) -> None:
+    for _ in range(_FOLLOWED // len(phones)):
+        payments = (
+            Payment(payment_id=new_id(), kind="PAYMENT_KIND_SEND_MONEY", payer_msisdn=payer, payee=payee,
+                    amount_minor=20_000, currency="KES")
+            for payer, payee in zip(phones, [*phones[1:], phones[0]], strict=True)
+        )  # fmt: skip
+        await asyncio.gather(*(client.pay(MakePaymentRequest(payment=one, pin=DEMO_PIN)) for one in payments))
+
+
+async def _measure_following(layout: Layout) -> None:
+    config, index = load_config(layout.config_file(REVIEW)), IndexFile(layout.home)
+    leader, began_ns = LeaderCaller(config.file.nodes, config.tls), time.time_ns()
+    following = asyncio.create_task(Follower(index, leader).run())
+    while index.as_of_ns < began_ns:
+        await asyncio.sleep(0.02)
+    took_s = (time.time_ns() - began_ns) / 1e9
+    following.cancel()
+    await asyncio.gather(following, leader.close(), return_exceptions=True)
+    with index.reading() as db:
+        (count,) = db.execute("SELECT count(*) FROM payments").fetchone()
+    index.close()
+    print(f"a new index took in {count:,} payments: {count / took_s:,.0f} a second")
+
+
 async def _measure(layout: Layout, folder: Path) -> None:
     config = load_config(layout.config_file(REVIEW))
     watch = Watch(metrics=tuple(layout.metrics_address(node) for node in layout.node_ids))
@@ -90,10 +126,11 @@ async def _measure(layout: Layout, folder: Path) -> None:
                 times_ms = []
                 for _ in range(1 + _REPEATS):
                     began_s = time.perf_counter()
-                    status = (await browser.get(path)).status_code
+                    page = await browser.get(path)
                     times_ms.append(1_000 * (time.perf_counter() - began_s))
                 figures = f"{times_ms[0]:8.0f}{statistics.median(times_ms[1:]):8.0f}{max(times_ms[1:]):8.0f}"
-                print(f"{path:40}{figures}{'' if status < 400 else f'  refused: {status}'}")
+                shown = f"{page.text.count('<tr>')} rows" if page.status_code == 200 else f"status {page.status_code}"
+                print(f"{path:40}{figures}  {shown}")
     parts.close()
 
 
@@ -102,6 +139,7 @@ def main() -> None:
     parser.add_argument("folder", type=Path)
     parser.add_argument("--accounts", type=int, default=10_000_000)
     parser.add_argument("--payments", type=int, default=50_000_000)
+    parser.add_argument("--whole-ledger", action="store_true", help="takes 15 GB of memory at the default size")
     given = parser.parse_args()
     folder = given.folder.absolute() / f"{given.accounts}-{given.payments}"
     folder.mkdir(parents=True, exist_ok=True)
@@ -114,7 +152,17 @@ def main() -> None:
         temporary_cluster(Layout(home=folder, port_base=0), "console", print) as layout,
         operator_caller(layout) as caller,
     ):
+        processes.stop(layout.pid_file(REVIEW))
         people.seed_demo(layout, caller)
+        fraud_mode.change(caller, fraud_mode.WATCH, "bench")
+        phones = make_customers(caller, _PAYERS)
+        run_with_client(layout, lambda client: _pay(client, phones))
+        asyncio.run(_measure_following(layout))
+        if given.whole_ledger:
+            ids = IdSource()
+            made = run_with_client(layout, lambda client: make_wallets(client, given.accounts, ids, print))
+            transfers = given.payments - given.accounts  # each account has had one
+            run_with_client(layout, lambda client: store_transfers(client, made, transfers, ids, print))
         asyncio.run(_measure(layout, folder))
 
 

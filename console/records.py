@@ -29,7 +29,10 @@ _MIGRATIONS = (
         currency TEXT, name TEXT, first_day TEXT NOT NULL, last_day TEXT NOT NULL, opening_minor INTEGER NOT NULL,
         closing_minor INTEGER NOT NULL, PRIMARY KEY (currency, name)
     );
-    CREATE TABLE bank_statements (digest BLOB PRIMARY KEY, time_ns INTEGER NOT NULL, person TEXT NOT NULL);
+    CREATE TABLE bank_statements (
+        digest BLOB PRIMARY KEY, currency TEXT NOT NULL, bank_account TEXT NOT NULL, time_ns INTEGER NOT NULL,
+        person TEXT NOT NULL
+    );
     CREATE TABLE bank_lines (
         number INTEGER PRIMARY KEY, currency TEXT NOT NULL, bank_account TEXT NOT NULL, day TEXT NOT NULL,
         amount_minor INTEGER NOT NULL, reference TEXT NOT NULL, text TEXT NOT NULL, settlement INTEGER,

@@ -111,6 +111,8 @@ def _sources(plan: Plan, host: str, service: Service) -> dict[str, Path]:
             sources |= models.for_bundles(plan.folder)
         case "review":
             keys = plan.pin_key_file.parent
-            logins = [path for form in ("analysts/[!.]*", _ANALYSTS, "people/[!.]*", _PEOPLE) for path in keys.glob(form)]
+            logins = [
+                path for form in ("analysts/[!.]*", _ANALYSTS, "people/[!.]*", _PEOPLE) for path in keys.glob(form)
+            ]
             sources |= {str(path.relative_to(keys)): path for path in sorted(logins)}
     return sources

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import date, datetime
 
@@ -131,10 +131,10 @@ def ends_of(caller: Caller, account: int, lines: Sequence[Line], from_ns: int) -
     return unchanged_minor, unchanged_minor
 
 
-def trial_balance(caller: Caller, day: date | None) -> list[TrialRow]:
+def trial_balance(caller: Caller, day: date | None, ledgers: Collection[int] = ()) -> list[TrialRow]:
     """At the end of a day of each currency's country, and what was posted on it; None = now, and since the beginning of
-    today."""
-    ledgers = {row.ledger for row in _trial_rows(caller, ledger_pb2.GetTrialBalanceRequest())}
+    today. `ledgers`: none = all, which costs the node one more pass over its accounts."""
+    ledgers = ledgers or {row.ledger for row in _trial_rows(caller, ledger_pb2.GetTrialBalanceRequest())}
     found: list[TrialRow] = []
     for clock in sorted({clock_of_ledger(ledger) for ledger in ledgers}):
         chosen = day or clock.date_of(time.time_ns())

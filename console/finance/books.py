@@ -38,11 +38,7 @@ _SUMS = ("amount_minor", "fee_minor", "duty_minor", "commission_minor")
 @pages.get("/books", _ROLES)
 def _trial_balance(visit: Visit) -> Response:
     currency, day = visit.currency, min(visit.day("day", visit.today), visit.today)
-    found = [
-        one
-        for one in books.trial_balance(visit.caller, day if day < visit.today else None)
-        if one.ledger == currency.number
-    ]
+    found = books.trial_balance(visit.caller, day if day < visit.today else None, {currency.number})
     figures = [
         (
             one.balance_minor + one.span_debits_minor - one.span_credits_minor,
@@ -55,9 +51,9 @@ def _trial_balance(visit: Visit) -> Response:
     totals = [sum(row[column] for row in figures) for column in range(4)]
     names = [*(words.account_kind(one.kind) for one in found), N_("Total")]
     rows: list[list[Cell]] = [
-        [visit.say(name), *(Amount(minor, currency) for minor in row)] for name,
-        row in zip(names, [*figures, totals], strict=True)
-    ]  # fmt: skip
+        [visit.say(name), *(Amount(minor, currency) for minor in row)]
+        for name, row in zip(names, [*figures, totals], strict=True)
+    ]
     heading = f"{visit.say(N_('Trial balance'))}, {currency.letters}, {day}"
     sheet = Sheet(f"trial-balance-{currency.letters}-{day}", heading, [*map(visit.say, _TRIAL_TITLES)], rows)
     return _downloaded(visit, sheet) or visit.page(

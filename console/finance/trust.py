@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from starlette.responses import Response
 
-from cluster.money import currency_named
 from cluster.operations import books
 from cluster.setup.people import FINANCE
 from cluster.vocabulary import AccountKind
@@ -51,10 +50,8 @@ def _trust(visit: Visit) -> Response:
             ending,
         )
     day = min((one.last_day for one in accounts), default=visit.today)
-    rows_of_day = books.trial_balance(visit.caller, day if day < visit.today else None)
-    issued_minor = -sum(
-        one.balance_minor for one in rows_of_day if (one.ledger, one.kind) == (currency.number, AccountKind.ISSUANCE)
-    )
+    rows_of_day = books.trial_balance(visit.caller, day if day < visit.today else None, {currency.number})
+    issued_minor = -sum(one.balance_minor for one in rows_of_day if one.kind == AccountKind.ISSUANCE)
     settlements, explained_minor = reconciliation.settlements(ROWS_SHOWN_MAX)
     return visit.page(
         "finance/trust.html", currencies=currencies_in_use(visit), accounts=accounts, day=day, lines=lines,
@@ -66,12 +63,12 @@ def _trust(visit: Visit) -> Response:
 
 @pages.post("/trust/statement", _ROLES, back=_trust, takes_file=True)
 def _take_in(visit: Visit) -> Response:
+    """A file with several currencies is read in once for each."""
     reconciliation, statements = _reconciliation(visit), _statements(visit)
-    if others := {one.currency for one in statements} - {visit.currency.letters}:
-        raise RefusedError(
-            N_("This statement is in {currency}."), field="file", currency=currency_named(min(others)).letters
-        )
-    new = reconciliation.take_in(statements, visit.login.name)
+    own = [one for one in statements if one.currency == visit.currency.letters]
+    if not own:
+        raise RefusedError(N_("This statement is in {currency}."), field="file", currency=statements[0].currency)
+    new = reconciliation.take_in(own, visit.login.name)
     visit.record("uploaded", "/trust", visit.file().name[:200])
     return visit.done(
         _here(visit), N_("New lines: {new}. Matched now: {matched}."), new=new, matched=reconciliation.match()
@@ -103,6 +100,16 @@ def _settle(visit: Visit) -> Response:
     _reconciliation(visit).settle(lines, issues, visit.login.name, visit.short("note"))
     visit.record("settled", "/trust", visit.text("note"))
     return visit.done(_here(visit), N_("It is settled."))
+
+
+@pages.post("/trust/remove", _ROLES, back=_trust)
+def _remove(visit: Visit) -> Response:
+    name = visit.needed("name")
+    remark = N_("What was settled with their lines is on the list again.")
+    visit.confirm(N_("Remove all statements of this account?"), [(N_("Account"), name)], _here(visit), remark=remark)
+    _reconciliation(visit).remove(name)
+    visit.record("withdrew", "/trust", name)
+    return visit.done(_here(visit), N_("It is done."))
 
 
 @pages.post("/trust/reopen", _ROLES, back=_trust)

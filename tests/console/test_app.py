@@ -20,10 +20,10 @@ from fraud.review_page.config import PageConfig
 from fraud.review_page.guards import BODY_BYTES_MAX, FIELDS_MAX, RESPONSE_HEADERS
 from fraud.review_page.logins import COOKIE
 from prometheus_client import CollectorRegistry
+from tests.fraud.review_page.conftest import HOST
 
 from cluster.setup.certificates import make_analyst
 from kibubu_client import KibubuError
-from tests.fraud.review_page.conftest import HOST
 
 URL = f"http://{HOST}"
 SELF = {"origin": URL}

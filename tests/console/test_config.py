@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 from fraud.review_page.config import PageConfig, load_config
+from tests.fraud.review_page.conftest import HOST
 
 from kibubu_process.config import ConfigError
-from tests.fraud.review_page.conftest import HOST
 
 
 @pytest.mark.parametrize(

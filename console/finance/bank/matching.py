@@ -68,8 +68,8 @@ class Reconciliation:
             return sum(self._take_in(db, one, person) for one in (*earlier[::-1], *later))
 
     def _take_in(self, db: sqlite3.Connection, statement: Statement, person: str) -> int:
-        seen = (statement.digest(), self._time_ns(), person)
-        if not db.execute("INSERT OR IGNORE INTO bank_statements VALUES (?, ?, ?)", seen).rowcount:
+        seen = (statement.digest(), self._currency, statement.bank_account, self._time_ns(), person)
+        if not db.execute("INSERT OR IGNORE INTO bank_statements VALUES (?, ?, ?, ?, ?)", seen).rowcount:
             return 0
         name, accounts = statement.bank_account, {one.name: one for one in self.accounts()}
         if name in accounts:
@@ -111,6 +111,17 @@ class Reconciliation:
                     f"it is of {statement.bank_account}, but has the lines and balances of {account.name}: "
                     "one account must keep one name"
                 )
+
+    def remove(self, name: str) -> None:
+        """An account with all its statements, as after a wrong file. What was settled with its lines is open again."""
+        own, of_it = (self._currency, name), "WHERE currency = ? AND bank_account = ?"
+        with self._records.open() as db:
+            settled = f"SELECT DISTINCT settlement FROM bank_lines {of_it} AND settlement IS NOT NULL"
+            for (number,) in db.execute(settled, own).fetchall():
+                self.reopen(number)
+            db.execute(f"DELETE FROM bank_lines {of_it}", own)
+            db.execute(f"DELETE FROM bank_statements {of_it}", own)
+            db.execute("DELETE FROM bank_accounts WHERE currency = ? AND name = ?", own)
 
     def accounts(self) -> list[BankAccount]:
         with self._records.open() as db:

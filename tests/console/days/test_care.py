@@ -49,7 +49,7 @@ def test_the_money_has_not_arrived(desk, town):
 
     desk.go(account)
     desk.press(".card:nth-of-type(2) td a")
-    assert "The payer was told: “Not enough money" in desk.see("care-story-refused")
+    assert "The payer was told: “You do not have enough money" in desk.see("care-story-refused")
 
     desk.go(story)
     desk.press('#text [value="payee"]')
@@ -107,8 +107,8 @@ def test_freeze_thaw_unblock_and_a_new_pin(desk, town, at_desk):
     assert town.pay(phone, other, 5_000, pin=pin).status_name == "pin_is_temporary"
     desk.browser.refresh()
     assert desk.all(".secret") == []
-    signed = town.kibubu("--json", "document", "history", "staff_changes", str(town.account(phone).account_number))
-    assert signed.count('"care"') == 4
+    signed = town.kibubu("document", "list", "staff_changes", str(town.account(phone).account_number))
+    assert signed.count("care") == 4
 
     desk.send("#tier", tier=2, changed_reason="No ID seen")
     assert "tier 2, Kenya, basic a payment: KES 5,000.00" in desk.see("approvals-own-proposal")

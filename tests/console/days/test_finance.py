@@ -10,7 +10,7 @@ import pytest
 from pypdf import PdfReader
 
 from cluster.chaos.faults.machine import FAKETIME
-from cluster.layout import REVIEW, Launch
+from cluster.layout import NODE_IDS, REVIEW, Launch
 from cluster.operations import lifecycle, processes
 from cluster.operations.health import answers_http
 from cluster.setup import demo
@@ -90,6 +90,11 @@ def test_float_and_the_banks_statement(desk, town, at_desk, tmp_path):
     desk.send("#settle", ".primary", note="The bank's charge")
     assert "Explained by notes: -35.00" in desk.text()
     assert desk.all('[name^="line:"]') == []
+    desk.press('[action="/trust/remove"] button')
+    desk.press("#confirm button")
+    assert "No statement yet" in desk.text()
+    desk.send("#statement", file=statement, bank_account="01-234567")
+    assert "New lines: 2. Matched now: 1." in desk.text()
 
 
 def test_prices_and_what_one_may_do_alone(desk, town, at_desk, tmp_path):
@@ -131,16 +136,19 @@ def test_prices_and_what_one_may_do_alone(desk, town, at_desk, tmp_path):
 
 @pytest.fixture
 def tomorrow(town):
-    """The console is killed, and comes back with a clock that is a day ahead."""
+    """Nodes and console are killed, and come back a day later. The ledger's time never goes back, so this test is the
+    town's last (tests/conftest.py)."""
+    ahead = Launch(environment={"LD_PRELOAD": str(FAKETIME), "FAKETIME": "+1d", "FAKETIME_DONT_FAKE_MONOTONIC": "1"})
+    layout = replace(town.layout, launches=dict.fromkeys((*NODE_IDS, REVIEW), ahead))
 
-    def restart(layout):
-        processes.kill(layout.pid_file(REVIEW))
-        lifecycle.start_service(layout, REVIEW)
+    def restart():
+        for name in layout.launches:
+            processes.kill(layout.pid_file(name))
+        for name in layout.launches:
+            lifecycle.start_service(layout, name)
         wait_for(lambda: answers_http(f"http://{layout.review_address}/healthz"), 120)
 
-    ahead = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": "+1d", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
-    yield lambda: restart(replace(town.layout, launches={REVIEW: Launch(environment=ahead)}))
-    restart(town.layout)
+    return restart
 
 
 @pytest.mark.skipif(not FAKETIME.exists(), reason="libfaketime is not installed")
