@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 
 from cluster.setup import people
-from cluster.setup.authority import write_whole
+from cluster.setup.authority import alone, write_whole
 from cluster.setup.people import PeopleError
 
 ANALYSTS_MAX = 1_000
@@ -29,23 +29,23 @@ def read_analysts(path: Path) -> dict[str, str]:
 def new_token(path: Path, name: str) -> str:
     """A token for this analyst; an older one ends. Raises PeopleError."""
     people.check_name(name)
-    analysts, token = read_analysts(path), people.new_token()
-    if name not in analysts and len(analysts) >= ANALYSTS_MAX:
-        raise PeopleError(f"NAME: there are {ANALYSTS_MAX} analysts already")
-    _write(path, analysts | {name: people.hash_of(token)})
+    with alone(path.parent):  # or it may bring back whom another command is removing
+        analysts, token = read_analysts(path), people.new_token()
+        if name not in analysts and len(analysts) >= ANALYSTS_MAX:
+            raise PeopleError(f"NAME: there are {ANALYSTS_MAX} analysts already")
+        _write(path, analysts | {name: people.hash_of(token)})
     return token
 
 
 def remove_analyst(path: Path, name: str) -> None:
     """Raises PeopleError when there is no such analyst."""
-    analysts = read_analysts(path)
-    if analysts.pop(name, None) is None:
-        raise PeopleError(f"NAME: there is no analyst {name!r}")
-    _write(path, analysts)
-    for kind in ("crt", "key"):
-        (people.folder_of(path) / f"{name}.{kind}").unlink(missing_ok=True)
+    with alone(path.parent):
+        analysts = read_analysts(path)
+        if analysts.pop(name, None) is None:
+            raise PeopleError(f"NAME: there is no analyst {name!r}")
+        _write(path, analysts)
+        people.remove_certificate(path, name)
 
 
 def _write(path: Path, analysts: dict[str, str]) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_whole(path, json.dumps(analysts, indent=1).encode(), 0o600)

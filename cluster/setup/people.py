@@ -72,8 +72,14 @@ def add(path: Path, certificates: Path, name: str, person: Person, token: str) -
 
 
 def remove(path: Path, name: str) -> None:
+    """Raises PeopleError."""
+    check_name(name)  # it becomes part of a path, beside which lie other keys
     with alone(path.parent):
         _write(path, {other: person for other, person in read_people(path).items() if other != name})
+        remove_certificate(path, name)
+
+
+def remove_certificate(path: Path, name: str) -> None:
     for kind in ("crt", "key"):
         (folder_of(path) / f"{name}.{kind}").unlink(missing_ok=True)
 
