@@ -108,7 +108,10 @@ def _sso_secret(sso: Sso) -> str:
         return ""
     if not (sso.issuer and sso.client_id and sso.secret_file):
         raise ConfigError("sso: needs issuer, client_id and secret_file")
-    scheme, host = urlsplit(sso.issuer).scheme, urlsplit(sso.issuer).hostname or ""
+    try:
+        scheme, host = urlsplit(sso.issuer).scheme, urlsplit(sso.issuer).hostname or ""
+    except ValueError as error:
+        raise ConfigError(f"sso.issuer: must be a URL, is {sso.issuer!r}") from error
     if scheme != "https" and not (scheme == "http" and is_loopback(host)):
         raise ConfigError(f"sso.issuer: must begin with https://, is {sso.issuer!r}")
     return secret_in(sso.secret_file, "sso.secret_file").decode(errors="replace")
