@@ -66,7 +66,8 @@ class Factors:
     def change_password(self, member: Member, held: Secrets, password: str) -> None:
         salt, sealed = self.sealed(member, held, password)
         with self._records.open() as db:
-            db.execute("UPDATE factors SET salt = ?, sealed = ? WHERE name = ?", (salt, sealed, member.name))
+            changed = "UPDATE factors SET salt = ?, sealed = ? WHERE name = ? AND invitation_hash = ?"
+            db.execute(changed, (salt, sealed, member.name, member.person.invitation_hash))
 
     def opened_by(self, member: Member | None, password: str) -> Secrets | None:
         """It takes as long for a name that nobody has."""
@@ -85,8 +86,10 @@ class Factors:
 
     def step_of(self, code_secret: str, code: str) -> int:
         """Of the half minute whose code it is, this one or a neighbour; 0 = of none."""
+        if not code_secret:
+            return 0
         now, codes, typed = self._time_ns() // 10**9 // _STEP_S, pyotp.TOTP(code_secret), "".join(code.split())
-        steps = (now - 1, now, now + 1) if code_secret else ()
+        steps = (now - 1, now, now + 1)
         return next((one for one in steps if pyotp.utils.strings_equal(codes.generate_otp(one), typed)), 0)
 
     def use_step(self, member: Member, step: int) -> bool:
@@ -96,8 +99,11 @@ class Factors:
             return db.execute(used, (step, member.name)).rowcount == 1
 
     def device_mark(self, member: Member) -> str:
-        """For a cookie that says: this person has logged in with this browser."""
-        return hmac.new(self._records.secret, f"device {member.person.invitation_hash}".encode(), "sha256").hexdigest()
+        """For a cookie that says: this person has logged in with this browser. A new password ends it, or whoever had
+        the former one could use up the tries of the owner's browser."""
+        salt = row["salt"] if (row := self._row(member)) is not None else b""
+        marked = f"device {member.person.invitation_hash}".encode() + salt
+        return hmac.new(self._records.secret, marked, "sha256").hexdigest()
 
     def _own_key(self, salt: bytes) -> bytes:
         return hashlib.blake2b(salt, key=self._records.secret, digest_size=32).digest()

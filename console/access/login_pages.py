@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hmac
+import threading
 from functools import partial
 
 import pyotp
@@ -23,6 +24,9 @@ from console.web.visit import LANGUAGE_COOKIE, Visit
 
 _YEAR_S = 365 * 86_400
 _DIFFERENT_LETTERS_MIN = 5
+PASSWORDS_AT_ONCE_MAX = 16  # each waits for Argon2 in one of the 40 threads that all pages share
+_PLACES = threading.BoundedSemaphore(PASSWORDS_AT_ONCE_MAX)
+_WRONG = N_("The name or the password is wrong, or there were too many tries.")
 pages = Pages()
 
 
@@ -36,9 +40,14 @@ def _log_in(visit: Visit) -> Response:
     if "name" not in visit.form:
         return _by_token(visit, visit.text("token"))
     member, password = visit.parts.roster.named(visit.text("name").lower()), visit.form.get("password", "")
-    held = _opened(visit, member, password)
+    if not _PLACES.acquire(blocking=False):
+        raise RefusedError(_WRONG, status=429)
+    try:
+        held = _opened(visit, member, password)
+    finally:
+        _PLACES.release()
     if member is None or held is None:
-        raise RefusedError(N_("The name or the password is wrong, or there were too many tries."), status=401)
+        raise RefusedError(_WRONG, status=401)
     if member.person.is_demo:
         return finish(visit, member, held)
     _begin(visit, member, held)
@@ -88,12 +97,15 @@ def _begin(visit: Visit, member: Member, unfinished: Secrets | None, key: bytes 
 def finish(visit: Visit, member: Member, held: Secrets) -> Response:
     _begin(visit, member, None, people.own_key(member.file, member.name, held.invitation))
     visit.record("logged_in")
-    response = visit.done("/")
-    if not member.is_by_token:
-        response.set_cookie(
-            f"kibubu_device_{member.name}", visit.parts.factors.device_mark(member), max_age=_YEAR_S, path="/login",
-            secure=visit.parts.config.file.behind_tls, httponly=True, samesite="strict",
-        )  # fmt: skip
+    return visit.done("/") if member.is_by_token else with_device_mark(visit, visit.done("/"))
+
+
+def with_device_mark(visit: Visit, response: Response) -> Response:
+    member = visit.login.member
+    response.set_cookie(
+        f"kibubu_device_{member.name}", visit.parts.factors.device_mark(member), max_age=_YEAR_S, path="/login",
+        secure=visit.parts.config.file.behind_tls, httponly=True, samesite="strict",
+    )  # fmt: skip
     return response
 
 

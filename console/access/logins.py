@@ -70,23 +70,27 @@ class Logins:
         self._open: dict[str, Login] = {}
 
     def begin(self, login: Login) -> str:
-        """The number for the cookie."""
+        """The number for the cookie. Unfinished logins are counted apart, so that a password alone ends nobody's
+        work."""
         session = secrets.token_urlsafe(32)
         login.began_s = login.used_s = self._monotonic()
         with self._turn:
             self._open = {other: one for other, one in self._open.items() if not self._is_over(one)}
-            own = [other for other, one in self._open.items() if one.name == login.name]
-            if len(own) >= PERSON_LOGINS_MAX or len(self._open) >= LOGINS_MAX:
-                del self._open[own[0] if own else next(iter(self._open))]
+            alike = [other for other, one in self._open.items() if one.is_finished == login.is_finished]
+            own = [other for other in alike if self._open[other].name == login.name]
+            if len(own) >= PERSON_LOGINS_MAX or len(alike) >= LOGINS_MAX:
+                del self._open[(own or alike)[0]]
             self._open[session] = login
         return session
 
-    def find(self, session: str) -> Login | None:
+    def find(self, session: str, *, is_use: bool = True) -> Login | None:
+        """`is_use` False: a page that refreshes itself, which says nothing of whether anybody is at the desk."""
         login = self._open.get(session)
         if login is None or self._is_over(login):
             self.end(session)
             return None
-        login.used_s = self._monotonic()
+        if is_use:
+            login.used_s = self._monotonic()
         return login
 
     def end(self, session: str) -> None:

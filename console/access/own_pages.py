@@ -7,7 +7,7 @@ from starlette.responses import Response
 from cluster.setup.people import OPERATIONS
 from console.access import passkeys
 from console.access.factors import Secrets
-from console.access.login_pages import new_password
+from console.access.login_pages import new_password, with_device_mark
 from console.web.languages import N_
 from console.web.navigation import EVERYBODY
 from console.web.refusals import RefusedError
@@ -31,7 +31,7 @@ def _change_password(visit: Visit) -> Response:
     visit.parts.factors.change_password(visit.login.member, _proved(visit, "password"), password)
     visit.parts.logins.end_others(visit.login)
     visit.record("changed_password")
-    return visit.done("/me", N_("Your password is changed."))
+    return with_device_mark(visit, visit.done("/me", N_("Your password is changed.")))
 
 
 @pages.post("/me/passkey", EVERYBODY, back=_me)
@@ -48,6 +48,8 @@ def _proved(visit: Visit, field: str) -> Secrets:
     may_try = tries.take(member.name, "at the desk")
     held = visit.parts.factors.opened_by(member, visit.form.get(field, "")) if may_try else None
     if held is None:
+        if may_try:
+            visit.record("wrong_password")
         raise RefusedError(N_("The password is wrong, or there were too many tries."), field=field)
     tries.was_right(member.name, "at the desk")
     return held

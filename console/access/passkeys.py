@@ -8,7 +8,11 @@ import secrets
 import sqlite3
 
 import webauthn
-from webauthn.helpers import parse_authentication_credential_json
+from webauthn.helpers import (
+    decode_credential_public_key,
+    decoded_public_key_to_cryptography,
+    parse_authentication_credential_json,
+)
 from webauthn.helpers.exceptions import WebAuthnException
 from webauthn.helpers.structs import PublicKeyCredentialDescriptor
 from webauthn.registration.verify_registration_response import VerifiedRegistration
@@ -18,7 +22,7 @@ from console.web.languages import N_
 from console.web.refusals import RefusedError
 from console.web.visit import Visit
 
-_UNREADABLE = (WebAuthnException, ValueError, TypeError, KeyError, IndexError, RecursionError)
+_UNREADABLE = (WebAuthnException, ValueError, TypeError, LookupError, AttributeError, RecursionError)
 
 
 def own(visit: Visit) -> list[sqlite3.Row]:
@@ -49,20 +53,24 @@ def options_to_show(visit: Visit) -> str:
 
 def made(visit: Visit) -> VerifiedRegistration:
     try:
-        return webauthn.verify_registration_response(
+        passkey = webauthn.verify_registration_response(
             credential=visit.form["passkey"], expected_challenge=_used_challenge(visit), expected_rp_id=_site(visit),
             expected_origin=origin_of(visit),
         )  # fmt: skip
+        # Making one signs nothing, so a key that can never be shown would pass.
+        decoded_public_key_to_cryptography(decode_credential_public_key(passkey.credential_public_key))
     except _UNREADABLE as error:
         raise RefusedError(N_("This passkey was not accepted.")) from error
+    return passkey
 
 
 def keep(visit: Visit, passkey: VerifiedRegistration) -> None:
-    if len(own(visit)) >= PASSKEYS_MAX:
-        raise RefusedError(N_("You have {count} passkeys already."), count=PASSKEYS_MAX)
     with visit.parts.records.open() as db:
+        if len(own(visit)) >= PASSKEYS_MAX:
+            raise RefusedError(N_("You have {count} passkeys already."), count=PASSKEYS_MAX)
         row = (passkey.credential_id, visit.login.name, passkey.credential_public_key, passkey.sign_count)
-        db.execute("INSERT OR IGNORE INTO passkeys VALUES (?, ?, ?, ?)", row)
+        if not db.execute("INSERT OR IGNORE INTO passkeys VALUES (?, ?, ?, ?)", row).rowcount:  # its id is taken
+            raise RefusedError(N_("This passkey was not accepted."))
 
 
 def is_shown(visit: Visit) -> bool:

@@ -9,7 +9,7 @@ from pathlib import Path
 from cluster.calls import Caller
 from cluster.setup import people
 from cluster.setup.analysts import read_analysts
-from cluster.setup.people import Person
+from cluster.setup.people import PeopleError, Person
 from console.config import ConsoleConfig
 from console.limits import LEDGER_DEADLINE_S
 from console.web.languages import N_
@@ -31,9 +31,14 @@ class _File:
 
     def members(self) -> tuple[dict[str, Member], dict[str, Member]]:
         """By name, and by the hash of the invitation. Raises PeopleError."""
-        if self._path is None or not self._path.exists():
+        if self._path is None:
             return {}, {}
-        stat = self._path.stat()
+        try:
+            stat = self._path.stat()
+        except FileNotFoundError:
+            return {}, {}
+        except OSError as error:
+            raise PeopleError(f"{self._path}: {error}") from error
         if (version := (stat.st_ino, stat.st_mtime_ns, stat.st_size)) != self._state[0]:
             found = self._read(self._path)
             invited = {one.person.invitation_hash: one for one in found if not one.person.is_demo}
@@ -51,8 +56,9 @@ class Roster:
 
     def _in(self, path: Path) -> list[Member]:
         """The demo's people have no second factor, so they count only where nobody comes from another machine."""
+        has_proxy = self._config.file.behind_tls or self._config.file.host_names
         found = people.read_people(path).items()
-        return [Member(name, one, path) for name, one in found if not (one.is_demo and self._config.file.behind_tls)]
+        return [Member(name, one, path) for name, one in found if not (one.is_demo and has_proxy)]
 
     def named(self, name: str) -> Member | None:
         return self._people.members()[0].get(name)

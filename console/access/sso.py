@@ -27,12 +27,14 @@ def routes(parts: Parts) -> list[Route]:
     if not parts.config.sso_secret:
         return []
     from authlib.integrations.starlette_client import OAuth  # slow to import
+    from httpx2 import create_ssl_context
 
     settings = parts.config.file.sso
+    trusted = create_ssl_context()  # once: reading the authorities would hold up every page at each sign-on
     provider: Any = OAuth().register(
         "sso", client_id=settings.client_id, client_secret=parts.config.sso_secret,
         server_metadata_url=f"{settings.issuer.rstrip('/')}/.well-known/openid-configuration",
-        client_kwargs={"scope": "openid", "code_challenge_method": "S256", "timeout": 10},
+        client_kwargs={"scope": "openid", "code_challenge_method": "S256", "timeout": 10, "verify": trusted},
     )  # fmt: skip
 
     async def step(request: Request) -> Response:

@@ -1,15 +1,20 @@
 """The console's certificates and configuration, and the console itself without a cluster behind it."""
 
 import asyncio
+import socket
 
 import httpx
 import pytest
+from argon2.profiles import CHEAPEST
 from prometheus_client import CollectorRegistry
 
+from cluster.calls import Caller, NotAppliedError
 from cluster.setup.certificates import ensure_certificates, tls_paths
+from console.access import factors
 from console.app import application
 from console.config import load_config
 from console.parts import Parts
+from tests.console.access.invited import Invited
 from tests.console.client import Client
 
 HOST = "127.0.0.1:7171"
@@ -75,3 +80,28 @@ def serve(config_file):
 @pytest.fixture
 def served(serve):
     return serve()
+
+
+@pytest.fixture
+def no_ledger(monkeypatch):
+    """Every call fails at once, and opens no connection."""
+
+    def channel(*_):
+        raise NotAppliedError("no leader")
+
+    monkeypatch.setattr(Caller, "channel", channel)
+
+
+@pytest.fixture
+def deaf_address():
+    """Of a port that is ours, and takes no connection."""
+    with socket.socket() as taken:
+        taken.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{taken.getsockname()[1]}"
+
+
+@pytest.fixture
+def invite(authority_folder, no_ledger, monkeypatch):
+    """`invite(served, name, role)`. Their passwords are stretched at the least cost."""
+    monkeypatch.setattr(factors, "RFC_9106_LOW_MEMORY", CHEAPEST)
+    return lambda served, *who, **how: Invited(served, authority_folder, *who, **how)

@@ -1,17 +1,77 @@
 """When a login ends."""
 
-from __future__ import annotations
+from pathlib import Path
 
-from fraud.review_page.logins import LOGIN_S, LOGINS_MAX, Logins
+import pytest
+
+from cluster.setup.people import CARE, Person
+from console.access import logins as module
+from console.access.factors import Secrets
+from console.access.logins import Login, Logins
+from console.access.roster import Member
+from console.limits import IDLE_S, LOGIN_S, PERSON_LOGINS_MAX, UNFINISHED_LOGIN_S
 
 
-def test_logins_end_by_time_and_by_number() -> None:
-    now = [0.0]
-    logins = Logins(lambda: now[0])
-    first = logins.begin("amina", "hash")
-    assert logins.find(first)
-    for _ in range(LOGINS_MAX):
-        last = logins.begin("baraka", "hash")
-    assert logins.find(first) is None
-    now[0] = LOGIN_S
-    assert logins.find(last) is None
+class Clocked(Logins):
+    def __init__(self):
+        super().__init__(lambda: self.now_s)
+        self.now_s = 0.0
+
+    def of(self, name="amina", *, is_finished=True):
+        member = Member(name, Person(CARE, "hash"), Path())
+        return self.begin(Login(member, connect=None, unfinished=None if is_finished else Secrets("token")))
+
+    def has_at(self, now_s, session, **how):
+        self.now_s = now_s
+        return self.find(session, **how) is not None
+
+    def has(self, sessions):
+        return [self.find(session) is not None for session in sessions]
+
+
+@pytest.fixture
+def logins():
+    return Clocked()
+
+
+def test_a_login_ends_by_time_however_busy(logins):
+    session = logins.of()
+    assert all(logins.has_at(now_s, session) for now_s in (*range(0, int(LOGIN_S), 600), LOGIN_S - 1))
+    assert not logins.has_at(LOGIN_S, session)
+
+
+def test_a_login_ends_when_it_is_left_alone(logins):
+    used, idle = logins.of(), logins.of()
+    assert logins.has_at(IDLE_S - 1, used)
+    assert (logins.has_at(IDLE_S, idle), logins.has_at(IDLE_S, used)) == (False, True)
+
+
+def test_a_page_that_refreshes_itself_keeps_no_login_alive(logins):
+    session = logins.of()
+    assert logins.has_at(IDLE_S - 1, session, is_use=False)
+    assert not logins.has_at(IDLE_S, session)
+
+
+def test_the_second_factor_must_come_soon(logins):
+    session = logins.of(is_finished=False)
+    assert logins.has_at(UNFINISHED_LOGIN_S - 1, session)
+    assert not logins.has_at(UNFINISHED_LOGIN_S, session)
+
+
+def test_one_login_too_many_ends_the_persons_own_oldest(logins):
+    other, own = logins.of("baraka"), [logins.of() for _ in range(PERSON_LOGINS_MAX)]
+    assert all(logins.has(own))
+    own.append(logins.of())
+    assert logins.has([other, *own]) == [True, False, *[True] * PERSON_LOGINS_MAX]
+
+
+def test_one_login_too_many_of_all_ends_the_oldest(logins, monkeypatch):
+    monkeypatch.setattr(module, "LOGINS_MAX", 3)
+    sessions = [logins.of(name) for name in "abc"]
+    assert all(logins.has(sessions))
+    assert logins.has([*sessions, logins.of("d")]) == [False, True, True, True]
+
+
+def test_a_password_alone_ends_nobodys_work(logins):
+    working, halfway = logins.of(), [logins.of(is_finished=False) for _ in range(PERSON_LOGINS_MAX + 1)]
+    assert logins.has([working, *halfway]) == [True, False, *[True] * PERSON_LOGINS_MAX]
