@@ -1,111 +1,123 @@
-"""The analysts' page without a browser: who gets in, whose forms count, what is refused."""
+"""What release 0.1.0's page offered to analysts with a token: who gets in, whose forms count, what is refused."""
 
-from __future__ import annotations
-
-import re
-from collections.abc import AsyncIterator
-from dataclasses import replace
-from pathlib import Path
-
-import httpx
 import pytest
-from fraud.review_page.analysts import (
-    folder_of,
-    new_token,
-    own_key,
-    remove_analyst,
-)
-from fraud.review_page.app import ReviewApp
-from fraud.review_page.config import PageConfig
-from fraud.review_page.guards import BODY_BYTES_MAX, FIELDS_MAX, RESPONSE_HEADERS
-from fraud.review_page.logins import COOKIE
-from prometheus_client import CollectorRegistry
+from kibubu.review.v1 import review_pb2
 
-from cluster.setup.certificates import make_analyst
-from kibubu_client import KibubuError
-from tests.fraud.review_page.conftest import HOST
+from cluster.setup.analysts import new_token, remove_analyst
+from cluster.setup.certificates import make_sealed
+from cluster.setup.people import ANALYST, folder_of
+from console.app import DOORS
+from console.limits import FIELDS_MAX, FORM_BYTES_MAX, NOTE_BYTES_MAX
+from console.web.guards import RESPONSE_HEADERS
+from console.web.visit import Visit
+from tests.console.access.invited import is_inside
+from tests.console.conftest import HOST
 
-URL = f"http://{HOST}"
-SELF = {"origin": URL}
+pytestmark = pytest.mark.usefixtures("no_ledger")
+SELF, PAYMENT = {"origin": f"http://{HOST}"}, "/payments/" + "01" * 16
 
 
 @pytest.fixture
-async def browser(config: PageConfig) -> AsyncIterator[httpx.AsyncClient]:
-    app = ReviewApp(config, CollectorRegistry())
-    async with httpx.AsyncClient(transport=httpx.ASGITransport(app=app), base_url=URL) as client:
-        yield client
+def analysts(tmp_path):
+    return tmp_path / "analysts.json"
 
 
-async def log_in(browser: httpx.AsyncClient, token: str) -> httpx.Response:
-    return await browser.post("/login", data={"token": token}, headers=SELF)
+@pytest.fixture
+def client(served):
+    return served.client()
 
 
-async def test_a_token_opens_and_its_removal_closes(browser: httpx.AsyncClient, config: PageConfig) -> None:
-    token = new_token(config.analysts_file, "amina")
-    inside = await browser.get("/")
-    assert (inside.status_code, inside.headers["location"]) == (303, "/login")
-    answer = await log_in(browser, token)
+@pytest.fixture
+def inside(client, analysts, authority_folder):
+    token = new_token(analysts, "amina")
+    make_sealed(authority_folder, folder_of(analysts), ANALYST, "amina", token)
+    log_in(client, token)
+    client.get("/nowhere")
+    return client
+
+
+def log_in(client, token, **headers):
+    return client.http.post("/login", data={"token": token}, headers=headers or SELF)
+
+
+def test_a_token_opens_and_its_removal_closes(client, analysts):
+    token, outside = new_token(analysts, "amina"), client.http.get("/")
+    assert (outside.status_code, outside.headers["location"]) == (303, "/login")
+    answer = log_in(client, f" {token}\n")
     assert (answer.status_code, answer.headers["location"]) == (303, "/")
     cookie = answer.headers["set-cookie"]
-    assert all(word in cookie for word in ("HttpOnly", "SameSite=strict", "Path=/"))
-    assert "Secure" not in cookie  # plain HTTP on loopback
+    assert cookie.startswith("kibubu_review_7171=")
+    assert {"httponly", "samesite=strict", "path=/"} <= set(cookie.lower().split("; "))
+    assert "; secure" not in cookie.lower()  # plain HTTP on loopback
     assert token not in cookie
-    assert "location" not in (await browser.get("/elsewhere")).headers  # logged in: 404 and no way to the login
-    remove_analyst(config.analysts_file, "amina")
-    assert (await browser.get("/elsewhere")).headers["location"] == "/login"
+    assert is_inside(client)
+    remove_analyst(analysts, "amina")
+    assert client.http.get("/elsewhere").headers["location"] == "/login"
 
 
-async def test_a_replaced_token_ends_its_logins_and_no_other(browser: httpx.AsyncClient, config: PageConfig) -> None:
-    answer = await log_in(browser, new_token(config.analysts_file, "amina"))
-    assert answer.status_code == 303
-    new_token(config.analysts_file, "baraka")
-    assert "location" not in (await browser.get("/elsewhere")).headers
-    new_token(config.analysts_file, "amina")
-    assert (await browser.get("/elsewhere")).headers["location"] == "/login"
+def test_the_configuration_of_that_release_is_enough(serve, config_file, analysts):
+    lines = config_file.read_text(encoding="utf-8").splitlines(keepends=True)
+    config_file.write_text("".join(one for one in lines if not one.startswith(("people", "data"))), encoding="utf-8")
+    client = serve().client()
+    assert client.get("/healthz") == "ok"
+    assert log_in(client, "wrong").status_code == 401
+    log_in(client, new_token(analysts, "amina"))
+    assert is_inside(client)
 
 
-async def test_strangers_wrong_tokens_keep_nobody_out(browser: httpx.AsyncClient, config: PageConfig) -> None:
-    token = new_token(config.analysts_file, "amina")
-    assert {(await log_in(browser, "wrong")).status_code for _ in range(100)} == {401}
-    assert (await log_in(browser, token)).status_code == 303
+def test_a_replaced_token_ends_its_logins_and_no_other(inside, analysts):
+    new_token(analysts, "baraka")
+    assert is_inside(inside)
+    new_token(analysts, "amina")
+    assert not is_inside(inside)
 
 
-async def test_other_programs_cookies_log_nobody_out(browser: httpx.AsyncClient, config: PageConfig) -> None:
-    """A browser sends the cookies of all ports of a host, another cluster's page among them."""
-    own = (await log_in(browser, new_token(config.analysts_file, "amina"))).headers["set-cookie"].partition(";")[0]
-    other = ReviewApp(replace(config, http_address=("127.0.0.1", 7271)), CollectorRegistry())
-    async with httpx.AsyncClient(transport=httpx.ASGITransport(app=other), base_url=URL) as client:
-        others = (
-            (await log_in(client, new_token(config.analysts_file, "baraka"))).headers["set-cookie"].partition(";")[0]
-        )
+def test_strangers_wrong_tokens_keep_nobody_out(client, analysts):
+    token = new_token(analysts, "amina")
+    assert {log_in(client, "wrong").status_code for _ in range(100)} == {401}
+    assert log_in(client, token).status_code == 303
+
+
+def test_other_programs_cookies_log_nobody_out(served, serve, config_file, analysts):
+    """A browser sends the cookies of all ports of a host, another cluster's console among them."""
+    own = log_in(served.client(), new_token(analysts, "amina")).headers["set-cookie"].partition(";")[0]
+    config_file.write_text(config_file.read_text(encoding="utf-8").replace(":7171", ":7271"), encoding="utf-8")
+    other = log_in(serve().client("http://127.0.0.1:7271"), new_token(analysts, "baraka"), accept="*/*")
+    others = other.headers["set-cookie"].partition(";")[0]
     assert own.partition("=")[0] != others.partition("=")[0]
-    browser.cookies.clear()
     for cookies in (own, f'grafana={{"a": 1}}; {others}; {own}'):
-        assert "location" not in (await browser.get("/elsewhere", headers={"cookie": cookies})).headers
+        assert served.client().http.get("/elsewhere", headers={"cookie": cookies}).status_code == 404
 
 
-async def test_only_own_forms_count(browser: httpx.AsyncClient, config: PageConfig) -> None:
-    await log_in(browser, new_token(config.analysts_file, "amina"))
-    path, form = "/payments/" + "01" * 16, {"verdict": "release"}
+def test_a_token_opens_the_held_payments_and_nothing_else(inside):
+    own = {"/", "/payments", "/payments/{id}", "/logout", "/{other:path}"}
+    for door in (door for door in DOORS if door.roles is not None and door.path not in own):
+        answer = inside.http.request(door.method, door.path, data={"form_token": inside.form_token})
+        assert (answer.status_code, "Your role does not include" in answer.text) == (403, True), door.path
+
+
+def test_only_own_forms_count(inside):
+    form = {"verdict": "release"}
     for headers in ({"origin": "http://evil.example"}, {"sec-fetch-site": "cross-site"}, {"origin": "null"}):
-        answer = await browser.post(path, data=form, headers=headers)
-        assert (answer.status_code, "of another site" in answer.text) == (403, True)
-    for wrong in ({}, {"form_token": "guessed"}):
-        answer = await browser.post(path, data=form | wrong, headers=SELF)
+        for path in (PAYMENT, "/login"):
+            answer = inside.http.post(path, data=form | {"form_token": inside.form_token}, headers=headers)
+            assert (answer.status_code, "of another site" in answer.text) == (403, True)
+    for wrong in ({}, {"form_token": "guessed"}, {"form_token": "é"}):
+        answer = inside.http.post(PAYMENT, data=form | wrong, headers=SELF)
         assert (answer.status_code, "not of this login" in answer.text) == (403, True)
-    assert (await browser.post("/logout", headers=SELF)).status_code == 403
+    assert inside.http.post("/logout", headers=SELF).status_code == 403
 
 
-async def test_another_name_for_this_server_is_refused(browser: httpx.AsyncClient) -> None:
-    assert (await browser.get("/login", headers={"host": "evil.example"})).status_code == 421
+def test_another_name_for_this_server_is_refused(client):
+    for name in ("evil.example", "127.0.0.1:7172", "[", ""):
+        assert client.http.get("/login", headers={"host": name}).status_code == 421
 
 
-async def test_headers_forbid_scripts_frames_and_caches(browser: httpx.AsyncClient) -> None:
-    headers = (await browser.get("/login")).headers
+def test_headers_forbid_foreign_and_inline_scripts_frames_and_caches(client):
+    headers = client.http.get("/login").headers
     policy = headers["content-security-policy"]
-    assert "default-src 'none'" in policy
-    assert "frame-ancestors 'none'" in policy
-    assert "script" not in policy
+    assert {"default-src 'none'", "frame-ancestors 'none'", "script-src 'self'"} <= set(policy.split("; "))
+    assert "unsafe" not in policy
     assert headers["cache-control"] == "no-store"
 
 
@@ -113,78 +125,72 @@ async def test_headers_forbid_scripts_frames_and_caches(browser: httpx.AsyncClie
     ("method", "path", "body", "status"),
     [
         ("PUT", "/", b"", 405),
-        ("POST", "/login", b"x" * (BODY_BYTES_MAX + 1), 413),
         ("HEAD", "/login", b"", 405),
-        ("POST", "/login", b"x" * BODY_BYTES_MAX, 401),
+        ("POST", "/login", b"x" * FORM_BYTES_MAX, 401),
+        ("POST", "/login", b"x" * (FORM_BYTES_MAX + 1), 413),
         ("POST", "/login", b"&".join([b"a=1"] * FIELDS_MAX), 401),
         ("POST", "/login", b"&".join([b"a=1"] * (FIELDS_MAX + 1)), 400),
         ("POST", "/login", b"\xff\xfe", 400),
         ("GET", "/payments/rubbish", b"", 303),
+        ("GET", "/static/app.py", b"", 404),
     ],
+    ids=lambda value: f"{len(value)} bytes" if isinstance(value, bytes) else None,
 )
-async def test_bad_requests(browser: httpx.AsyncClient, method: str, path: str, body: bytes, status: int) -> None:
-    answer = await browser.request(method, path, content=body, headers=SELF)
+def test_bad_requests(client, method, path, body, status):
+    answer = client.http.request(method, path, content=body, headers=SELF)
     assert answer.status_code == status
     assert "Traceback" not in answer.text
     assert RESPONSE_HEADERS.items() <= dict(answer.headers).items()
 
 
-async def test_behind_tls_the_cookie_is_secure(config: PageConfig) -> None:
-    app = ReviewApp(replace(config, behind_tls=True), CollectorRegistry())
-    async with httpx.AsyncClient(transport=httpx.ASGITransport(app=app), base_url=URL) as client:
-        assert "; Secure" in (await log_in(client, new_token(config.analysts_file, "amina"))).headers["set-cookie"]
+def test_behind_tls_the_cookie_is_secure(serve, analysts):
+    answer = log_in(serve("behind_tls = true\n").client(), new_token(analysts, "amina"))
+    assert "; secure" in answer.headers["set-cookie"].lower()
 
 
-async def test_what_fails_behind_the_page_is_shown_and_counted(
-    config: PageConfig, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def no_leader(*_: object) -> None:
-        raise KibubuError("No leader.")
-
-    monkeypatch.setattr(ReviewApp, "_call", no_leader)
-    registry = CollectorRegistry()
-    async with httpx.AsyncClient(
-        transport=httpx.ASGITransport(app=ReviewApp(config, registry)), base_url=URL
-    ) as client:
-        await log_in(client, new_token(config.analysts_file, "amina"))
-        assert "No leader. Nothing is lost" in (await client.get("/")).text
-        config.analysts_file.write_text("[", encoding="utf-8")
-        assert "The file of analysts cannot be read" in (await client.get("/")).text
+def test_what_fails_behind_the_page_is_shown_and_counted(served, inside, analysts):
+    assert "The ledger does not answer. Nothing was changed." in inside.get("/")
+    analysts.write_text("[", encoding="utf-8")
+    assert "cannot use one of its files" in inside.get("/")
     for status in ("303", "503", "500"):
-        assert registry.get_sample_value("kibubu_review_answers_total", {"status": status}) == 1
+        assert served.registry.get_sample_value("kibubu_review_answers_total", {"status": status}) == 1
 
 
-async def test_inside_bad_ids_and_verdicts_name_the_rule(browser: httpx.AsyncClient, config: PageConfig) -> None:
-    await log_in(browser, new_token(config.analysts_file, "amina"))
-    assert "No held payment has this id" in (await browser.get("/payments/rubbish")).text
-    page = await browser.get("/nowhere")
-    form_token = re.search(r'name="form_token" value="([^"]+)"', page.text)
-    assert form_token
-    form = {"form_token": form_token[1], "verdict": "maybe"}
-    answer = await browser.post("/payments/" + "01" * 16, data=form, headers=SELF)
-    assert (answer.status_code, "must be release or refuse" in answer.text) == (400, True)
-    long = form | {"verdict": "release", "comment": "x" * 501}
-    assert (await browser.post("/payments/" + "01" * 16, data=long, headers=SELF)).status_code == 400
-    out = await browser.post("/logout", data={"form_token": form_token[1]}, headers=SELF)
-    assert out.headers["location"] == "/login"
-    browser.cookies.set(f"{COOKIE}_7171", "old")
-    assert (await browser.get("/")).headers["location"] == "/login"
+def test_inside_bad_ids_and_verdicts_name_the_rule(inside):
+    assert "There is no such page" in inside.get("/payments/rubbish")
+    assert "must be release or refuse" in inside.post(PAYMENT, verdict="maybe")
+    assert inside.last.status_code == 400
+    assert "at most 500 bytes" in inside.post(PAYMENT, verdict="release", comment="x" * (NOTE_BYTES_MAX + 1))
+    assert inside.last.status_code == 400
+    assert inside.http.post("/logout", data={"form_token": inside.form_token}).headers["location"] == "/login"
+    inside.http.cookies.set("kibubu_review_7171", "old")
+    assert inside.http.get("/").headers["location"] == "/login"
 
 
-async def test_a_verdict_needs_the_analysts_own_certificate(
-    browser: httpx.AsyncClient, config: PageConfig, folder: Path
-) -> None:
-    path = config.analysts_file
-    token = new_token(path, "amina")
-    make_analyst(folder, folder_of(path), "amina", token)
-    assert own_key(path, "amina", token).startswith(b"-----BEGIN PRIVATE KEY")
-    assert b"ENCRYPTED" in (folder_of(path) / "amina.key").read_bytes()
-    assert own_key(path, "amina", "another") == own_key(path, "baraka", token) == b""
-    await log_in(browser, new_token(path, "amina"))  # and no certificate for it
-    form_token = re.search(r'name="form_token" value="([^"]+)"', (await browser.get("/nowhere")).text)
-    assert form_token
-    form = {"form_token": form_token[1], "verdict": "release"}
-    answer = await browser.post("/payments/" + "01" * 16, data=form, headers=SELF)
-    assert (answer.status_code, "no certificate that fits your token" in answer.text) == (403, True)
-    remove_analyst(path, "amina")
-    assert not list(folder_of(path).iterdir())
+def test_a_verdict_in_the_form_of_that_release_is_given_and_counted(served, inside, monkeypatch):
+    decided, comment = [], "x" * NOTE_BYTES_MAX
+
+    def ask(_visit, _stub, method, request):
+        if method == "GetHeldPayment":
+            payment = review_pb2.HeldPayment(currency="KES")
+            return review_pb2.GetHeldPaymentResponse(found=request.payment_id == b"\1" * 16, payment=payment)
+        decided.append((request.verdict, request.comment))
+        return review_pb2.DecideHeldPaymentResponse(status=len(decided) - 1)
+
+    monkeypatch.setattr(Visit, "ask", ask)
+    form = {"form_token": inside.form_token, "verdict": "release", "comment": comment}
+    for said in ("It is released", "It was decided before"):
+        answer = inside.http.post(PAYMENT, data=form)
+        assert (answer.status_code, said in answer.text) == (200, True)
+    assert decided[0] == (review_pb2.VERDICT_RELEASE, comment)
+    assert served.registry.get_sample_value("kibubu_review_verdicts_total", {"verdict": "release"}) == 1
+    assert "No held payment has this id" in inside.get("/payments/" + "02" * 16)
+
+
+def test_a_verdict_needs_the_analysts_own_certificate(inside, analysts):
+    log_in(inside, new_token(analysts, "amina"))  # the certificate is of the former token
+    inside.get("/nowhere")
+    assert "no certificate that fits your login" in inside.post(PAYMENT, verdict="release")
+    assert inside.last.status_code == 403
+    remove_analyst(analysts, "amina")
+    assert not list(folder_of(analysts).iterdir())

@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from console.fraud.calibration import MATURE_S, Calibration, CalibrationWatch, calibration_of
 from kibubu.review.v1 import review_pb2
+
+from console.fraud.calibration import MATURE_S, Calibration, CalibrationWatch, calibration_of
 
 
 def test_calibration_counts_what_was_scored() -> None:
