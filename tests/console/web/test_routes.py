@@ -1,0 +1,51 @@
+"""What becomes of a form when the ledger does not answer."""
+
+from types import SimpleNamespace
+
+import pytest
+from kibubu.ledger.v1 import ledger_pb2
+
+from cluster.calls import NotAppliedError, UnknownOutcomeError
+from cluster.setup import people
+from console.access import roster
+from console.web.visit import Visit
+from tests.console.access.invited import Invited
+
+OUTLET = {"id": "07" * 16, "kind": "till", "number": "123456", "name": 'Duka "la" <Mama>'}
+
+
+@pytest.mark.parametrize(
+    ("error", "said"),
+    [(UnknownOutcomeError, "may or may not have been done"), (NotAppliedError, "Nothing was changed")],
+)
+def test_the_same_form_is_sent_again_with_the_same_id(served, invite, monkeypatch, error, said):
+    sent = []
+
+    def ask(_visit, _stub, method, request):
+        if method == "LookupAccounts":
+            return SimpleNamespace(accounts=[ledger_pb2.Account()])
+        if method == "CreateAccounts":
+            sent.extend(request.accounts)
+        raise error("no answer")
+
+    amina, baraka = (invite(served, name, people.OPERATIONS).begin().client for name in ("amina", "baraka"))
+    monkeypatch.setattr(Visit, "ask", ask)
+    assert said in amina.post("/outlets", **OUTLET)
+    assert amina.last.status_code == 503
+    assert "Send it again" in amina.confirm()
+    amina.post("/outlets", **OUTLET | {"id": "08" * 16})
+    baraka.post("/outlets", **OUTLET)
+    first, again, of_another_form, of_another_person = sent
+    assert (again, again.name) == (first, OUTLET["name"])
+    assert len({one.request_id for one in (first, of_another_form, of_another_person)}) == 3
+
+
+def test_a_node_that_takes_no_connection_is_given_up(serve, config_file, authority_folder, deaf_address, monkeypatch):
+    monkeypatch.setattr(roster, "LEDGER_DEADLINE_S", 0.05)
+    text = config_file.read_text(encoding="utf-8")
+    config_file.write_text(text.replace('"127.0.0.1:1"', f'"{deaf_address}"'), encoding="utf-8")
+    demo = Invited(serve(), authority_folder, "amina", people.OPERATIONS, is_demo=True)
+    demo.client.http.post("/login", data={"name": "amina", "password": demo.token})
+    demo.client.get("/me")
+    assert "The ledger does not answer. Nothing was changed." in demo.client.post("/outlets", **OUTLET)
+    assert OUTLET.items() <= demo.client.hidden().items()
