@@ -42,6 +42,7 @@ class Feed:
         notices: bool = False,
         only_stored: bool = False,
         first_node: int = 0,
+        brief: bool = False,
     ) -> None:
         self._channels = channels
         # Each turn takes a channel that is in force then: a certificate may be replaced meanwhile.
@@ -49,7 +50,7 @@ class Feed:
         self._stubs = (feed_pb2_grpc.FeedServiceStub(channels[turn % len(channels)]) for turn in turns)
         self.position, self.offset = max(position, 1), offset
         self._payments, self._transfers = payments, transfers
-        self._notices = notices
+        self._notices, self._brief = notices, brief
         self._only_stored = only_stored
         self._reload_at_s = 0.0
 
@@ -91,7 +92,7 @@ class Feed:
     async def _follow(self, stub: Any) -> AsyncGenerator[feed_pb2.FollowResponse, None]:
         request = feed_pb2.FollowRequest(
             from_position=self.position, from_offset=self.offset, payments=self._payments, transfers=self._transfers,
-            notices=self._notices, only_stored=self._only_stored,
+            notices=self._notices, only_stored=self._only_stored, brief=self._brief,
         )  # fmt: skip
         call = stub.Follow(request)
         try:

@@ -6,6 +6,7 @@ from kibubu.review.v1 import review_pb2
 from kibubu.review.v1.review_pb2_grpc import ReviewServiceStub
 from starlette.responses import Response
 
+from cluster.calls import CallError
 from cluster.setup.people import ANALYST
 from console.fraud import pictures
 from console.limits import LONG_LIST_MAX
@@ -72,4 +73,7 @@ def _decide(visit: Visit) -> Response:
     waits = N_("Your opinion is recorded. Another analyst must agree.")
     visit.login.notice = visit.say(waits if response.analysts_missing else done), ""
     visit.form = {}
-    return _payment(visit)
+    try:
+        return _payment(visit)
+    except CallError:  # its page would say that nothing was changed
+        return visit.done(f"/payments/{request.payment_id.hex()}")

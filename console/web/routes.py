@@ -26,6 +26,8 @@ Page = Callable[[Visit], Response]
 ANYBODY = None
 _ALL_METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
 _EXPECTED = (RefusedError, CallError, TableError, PeopleError, sqlite3.Error)
+_UNKNOWN = N_("The ledger did not answer in time. It may or may not have been done.")
+_MAY_BE_DONE = "may_be_done"  # a field of a form that was sent before, with an unknown outcome
 _log = logging.getLogger("kibubu.console")
 
 
@@ -68,12 +70,15 @@ class Door:
             return asked.page
         except _EXPECTED as error:
             status = _note(visit, error)
-            is_ledger_away = isinstance(error, NotAppliedError | UnknownOutcomeError)
+            is_unknown = isinstance(error, UnknownOutcomeError)
+            is_ledger_away = is_unknown or isinstance(error, NotAppliedError)
         except Exception:
             _log.exception("a page has failed: %s %s", self.method, self.path)
             visit.problem = visit.say(N_("The console has a fault here. Check before you try again."))
             return _error_page(visit, 500)
         if is_ledger_away and visit.form:  # the same form with the same id, which the ledger takes only once
+            if is_unknown or _MAY_BE_DONE in visit.form:
+                visit.form[_MAY_BE_DONE], visit.problem = "", visit.say(_UNKNOWN)
             response = visit.page("again.html", fields=visit.form, can_repeat=visit.upload is None)
         elif self.back is None or status in (403, 404):
             return _error_page(visit, status)
@@ -111,7 +116,7 @@ def check_own_form(visit: Visit) -> None:
 def _recognise(visit: Visit) -> None:
     """A login ends when its person is removed, or invited anew."""
     logins, session = visit.parts.logins, visit.request.session.get("login", "")
-    login = logins.find(session)
+    login = logins.find(session, is_use=not visit.is_refresh)
     if login is not None and not visit.parts.roster.still_has(login.member):
         logins.end(session)
     else:
@@ -132,7 +137,7 @@ def _note(visit: Visit, error: Exception) -> int:
         return 400
     _log.warning("a page has failed: %s: %s", type(error).__name__, error)
     if isinstance(error, UnknownOutcomeError):
-        visit.problem = visit.say(N_("The ledger did not answer in time. It may or may not have been done."))
+        visit.problem = visit.say(_UNKNOWN)
     elif isinstance(error, NotAppliedError):
         visit.problem = visit.say(N_("The ledger does not answer. Nothing was changed."))
     else:

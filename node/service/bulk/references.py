@@ -10,7 +10,7 @@ from node.service.business.stored import of_payment
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 KIND = "bulk-reference"
-_CUT_BYTES_MIN = REFERENCE_BYTES_MAX - 3  # a character that did not fit has at most four bytes
+CUT_BYTES_MIN = REFERENCE_BYTES_MAX - 3  # a character that did not fit has at most four bytes
 
 
 def beginning(reference: str) -> str:
@@ -31,6 +31,6 @@ def whole_reference(store: LedgerStore, stored: StoredPayment) -> str:
             return whole.body.decode()
     kept = bytes(record["reference"]).rstrip(b"\0")
     text = kept.decode("utf-8", "replace")
-    operation = of_payment(store, stored) if len(kept) >= _CUT_BYTES_MIN else None
+    operation = of_payment(store, stored) if len(kept) >= CUT_BYTES_MIN else None
     is_cut = operation is not None and beginning(operation.transaction.reference) == text
     return operation.transaction.reference if operation is not None and is_cut else text

@@ -5,9 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import repeat
 
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
+from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.currencies import BY_NUMBER
@@ -16,6 +18,7 @@ from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS
 from node.service.calls.codec import stored_message
+from node.service.feed import plain
 from node.service.feed.allowance import can_send_minor
 from node.service.feed.notices import notices_in
 from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
@@ -64,15 +67,16 @@ class FeedReader:
         self._stored = StoredPayments(view)
 
     def read(
-        self, position: int, offset: int, last: int, *, payments: bool, transfers: bool, notices: bool = False
-    ) -> Page:
+        self, position: int, offset: int, last: int, *, payments: bool, transfers: bool, notices: bool = False,
+        brief: bool = False,
+    ) -> Page:  # fmt: skip
         """From event `offset` of `position` up to the end of `last`, as far as a page goes."""
         page = Page(position, offset)
         for batch in self._store.export(position, last, EXPORT_PAGE_BYTES_MAX):
             if batch.entry:
                 opened = open_batch(batch)
                 if payments:
-                    self._add(page, self._payments(opened, page.offset))
+                    self._add(page, self._payments(opened, page.offset, brief=brief))
                 if transfers and not page.is_full:
                     self._add(page, self._transfers(opened, page.offset))
                 if payments and not page.is_full:
@@ -104,10 +108,14 @@ class FeedReader:
             if page.is_full:
                 return
 
-    def _payments(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
+    def _payments(self, opened: OpenBatch, first: int, *, brief: bool = False) -> Iterator[feed_pb2.Event]:
         batch = opened.batch
         kinds = opened.entry.payments["kind"].tolist()
-        for offset in range(first, len(kinds)):
+        briefs = plain.brief_payments(self._store, opened, first) if brief else repeat(None)
+        for offset, made in zip(range(first, len(kinds)), briefs, strict=False):
+            if made is not None:
+                yield made
+                continue
             if kinds[offset] not in KINDS:
                 continue  # the verdict on a PIN that was to show a balance, or to change the account: nobody paid
             stored = stored_payment(opened, offset)
@@ -123,16 +131,23 @@ class FeedReader:
 
     def _transfers(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
         base, kinds = len(opened.entry.payments), _kinds_of_legs(opened)
-        for offset in range(max(first - base, 0), len(opened.batch.outcomes)):
-            stored, kind = stored_transfer(opened, offset), kinds.get(offset, 0)
-            if not int(stored.outcome["flags"]) & OutcomeFlag.DUPLICATE:
-                stored = self._store.filled(stored)
-                if int(stored.record["flags"]) & _ENDS and (pending := int(stored.outcome["original"])):
-                    reserver = self._view.past.payment_of(self._store.transfer_at(pending))
-                    kind = int(reserver.record["kind"]) if reserver is not None else 0
-            event = _event(opened.batch, base + offset, transfer=stored_message(stored))
+        begin = max(first - base, 0)
+        for offset, message in enumerate(plain.transfers(opened, begin), begin):
+            kind = kinds.get(offset, 0)
+            if message is None:
+                message, kind = self._special(stored_transfer(opened, offset), kind)
+            event = _event(opened.batch, base + offset, transfer=message)
             event.payment_kind = kind
             yield event
+
+    def _special(self, stored: StoredTransfer, kind: int) -> tuple[ledger_pb2.StoredTransfer, int]:
+        """With the kind of its payment, which for the end of a reservation is that of the one that has reserved."""
+        if not int(stored.outcome["flags"]) & OutcomeFlag.DUPLICATE:
+            stored = self._store.filled(stored)
+            if int(stored.record["flags"]) & _ENDS and (pending := int(stored.outcome["original"])):
+                reserver = self._view.past.payment_of(self._store.transfer_at(pending))
+                kind = int(reserver.record["kind"]) if reserver is not None else 0
+        return stored_message(stored), kind
 
     def _endings(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
         """Of what was only reserved, once for each payment: by its first leg."""

@@ -79,7 +79,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
             if position <= last:
                 read = partial(
                     self._reader.read, position, offset, last, payments=payments, transfers=transfers,
-                    notices=request.notices,
+                    notices=request.notices, brief=request.brief,
                 )  # fmt: skip
                 page = await asyncio.get_running_loop().run_in_executor(self._threads, read)
                 position, offset = page.position, page.offset

@@ -16,9 +16,10 @@ from cluster.cli import main
 from cluster.host import installing, making
 from cluster.host.bundle import unpack
 from cluster.host.plan import read_plan
+from cluster.host.requests import read_certificates
 from cluster.operations.refused_certificates import good_from
-from cluster.setup import authority, certificates
-from cluster.setup.certificates import TlsPaths, ensure_certificates, make_analyst, tls_paths
+from cluster.setup import authority, certificates, people
+from cluster.setup.certificates import TlsPaths, ensure_certificates, make_sealed, tls_paths
 from kibubu_client.tls_source import TlsFiles, TlsSource
 from kibubu_process.certificates import note_certificate
 from kibubu_process.reloading import Reloader
@@ -91,7 +92,8 @@ def test_each_step_waits_for_whoever_it_would_cut_off(site: Site) -> None:
     )
     ensure_certificates(folder, [("auditor", "books")])
     for name in ("stays", "left"):
-        make_analyst(folder, analysts, name, "token")
+        make_sealed(folder, analysts, "analyst", name, "token")
+    people.add(site.folder / "keys/people.json", folder, "zuri", people.Person("finance", "0" * 64), "token")
     sealed = (analysts / "stays.key").read_bytes()
     site.withdrawn["analyst/left"] = good_from(TlsPaths(folder, analysts / "left.crt", folder))
     site.run("authority staff", refused="`kibubu host authority begin` comes first")
@@ -117,6 +119,8 @@ def test_each_step_waits_for_whoever_it_would_cut_off(site: Site) -> None:
     site.run("keys", "--check")
     holders = (site.of_staff("amina"), analysts / "stays.crt", analysts / "left.crt", former)
     assert list(map(site.calls, holders)) == [True, True, False, False]
+    assert site.calls(of_finance := site.folder / "keys/people/zuri.crt")
+    assert b"spiffe://kibubu/finance/zuri" in read_certificates(of_finance)[0].tbs_certificate_bytes
     assert (analysts / "stays.key").read_bytes() == sealed
     assert certificates.renew_authority(folder) == authority.trusted(folder)[0].not_valid_after_utc
 

@@ -22,7 +22,7 @@ def test_a_change_names_what_to_restart_and_a_dropped_service_loses_its_secrets(
     assert state_of(root) == before
     made(plan.parent, PLAN.replace('"sms", ', "") + 'edge.default_language = "sw"')
     steps = [line.partition("systemctl ")[2] for line in install(plan, "a", root).splitlines()[1:]]
-    assert steps == ["daemon-reload", "restart kibubu-edge", "stop kibubu-sms"]
+    assert steps == ["daemon-reload", "restart kibubu-edge", "stop kibubu-sms", "restart kibubu-review"]
     assert not state_of(root / "etc/kibubu/sms")
 
 

@@ -47,6 +47,7 @@ def test_a_lost_key_is_never_made_again(tmp_path: Path, lost: str) -> None:
 def test_a_host_gets_only_the_secrets_that_it_needs(tmp_path: Path) -> None:
     made(tmp_path)
     run("--cluster", tmp_path / "cluster.toml", "fraud", "analyst", "zawadi")
+    run("--cluster", tmp_path / "cluster.toml", "console", "invite", "zuri", "--role", "care")
     run("host", "make", tmp_path / "plan.toml")
     secrets = {path.name: path.read_bytes() for path in (*tmp_path.rglob("*.key"), tmp_path / "gateway.secret")}
 
@@ -56,7 +57,7 @@ def test_a_host_gets_only_the_secrets_that_it_needs(tmp_path: Path) -> None:
 
     assert held_by("b") == {"node-b.key", "pin.key"}
     assert held_by("front") == {"edge-front.key", "session.key", "gateway.secret"}
-    assert held_by("a") & {"ca.key", "operator-amina.key", "zawadi.key"} == {"zawadi.key"}
+    assert held_by("a") & {"ca.key", "operator-amina.key", "zawadi.key", "zuri.key"} == {"zawadi.key", "zuri.key"}
     assert [path.name for path in (tmp_path / "staff/baraka").glob("*.key")] == ["operator-baraka.key"]
 
 

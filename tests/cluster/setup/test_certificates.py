@@ -17,6 +17,7 @@ from node.service.calls.auth import role_of
 WANTED = [
     ("node", "n1"), ("edge", "edge"), ("operator", "anna"), ("fraud", "fraud"), ("prometheus", "prometheus"),
     ("auditor", "auditor"), ("outbox", "sms"), ("review", "review"), ("analyst", "amina"), ("api", "api"),
+    ("care", "zuri"), ("finance", "zuri"), ("operations", "zuri"), ("business", "zuri"),
 ]  # fmt: skip
 
 

@@ -77,7 +77,7 @@ def test_payments_are_listed_in_the_time_of_their_texts(page, answer):
     html = page()
     newest, *others = re.findall(r"<tr>\s*<td.*?</tr>", html, re.DOTALL)
     assert len(others) == 2
-    assert text_of(newest) == "1970-01-01 03:00:03 <x> -0.03 Reserved"
+    assert text_of(newest) == "1970-01-01 03:00:03 <x> -0.03 Reserved 12,345.00"
     assert "Highest balance: 12,345.00" in html
 
 
@@ -90,7 +90,7 @@ def test_shillings_without_cents_are_not_divided(page, answer):
     answer.links[0].amount_minor, answer.links[0].currency = 7_000, "RWF"
     html = page()
     for said in (
-        "<h1>UGX 5,000 <", ">UGX 1,200<", "Available UGX 90,000.<", "Available KES 900.00.<",
+        "<h1>UGX 5,000 <", ">UGX 1,200<", "Available UGX 90,000.", "Available KES 900.00.",
         "Highest balance: 1,234,500<", "RWF 7,000 (1)", "UGX 3 (1)",
     ):  # fmt: skip
         assert said in html, said

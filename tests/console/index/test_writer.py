@@ -5,6 +5,7 @@ import random
 from contextlib import closing
 from itertools import pairwise
 
+import numpy as np
 import pytest
 from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.ledger.v1 import ledger_pb2
@@ -15,6 +16,7 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind as Kind
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
+from node.service.feed import plain
 from node.service.staff.interest import CODE as INTEREST
 from tests.console.index.watched import DAY_S, Watched, empty_index, take
 from tests.service.every_kind.test_every_kind import ROWS
@@ -188,3 +190,20 @@ def test_an_account_is_found_by_its_new_name_alone(index):
     for name in ("Achieng Odhiambo", "Achieng Odhiambo", "Achieng Ng'ang'a"):
         writer.take_accounts(index, [ledger_pb2.Account(account_number=1, name=name)])
     assert [len(queries.accounts_named(index, [word])) for word in ("achieng", "odhiambo", "nganga")] == [1, 0, 1]
+
+
+async def test_events_from_whole_columns_say_what_those_of_single_records_say(history, monkeypatch):
+    town, accounts, events, db = history
+    monkeypatch.setattr(plain, "_are_plain", lambda opened: np.zeros(len(opened.batch.outcomes), dtype=bool))
+    whole = town.events(brief=False)
+    shortened = [(brief, one) for brief, one in zip(events, whole, strict=True) if brief != one]
+    assert len({one.payment.payment.kind for _, one in shortened}) >= 8
+    for brief, one in shortened:
+        merged = feed.Event.FromString(one.SerializeToString() + brief.SerializeToString())
+        assert (brief.WhichOneof("what"), merged) == ("payment", one)
+    with closing(empty_index()) as other:
+        writer.take_accounts(other, accounts)
+        take(other, whole)
+        for table in ("payments", "revenue", "takings", "balances", "issues"):
+            asked = f"SELECT * FROM {table}"
+            assert [*map(tuple, db.execute(asked))] == other.execute(asked).fetchall()

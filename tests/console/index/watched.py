@@ -61,15 +61,11 @@ class Watched(Town):
         await COLUMNS[circumstance](scene)
         return case
 
-    def events(self, position=1):
-        reader, last, offset, events = (
-            FeedReader(self.node.store, self.leader().view),
-            self.node.store.applied_position,
-            0,
-            [],
-        )
+    def events(self, position=1, *, brief=True):
+        reader, last = FeedReader(self.node.store, self.leader().view), self.node.store.applied_position
+        offset, events = 0, []
         while position <= last:
-            page = reader.read(position, offset, last, payments=True, transfers=True, notices=True)
+            page = reader.read(position, offset, last, payments=True, transfers=True, notices=True, brief=brief)
             position, offset = page.position, page.offset
             events += page.events
         return events

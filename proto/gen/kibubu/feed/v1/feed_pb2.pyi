@@ -205,6 +205,7 @@ class FollowRequest(_message.Message):
     TRANSFERS_FIELD_NUMBER: _builtins.int
     NOTICES_FIELD_NUMBER: _builtins.int
     ONLY_STORED_FIELD_NUMBER: _builtins.int
+    BRIEF_FIELD_NUMBER: _builtins.int
     from_position: _builtins.int
     """the first position wanted, 0 = 1"""
     from_offset: _builtins.int
@@ -217,6 +218,10 @@ class FollowRequest(_message.Message):
     """what people are told that is no payment; only where it is wanted by name"""
     only_stored: _builtins.bool
     """end where the node is when the call comes, instead of waiting for more"""
+    brief: _builtins.bool
+    """Of a payment that simply went through, only state, accounts, id, kind, amount, currency, reference, position and
+    receipt: far less work for the node. An older node tells all.
+    """
     def __init__(
         self,
         *,
@@ -226,10 +231,11 @@ class FollowRequest(_message.Message):
         transfers: _builtins.bool = ...,
         notices: _builtins.bool = ...,
         only_stored: _builtins.bool = ...,
+        brief: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["from_offset", b"from_offset", "from_position", b"from_position", "notices", b"notices", "only_stored", b"only_stored", "payments", b"payments", "transfers", b"transfers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "from_offset", b"from_offset", "from_position", b"from_position", "notices", b"notices", "only_stored", b"only_stored", "payments", b"payments", "transfers", b"transfers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
