@@ -19,7 +19,7 @@ from pathlib import Path
 
 import httpx
 import msgspec
-from kibubu.payments.v1.payments_pb2 import MakePaymentRequest, Payment
+from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_SEND_MONEY, MakePaymentRequest, Payment
 from prometheus_client import CollectorRegistry
 
 from cluster.bench.people import make_customers, run_with_client
@@ -89,7 +89,7 @@ def make_index(path: Path, accounts: int, payments: int) -> None:
 async def _pay(client: Client, phones: list[str]) -> None:
     for _ in range(_FOLLOWED // len(phones)):
         payments = (
-            Payment(payment_id=new_id(), kind="PAYMENT_KIND_SEND_MONEY", payer_msisdn=payer, payee=payee,
+            Payment(payment_id=new_id(), kind=PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=payee,
                     amount_minor=20_000, currency="KES")
             for payer, payee in zip(phones, [*phones[1:], phones[0]], strict=True)
         )  # fmt: skip

@@ -41,7 +41,7 @@ class Watch(Table, frozen=True, forbid_unknown_fields=True):
 
 
 class Restart(Table, frozen=True, forbid_unknown_fields=True):
-    command: Annotated[str, "restarts {node} on {host}, as `kibubu restart --with` takes it"] = ""
+    command: Annotated[str, "restarts {node} on {host}, as for `kibubu restart`"] = ""
     home: Annotated[OptionalPath, "instead, of a local cluster: its `KIBUBU_HOME`"] = None
     port_base: Annotated[int, between(1_024, 65_435), "... and its `KIBUBU_PORT_BASE`"] = 7_100
 

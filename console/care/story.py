@@ -13,6 +13,7 @@ from kibubu.payments.v1 import payments_pb2 as pb
 
 from cluster.money import money
 from console import words
+from console.index.writer import PAID, RETURNS
 from console.web.languages import N_, Sentence
 from node.ledger.statuses import FraudDecision, PaymentStatus
 
@@ -142,7 +143,9 @@ def _of_later_payments(facts: Facts) -> Iterator[Step]:
     for row in facts.later:
         fields = {"receipt": row["receipt"], "amount": money(facts.found.payment.currency, row["amount_minor"])}
         template = N_("{receipt} is about this payment: {amount}.")
-        if row["state"] == feed_pb2.PAYMENT_STATE_HELD:
+        if row["state"] in PAID and row["kind"] in RETURNS:
+            template = N_("{receipt} has brought {amount} back to the payer.")
+        elif row["state"] == feed_pb2.PAYMENT_STATE_HELD:
             template = N_("{receipt} has reserved {amount}, and waits for a decision.")
         elif row["state"] in (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED):
             template = N_("{receipt} asked for {amount} back, in vain.")

@@ -80,7 +80,7 @@ def test_the_money_has_not_arrived(desk, town):
 
     desk.log_in("care")
     desk.go(story)
-    desk.shows("is about this payment: KES 1,000.00", reloads=True)
+    desk.shows("has brought KES 1,000.00 back to the payer", reloads=True)
     desk.see("care-story")
 
 

@@ -138,7 +138,7 @@ def test_prices_and_what_one_may_do_alone(desk, town, at_desk, tmp_path):
 def tomorrow(town):
     """Nodes and console are killed, and come back a day later. The ledger's time never goes back, so this test is the
     town's last (tests/conftest.py)."""
-    ahead = Launch(environment={"LD_PRELOAD": str(FAKETIME), "FAKETIME": "+1d", "FAKETIME_DONT_FAKE_MONOTONIC": "1"})
+    ahead = Launch(environment={"LD_PRELOAD": str(FAKETIME), "FAKETIME": "+1d"})
     layout = replace(town.layout, launches=dict.fromkeys((*NODE_IDS, REVIEW), ahead))
 
     def restart():
