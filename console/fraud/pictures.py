@@ -9,7 +9,7 @@ from typing import NamedTuple
 from kibubu.review.v1 import review_pb2
 
 WIDTH, HEIGHT, MARGIN = 640, 160, 12
-HEAD, FOOT = 14, 18  # for the highest balance above, and the times below
+HEAD, FOOT = 18, 24  # for the highest balance above, and the times below
 GRAPH, RING, DOT = 460, 165, 7
 NAME_LETTERS_MAX = 16
 

@@ -49,3 +49,23 @@ def test_a_node_that_takes_no_connection_is_given_up(serve, config_file, authori
     demo.client.get("/me")
     assert "The ledger does not answer. Nothing was changed." in demo.client.post("/outlets", **OUTLET)
     assert OUTLET.items() <= demo.client.hidden().items()
+
+
+def test_what_may_have_been_done_stays_so_when_the_next_try_surely_fails(served, invite, monkeypatch):
+    errors = [NotAppliedError, UnknownOutcomeError]
+
+    def ask(*_):
+        raise errors.pop()("no answer")
+
+    amina = invite(served, "amina", people.OPERATIONS).begin().client
+    monkeypatch.setattr(Visit, "ask", ask)
+    assert "may or may not" in amina.post("/outlets", **OUTLET)
+    assert "may or may not" in amina.confirm()
+    assert errors == []
+
+
+def test_a_fault_is_a_page_and_a_line_in_the_log(served, invite, monkeypatch, caplog):
+    amina = invite(served, "amina", people.OPERATIONS).begin().client
+    monkeypatch.setattr(Visit, "ask", lambda *_: 1 / 0)
+    assert "Check before you try again" in amina.post("/outlets", **OUTLET)
+    assert (amina.last.status_code, "a page has failed: POST /outlets" in caplog.text) == (500, True)
