@@ -346,6 +346,13 @@ groups:
         annotations:
           summary: "The console cannot read the labels: nothing is known of the fraud model's calibration"
           runbook: "Read `journalctl -u kibubu-review`, and check its certificate and its way to the nodes; no payment depends on it"
+      - alert: KibubuConsoleIndexIsOld
+        expr: time() - (kibubu_review_index_timestamp_seconds > 0) > 900
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The console's index is behind: customer care does not find new payments by name or amount"
+          runbook: "Read `journalctl -u kibubu-review`, and look at its disk. One that is made anew catches up by itself"
   - name: kibubu-days  # what is seen over days is looked at once a minute
     interval: 1m
     rules:

@@ -100,14 +100,15 @@ def test_rubbish_is_refused_by_the_name_of_its_field(
 ) -> None:
     file = tmp_path / "file"
     file.write_text("")
-    needed = [p.opts[0] for p in command.params if isinstance(p, click.Option) and p.required]
+    needed = [p for p in command.params if isinstance(p, click.Option) and p.required]
     arguments = [p for p in command.params if isinstance(p, click.Argument)]
     for wrong in command.params:
         if wrong.type.name in ("text", "directory", "boolean", "file", "filename", "path"):
             continue  # anything may stand there
         named = [wrong.opts[0], "!"] if isinstance(wrong, click.Option) else []
         words = ["!" if p is wrong else right(p, file) for p in arguments]
-        code, shown = kibubu(tmp_path / "home", *path, *named, *(w for name in needed for w in (name, "x")), *words)
+        others = [word for p in needed if p is not wrong for word in (p.opts[0], "x")]
+        code, shown = kibubu(tmp_path / "home", *path, *named, *others, *words)
         assert code == 2, shown
         assert f"Error: Invalid value for '{named[0] if named else ''}" in shown
         assert "'!'" in shown

@@ -42,7 +42,8 @@ def prepare_this_version(shelf: Path) -> None:
 
 
 def own_packages(site: Path) -> list[Path]:
-    return [path for pattern in ("kibubu*", "*_edge", "node", "fraud", "cluster") for path in site.glob(pattern)]
+    patterns = ("kibubu*", "*_edge", "node", "fraud", "cluster", "console")
+    return [path for pattern in patterns for path in site.glob(pattern)]
 
 
 def _install(shelf: Path, wheel: Path, extras: str) -> Path:

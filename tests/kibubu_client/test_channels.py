@@ -104,7 +104,7 @@ def test_a_server_shows_a_replaced_certificate_from_the_next_connection_on(tmp_p
 
 def test_no_caller_and_no_server_has_credentials_or_options_of_its_own() -> None:
     of_its_own = re.compile(r"ssl_(channel|server)_credentials\(|grpc\.keepalive|ssl_target_name_override")
-    packages = ("node", "kibubu_client", "kibubu_process", "kibubu_tables", "ussd_edge", "fraud", "cluster")
+    packages = ("node", "kibubu_client", "kibubu_process", "kibubu_tables", "ussd_edge", "fraud", "cluster", "console")
     sources = [path for package in packages for path in (PROJECT / package).rglob("*.py")]
     found = {path.name for path in sources if of_its_own.search(path.read_text(encoding="utf-8"))}
     assert found == {"channels.py"}

@@ -25,6 +25,8 @@ tests:
       - {series: 'kibubu_smpp_bound{job="smpp"}', values: '1x100'}
       - {series: 'kibubu_smpp_heard_timestamp_seconds{job="smpp"}', values: '0+15x100'}
       - {series: 'kibubu_fraud_matured_read_timestamp_seconds{job="review"}', values: '0+15x100'}
+      - {series: 'kibubu_review_index_timestamp_seconds{job="review"}', values: '0+15x100'}
+      - {series: 'kibubu_review_index_timestamp_seconds{job="without-an-index"}', values: '0x100'}
     alert_rule_test:
       - {eval_time: 20m, alertname: KibubuPaymentsFail}
       - {eval_time: 20m, alertname: KibubuPinsAllWrong}
@@ -37,6 +39,7 @@ tests:
       - {eval_time: 20m, alertname: KibubuSmsTooOld}
       - {eval_time: 20m, alertname: KibubuSmppUnbound}
       - {eval_time: 20m, alertname: KibubuLabelsUnread}
+      - {eval_time: 20m, alertname: KibubuConsoleIndexIsOld}
 
   - name: every trouble has its alert
     interval: 15s
@@ -61,6 +64,7 @@ tests:
       - {series: 'kibubu_sms_texts_total{outcome="too_old"}', values: '0+1x100'}
       - {series: 'kibubu_smpp_bound{job="smpp"}', values: '0x100'}
       - {series: 'kibubu_fraud_matured_read_timestamp_seconds{job="review"}', values: '0x100'}
+      - {series: 'kibubu_review_index_timestamp_seconds{job="review"}', values: '1x100'}
     alert_rule_test:
       - eval_time: 10m
         alertname: KibubuPaymentsFail
@@ -140,6 +144,12 @@ tests:
           - exp_labels: {severity: warning, job: review}
             exp_annotations:
               summary: "The console cannot read the labels: nothing is known of the fraud model's calibration"
+      - eval_time: 17m
+        alertname: KibubuConsoleIndexIsOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: review}
+            exp_annotations:
+              summary: "The console's index is behind: customer care does not find new payments by name or amount"
   - name: a take-over is quiet, no sender and two senders are not
     interval: 10s
     input_series:
