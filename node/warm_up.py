@@ -24,7 +24,9 @@ from node.ledger.overlay import FIELDS
 from node.ledger.records import PAYMENT, TRANSFER, Records, TransferFlag
 from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import TransferCode
+from node.payments import by_column, pin_columns
 from node.payments.limits import limit_broken
+from node.service.calls.packing import packed_items
 from node.service.payments.usage import usage_of
 from node.storage.books import id_kernels
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
@@ -65,6 +67,7 @@ def _use_all(folder: Path) -> None:
     store.apply([LogEntry(store.applied_position + 1, 1, encode_entry(_START_NS + _DAY_NS))])  # the day before ends
     _extract(store)
     _limit(store)
+    _by_column(store)
     _grow()
     store.state_hash()
     store.close()
@@ -113,6 +116,16 @@ def _limit(store: LedgerStore) -> None:
     store.apply([LogEntry(store.applied_position + 1, 1, data)])
     limit_broken(store.columns, store.tiers, 1, 2, 1, TransferCode.PRINCIPAL, _START_NS)
     usage_of(store.columns[1].copy(), store.tiers, _START_NS)
+
+
+def _by_column(store: LedgerStore) -> None:
+    """The passes over everyday payments, with none."""
+    table, column, flags = np.zeros((0, 16), np.int64), np.zeros(0, np.int64), np.zeros(0, np.bool_)
+    by_column.clear(table, table, table, table, store.tiers.rows_at(_START_NS), 0, 0, np.zeros(0, np.uint8))
+    by_column.write(table, table, 0, column, column, 0, 0, table, table, column)
+    by_column.settle(table, column, table, table, table, flags)
+    pin_columns.are_right((b"",), column, column, table)
+    packed_items(column, table, column, [])
 
 
 def _extract(store: LedgerStore) -> None:

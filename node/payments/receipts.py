@@ -11,12 +11,16 @@ very day (node/ledger/generation.py) writes the month as M..X.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from functools import lru_cache
 
+import numpy as np
+
 from node.ledger.entry import BATCH_PAYMENTS_MAX
 from node.ledger.generation import first_position_from
+from node.ledger.history import Int64s
 
 LETTERS = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 _PAIRS = [first + second for first in LETTERS for second in LETTERS]
@@ -24,6 +28,7 @@ YEARS = "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 YEAR_FIRST = 2006
 RECEIPT_LENGTH = 10
 _CODES = len(LETTERS) ** 7
+_ASCII, _PLACES = np.frombuffer(LETTERS.encode(), np.uint8), len(LETTERS) ** np.arange(6, -1, -1)
 POSITIONS = _CODES // BATCH_PAYMENTS_MAX
 _SCATTER = 48_431_302_157  # no factor in common with _CODES (powers of 2 and 3), and near its golden section
 _GATHER = pow(_SCATTER, -1, _CODES)
@@ -64,6 +69,14 @@ def receipt_of(position: int, offset: int, timestamp_ns: int, ledger: int) -> st
     if position >= restored_from:
         day = day_of_restore
     return f"{day}{LETTERS[first]}{_PAIRS[second]}{_PAIRS[middle]}{_PAIRS[last]}"
+
+
+def receipts_of(position: int, offsets: Int64s, timestamp_ns: int, ledgers: Sequence[int]) -> list[bytes]:
+    """The same of many payments of one entry."""
+    first = position % POSITIONS * BATCH_PAYMENTS_MAX * _SCATTER % _CODES
+    codes = _ASCII[((first + offsets * _SCATTER) % _CODES)[:, None] // _PLACES % len(LETTERS)]
+    days = {ledger: receipt_of(position, 0, timestamp_ns, ledger)[:3].encode() for ledger in set(ledgers)}
+    return [days[ledger] + code for ledger, code in zip(ledgers, codes.view("S7").ravel().tolist(), strict=True)]
 
 
 @lru_cache(maxsize=16)

@@ -94,14 +94,17 @@ class NodeMetrics:
         self._queue_refusals.labels(queue).inc()
         return QueueFullError(message, leader_address, is_of_one_customer=queue in QUEUES_OF_ONE_CUSTOMER)
 
-    def count_answers(self, results: Sequence[payments_pb2.Outcome | ServiceError]) -> None:
+    def count_answers(self, results: Sequence[payments_pb2.Outcome | bytes | ServiceError]) -> None:
+        """Packed outcomes are of payments that went through."""
         for fault, count in Counts(map(_fault_of, results)).items():
             if fault is not None:
                 self._payment_answers.labels(fault).inc(count)
 
 
-def _fault_of(result: payments_pb2.Outcome | ServiceError) -> Fault | None:
+def _fault_of(result: payments_pb2.Outcome | bytes | ServiceError) -> Fault | None:
     """None = it is asked again at the leader."""
+    if isinstance(result, bytes):
+        return Fault.NOBODY
     if isinstance(result, payments_pb2.Outcome):
         return FAULTS[result.status]
     if isinstance(result, InvalidRequestError) or (isinstance(result, QueueFullError) and result.is_of_one_customer):

@@ -52,14 +52,15 @@ class Validations:
         self._unclaimed: dict[bytes, _Question] = {}
         self._open_of: Counter[str] = Counter()
 
+    def may_ask(self, account: int) -> bool:
+        if self._view.store.columns.item(account, _KIND) not in MERCHANTS:
+            return False
+        registration = self._registrations.of(account)
+        return registration is not None and bool(registration.validation_url)
+
     def is_needed(self, order: Order) -> bool:
         """A payment that answers a question of the fraud check was validated before that question."""
-        if self._view.store.columns.item(_payee(order), _KIND) not in MERCHANTS:
-            return False
-        registration = self._registrations.of(_payee(order))
-        if registration is None or not registration.validation_url:
-            return False
-        return order.terms.kind not in _NOT_VALIDATED and not order.signing.answer
+        return self.may_ask(_payee(order)) and order.terms.kind not in _NOT_VALIDATED and not order.signing.answer
 
     async def accepts(self, order: Order) -> bool:
         """Raises a ServiceError."""

@@ -264,7 +264,7 @@ class Admission:
             self._queued_transfers -= item.transfer_count
             self._queued_commands -= len(item.commands)
             if item.term is not None and not 0 < item.term == self.ready_term and not item.future.done():
-                item.future.set_exception(self._error(ProposalStatus.REFUSED_NOT_LEADER)())
+                item.future.set_exception(self.not_leader())
             if item.future.done():
                 transfers -= item.transfer_count
                 payments -= item.payment_count
@@ -322,6 +322,9 @@ class Admission:
             self._metrics.stage_total.observe(now - item.admitted_at)
         self._wake()
 
+    def not_leader(self) -> NotAppliedError:
+        return NotAppliedError("this node is not the leader; nothing was applied", self._leader_address())
+
     def _error(self, status: ProposalStatus) -> Callable[[], Exception]:
         leader = self._leader_address()
         match status:
@@ -334,7 +337,7 @@ class Admission:
             case ProposalStatus.UNKNOWN:
                 return lambda: UnknownOutcomeError("leadership was lost; ask again with the same id")
             case _:
-                return lambda: NotAppliedError("this node is not the leader; nothing was applied", leader)
+                return self.not_leader
 
     @staticmethod
     def _hand_out(items: list[_Item], result: EntryResult) -> None:

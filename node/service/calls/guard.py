@@ -50,7 +50,7 @@ class Guard:
         """See NodeMetrics.queue_full."""
         return self._metrics.queue_full(queue, message)
 
-    def count_answers(self, results: Sequence[payments_pb2.Outcome | ServiceError]) -> None:
+    def count_answers(self, results: Sequence[payments_pb2.Outcome | bytes | ServiceError]) -> None:
         """Of payments, as their callers hear them."""
         self._metrics.count_answers(results)
 

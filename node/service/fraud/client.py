@@ -50,6 +50,12 @@ class Scores:
     thresholds_version: int = 0  # of the document whose costs decided; 0 = the model's card
     challenges: npt.NDArray[np.uint8] = field(default_factory=lambda: np.zeros(0, np.uint8))  # (rows,), 1 = ask first
 
+    def only(self, kept: npt.NDArray[np.int64]) -> Scores:
+        return Scores(
+            self.probabilities[kept], self.reasons[kept], self.decisions[kept], self.model_version,
+            self.thresholds_version, self.challenges[kept],
+        )  # fmt: skip
+
 
 class BadAnswerError(Exception):
     """The sidecar's answer does not fit the question."""

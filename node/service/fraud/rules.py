@@ -83,6 +83,13 @@ class FraudRules:
         default = (NO_LISTS.pin_cool_down_h, NO_LISTS.pin_cool_down_from_minor)
         return (self.pin_cool_down_h, self.pin_cool_down_from_minor) != default
 
+    def may_concern(self, amounts_minor: Any, created_ns: Any, pin_set_ns: Any, sim_ns: Any, now_ns: int) -> Any:
+        """Of arrays: False where nothing but a list can change the decision."""
+        is_swapped = sim_ns > max(now_ns - self.sim_cool_down_h * HOUR_NS, 0)
+        was_reset = (pin_set_ns > created_ns + FIRST_PIN_NS) & (pin_set_ns > now_ns - self.pin_cool_down_h * HOUR_NS)
+        is_capped = (amounts_minor >= self.cap_minor) & (self.cap_minor > 0)
+        return (amounts_minor >= self.least_minor) & (is_swapped | was_reset | is_capped)
+
     def decide(
         self, decision: FraudDecision, *, amount_minor: int, created_ns: int, pin_set_ns: int,
         listed: tuple[Listed, ...], now_ns: int, sim_swapped_ns: int = 0,

@@ -11,6 +11,10 @@ REFUSED_BY_PAYEE = PaymentStatus.PROVIDER_REFUSED  # a status that nodes of ever
 
 
 class PayeeCheck(Protocol):
+    def may_ask(self, account: int) -> bool:
+        """Whether it is needed for any payment to this account, which is no customer's."""
+        ...
+
     def is_needed(self, order: Order) -> bool: ...
 
     async def accepts(self, order: Order) -> bool:
@@ -19,6 +23,9 @@ class PayeeCheck(Protocol):
 
 
 class NoPayeeCheck:
+    def may_ask(self, account: int) -> bool:
+        return False
+
     def is_needed(self, order: Order) -> bool:
         return False
 

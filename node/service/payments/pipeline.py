@@ -13,8 +13,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Coroutine, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from typing import cast
 
 from kibubu.payments.v1 import payments_pb2
 
@@ -27,14 +27,18 @@ from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import (
-    OUTCOME_WAIT_S,
+    PAYMENTS_IN_CALL_MAX,
     PAYMENTS_IN_SCORE_MAX,
     QUEUED_PAYMENTS_MAX,
     WAITING_PER_ACCOUNT_MAX,
 )
 from node.service.metrics import NodeMetrics
+from node.service.payments.calls import Answer, Arrived, Asked, Call, Seat
 from node.service.payments.claims import Claims
+from node.service.payments.columns.cleared import unpacked
+from node.service.payments.columns.reading import Reader
 from node.service.payments.kinds.own_account import pin_of_retry
+from node.service.payments.members import Job, Members, Row
 from node.service.payments.order import Order
 from node.service.payments.payee_check import REFUSED_BY_PAYEE, NoPayeeCheck, PayeeCheck
 from node.service.payments.retries import Listener, Result, Retry, needs_pin
@@ -42,7 +46,8 @@ from node.service.payments.rounds import Rounds
 from node.service.payments.stages.clearance import dry_run
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.risk import RiskCheck
-from node.service.payments.steps import Origins
+from node.service.payments.stages.who import order_or_result
+from node.service.payments.steps import Origins, origins_of
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.storage.disk.damage import STORAGE_FAILURES
@@ -50,38 +55,7 @@ from node.storage.disk.damage import STORAGE_FAILURES
 _log = logging.getLogger("kibubu.service")
 _INTERNAL = "internal error; ask again with the same id"
 ROUNDS_IN_FLIGHT_MAX = 3  # while one is at the sidecar and one in the log, the next gathers
-
-
-@dataclass(slots=True)
-class _Call:
-    """Payments that came in one call: one future and one time limit for all of them, not for each."""
-
-    results: list[Result | None]
-    missing: int
-    future: asyncio.Future[None]
-
-    def put(self, index: int, result: Result) -> None:
-        self.results[index] = result
-        self.missing -= 1
-        if not self.missing and not self.future.done():
-            self.future.set_result(None)
-
-
-@dataclass(slots=True)
-class _Job:
-    order: Order
-    pin: str
-    waiting: list[tuple[Listener, int]]  # who hears the outcome; all but the first asked for what was under way already
-    term: int
-    is_validated: bool = False
-
-    def finish(self, result: Result) -> None:
-        for number, (call, index) in enumerate(self.waiting):
-            if number and isinstance(result, payments_pb2.Outcome):
-                result, first = payments_pb2.Outcome(), result
-                result.CopyFrom(first)
-                result.duplicate = True
-            call.put(index, result)
+BY_COLUMN_FROM = 1  # payments in a call
 
 
 class PaymentPipeline:
@@ -106,10 +80,16 @@ class PaymentPipeline:
         self._stored = StoredPayments(view)
         self._metrics = metrics
         self._loop = asyncio.get_running_loop()
-        self._by_id: dict[int, _Job] = {}
-        self._busy: dict[int, deque[_Job]] = {}  # signer's account -> who waits behind the payment being decided
+        self._reader = Reader(
+            view, lambda account: self.payee_check.may_ask(account), self.rounds.bill_notes.presents_bills
+        )
+        self.by_column_from = BY_COLUMN_FROM
+        self._arrived = Arrived()
+        self._by_id: dict[int, Job] = {}
+        self._by_column: dict[int, Row] = {}  # by id, too
+        self._busy: dict[int, deque[Job]] = {}  # signer's account -> who waits behind the payment being decided
         self.claims = Claims()  # what orders that are being decided must have for themselves
-        self._ready: deque[_Job] = deque()
+        self._ready: deque[Job] = deque()
         self._other_pins: dict[int, list[tuple[Order, str, Listener, int]]] = {}  # for ids that are being decided
         self._rounds_in_flight = 0
         self._tasks: set[asyncio.Task[None]] = set()
@@ -119,7 +99,7 @@ class PaymentPipeline:
     @property
     def queue_length(self) -> int:
         """Payments and balance checks that were taken in and have no outcome yet."""
-        return len(self._by_id)
+        return len(self._by_id) + len(self._by_column) + len(self._arrived)
 
     async def decide(self, order: Order, pin: str, origins: Origins | None = None) -> payments_pb2.Outcome:
         """The outcome of one payment or balance check. Raises a ServiceError where there is none."""
@@ -141,21 +121,32 @@ class PaymentPipeline:
         return results
 
     async def _decide_all(self, signed: Sequence[tuple[Order, str]]) -> list[Result]:
-        call = _Call([None] * len(signed), len(signed), self._loop.create_future())
+        call = Call(len(signed))
         self._term = self._admission.ready_term
         known = self._stored.known(order for order, _ in signed)
         for index, (order, pin) in enumerate(signed):
             self._take_in_or_refuse(order, pin, call, index, is_known=order.payment_id in known)
-        if call.missing:
-            limit = self._loop.call_later(OUTCOME_WAIT_S, _give_up, call)
-            try:
-                await call.future
-            finally:
-                limit.cancel()
-        unknown = UnknownOutcomeError("no outcome in time; ask again with the same id")
-        return [result if result is not None else unknown for result in call.results]
+        return cast("list[Result]", await call.answers())  # only what goes by column is packed
+
+    async def answer_all(self, asked: Sequence[Asked]) -> list[Answer]:
+        """The same for requests, which wait as they are for the next round: so everyday payments go by column. A trail
+        is left by the stages alone."""
+        if TRAIL.is_on or len(asked) < self.by_column_from or self.queue_length + len(asked) > QUEUED_PAYMENTS_MAX:
+            orders = [order_or_result(self._view, *one) for one in asked]
+            requests = [request for request, _ in asked]
+            signed = [
+                (one, request.pin) for one, request in zip(orders, requests, strict=True) if isinstance(one, Order)
+            ]
+            decided = iter(await self.decide_all(signed, origins_of(requests, orders) if TRAIL.is_on else None))
+            return [next(decided) if isinstance(one, Order) else one for one in orders]
+        call = Call(len(asked))
+        self._arrived.add(call, asked)
+        self._wake()
+        return await call.answers()
 
     def _take_in(self, order: Order, pin: str, call: Listener, index: int, *, is_known: bool) -> None:
+        if (row := self._by_column.pop(order.payment_id, None)) is not None:  # asked for twice: it needs a job
+            self._by_id[order.payment_id] = row.job()
         running = self._by_id.get(order.payment_id)
         if running is not None:
             if running.order.content_hash != order.content_hash:
@@ -169,9 +160,9 @@ class PaymentPipeline:
         if stored is not None:
             self._answer_retry(order, pin, stored, call, index)
             return
-        if len(self._by_id) >= QUEUED_PAYMENTS_MAX:
+        if self.queue_length >= QUEUED_PAYMENTS_MAX:
             raise self._metrics.queue_full("payments", "the payment queue of this node is full; nothing was applied")
-        self._enqueue(_Job(order, pin, [(call, index)], self._term))
+        self._enqueue(Job(order, pin, [(call, index)], self._term))
 
     def _answer_retry(self, order: Order, pin: str, first: payments_pb2.Outcome, call: Listener, index: int) -> None:
         """A right PIN is judged at once, unless another one of this account is on its way; a wrong one is logged."""
@@ -193,7 +184,7 @@ class PaymentPipeline:
         except ServiceError as error:
             call.put(index, error)
 
-    def _enqueue(self, job: _Job) -> None:
+    def _enqueue(self, job: Job) -> None:
         alone_on = job.order.signing.alone_on
         if alone_on in self.claims:
             raise self._metrics.queue_full(
@@ -206,7 +197,7 @@ class PaymentPipeline:
             self.claims.add(alone_on)
         self._line_up(job)
 
-    def _line_up(self, job: _Job) -> None:
+    def _line_up(self, job: Job) -> None:
         waiting = self._busy.get(job.order.signer_account)
         if waiting is None:
             self._busy[job.order.signer_account] = deque()
@@ -216,47 +207,97 @@ class PaymentPipeline:
         self._wake()
 
     def _wake(self) -> None:
-        if not self._round_is_due and self._ready and self._rounds_in_flight < ROUNDS_IN_FLIGHT_MAX:
+        if not self._round_is_due and (self._ready or self._arrived) and self._rounds_in_flight < ROUNDS_IN_FLIGHT_MAX:
             self._round_is_due = True
             self._loop.call_soon(self._start_round)
 
     def _start_round(self) -> None:
+        """Orders that are ready and requests that have arrived share a round: neither keeps the other waiting."""
         self._round_is_due = False
-        if not self._ready or self._rounds_in_flight >= ROUNDS_IN_FLIGHT_MAX:
+        if self._rounds_in_flight >= ROUNDS_IN_FLIGHT_MAX:
             return
-        jobs = [self._ready.popleft() for _ in range(min(len(self._ready), PAYMENTS_IN_SCORE_MAX))]
-        self._rounds_in_flight += 1
-        self._start(self._round(jobs))
+        asked, seats = self._arrived.take(PAYMENTS_IN_SCORE_MAX - min(len(self._ready), PAYMENTS_IN_CALL_MAX))
+        jobs = [self._ready.popleft() for _ in range(min(len(self._ready), PAYMENTS_IN_SCORE_MAX - len(asked)))]
+        members = Members(jobs)
+        if asked:
+            self._take_in_arrived(asked, seats, members)
+        if members.in_order:
+            self._rounds_in_flight += 1
+            self._start(self._round(members))
         self._wake()
+
+    def _take_in_arrived(self, asked: Sequence[Asked], seats: Sequence[Seat], members: Members) -> None:
+        """In their order, each by column if it can."""
+        self._term = members.term = self._admission.ready_term
+        if not self._term:  # they have waited, and only a leader may say whether the PIN of a retry is right
+            for call, _ in seats:
+                call.fail(self._admission.not_leader())
+            return
+        try:
+            references, rows = self._reader.read(asked, seats)
+        except Exception as error:  # the stages find out whose request it was
+            self._failure(error)
+            references, rows = {}, {}
+        busy, by_id, by_column, left_ready = self._busy, self._by_id, self._by_column, len(self._ready)
+        for at, seat in enumerate(seats):
+            row = rows.get(at)
+            if row is None or row.payer in busy or row.payment_id in by_column or row.payment_id in by_id:
+                self._take_in_request(asked[at], seat, references)
+                if len(self._ready) > left_ready:
+                    members.in_order.append(self._ready.pop())
+            else:
+                busy[row.payer], by_column[row.payment_id] = deque(), row
+                members.in_order.append(row)
+
+    def _take_in_request(self, asked: Asked, seat: Seat, references: Mapping[int, int]) -> None:
+        try:
+            order = order_or_result(self._view, *asked)
+            if isinstance(order, Order):
+                self._take_in_or_refuse(order, asked[0].pin, *seat, is_known=references.get(order.payment_id) != 0)
+            else:
+                seat[0].put(seat[1], order)
+        except Exception as error:
+            self._failure(error)
+            seat[0].fail(error)
 
     def _start(self, work: Coroutine[None, None, None]) -> None:
         task = self._loop.create_task(work)
         self._tasks.add(task)  # the loop itself does not keep them
         task.add_done_callback(self._tasks.discard)
 
-    async def _round(self, jobs: list[_Job]) -> None:
-        results: Sequence[Result | None] = [UnknownOutcomeError(_INTERNAL)] * len(jobs)
+    async def _round(self, members: Members) -> None:
+        results: Sequence[Answer | None] = [UnknownOutcomeError(_INTERNAL)] * len(members.in_order)
         try:
-            orders, pins = [job.order for job in jobs], [job.pin for job in jobs]
-            results = await self.rounds.run(orders, pins, self._must_wait, min([job.term for job in jobs]))
+            turn, term = members.turn()
+            results = await self.rounds.run(turn, self._must_wait, term)
         except Exception as error:
-            results = [self._failure(error)] * len(jobs)
+            results = [self._failure(error)] * len(members.in_order)
         finally:
             self._rounds_in_flight -= 1
-            for job, result in zip(jobs, results, strict=True):
-                self._pass_turn(job)
+            for member, result in zip(members.in_order, results, strict=True):
+                if isinstance(member, Row):
+                    self._finish_row(member, cast("Answer", result))
+                    continue
+                self._pass_turn(member.order.signer_account)
                 if result is None:
-                    self._start(self._validate(job))
+                    self._start(self._validate(member))
                 else:
-                    self._finish(job, result)
+                    self._finish(member, cast("Result", result))
             self._wake()
         if self._other_pins:
-            self._judge_other_pins(jobs)
+            self._judge_other_pins([member.payment_id for member in members.in_order])
+
+    def _finish_row(self, row: Row, answer: Answer) -> None:
+        self._pass_turn(row.payer)
+        if self._by_column.pop(row.payment_id, None) is not None:
+            row.seat[0].put(row.seat[1], answer)
+        else:
+            self._finish(self._by_id[row.payment_id], unpacked(answer) if isinstance(answer, bytes) else answer)
 
     def _must_wait(self, order: Order) -> bool:
         return self.payee_check.is_needed(order) and not self._by_id[order.payment_id].is_validated
 
-    async def _validate(self, job: _Job) -> None:
+    async def _validate(self, job: Job) -> None:
         """The signer's other payments go on meanwhile, so this one is cleared anew afterwards."""
         try:
             if job.order.signing.on_validation is not None:
@@ -265,7 +306,7 @@ class PaymentPipeline:
                 job.order = job.order.refused(REFUSED_BY_PAYEE)
         except Exception as error:
             self._finish(job, self._failure(error))
-            self._judge_other_pins([job])
+            self._judge_other_pins([job.payment_id])
         else:
             job.is_validated = True
             self._line_up(job)
@@ -278,26 +319,21 @@ class PaymentPipeline:
         _log.error("a round of payments failed: %s", type(error).__name__)
         return UnknownOutcomeError(_INTERNAL)
 
-    def _judge_other_pins(self, jobs: list[_Job]) -> None:
-        for job in jobs:
-            for other in self._other_pins.pop(job.order.payment_id, ()):
+    def _judge_other_pins(self, payment_ids: Sequence[int]) -> None:
+        for payment_id in payment_ids:
+            for other in self._other_pins.pop(payment_id, ()):
                 self._take_in_or_refuse(*other, is_known=True)
 
-    def _finish(self, job: _Job, result: Result) -> None:
+    def _finish(self, job: Job, result: Result) -> None:
         del self._by_id[job.order.payment_id]
         if alone_on := job.order.signing.alone_on:
             self.claims.discard(alone_on)
             self.claims.on_decided(alone_on)
         job.finish(result)
 
-    def _pass_turn(self, job: _Job) -> None:
-        waiting = self._busy[job.order.signer_account]
+    def _pass_turn(self, signer: int) -> None:
+        waiting = self._busy[signer]
         if waiting:
             self._ready.append(waiting.popleft())
         else:
-            del self._busy[job.order.signer_account]
-
-
-def _give_up(call: _Call) -> None:
-    if not call.future.done():
-        call.future.set_result(None)
+            del self._busy[signer]

@@ -74,6 +74,9 @@ class Repeats:
         window_s = max(self.rule_s(order.payer_account, payer_kind), REPEAT_WINDOW_S if order.refuses_repeat else 0)
         return window_s > 0 and any(self._same(order, now_ns - window_s * NS, order.known_until_ns))
 
+    def is_surely_first(self, payer: int, payee: int, amount_minor: int, since_ns: int) -> bool:
+        return self._index.newest(payer, payee, amount_minor, since_ns) == 0
+
     def to_quote(self, order: Order, payment: payments_pb2.Payment, now_ns: int) -> payments_pb2.EarlierPayment | None:
         """Not the quoted payment itself, where that is asked about again under its id."""
         if order.terms.kind in _NOT_CHECKED:

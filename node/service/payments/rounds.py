@@ -6,35 +6,72 @@ from __future__ import annotations
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
-from itertools import compress
+from dataclasses import dataclass, replace
+from functools import partial
+from operator import attrgetter
 
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_process.trail import TRAIL
-from node.ledger.records import TRANSFER
-from node.ledger.statuses import PaymentStatus, PinVerdict
+from node.ledger.history import Int64s
+from node.ledger.overlay import Payments
+from node.ledger.records import PAYMENT, TRANSFER
+from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, PinVerdict
 from node.service.business.bills.keys import BillNotes
-from node.service.calls.admission import Admission
-from node.service.customers.pin_origin import note_of_change
+from node.service.calls.admission import Admission, Applied
 from node.service.fraud.client import SCORED_STEPS
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
 from node.service.metrics import NodeMetrics
+from node.service.payments.columns.cleared import Cleared, Packed
 from node.service.payments.order import OK, Order
+from node.service.payments.proposal import NO_CHAIN, Proposal, Staged
 from node.service.payments.questions import without_second_guess
-from node.service.payments.stages.clearance import Clearance, clear_all
-from node.service.payments.stages.legs import NOT_LOGGED, Chain, chain_of, command_of, record_of
+from node.service.payments.stages.clearance import clear_all
+from node.service.payments.stages.legs import chain_of
 from node.service.payments.stages.outcome import Legs, outcome_of, refusal
 from node.service.payments.stages.price import price_all
-from node.service.payments.stages.risk import NOT_SCORED, Risk, RiskCheck, as_payments
+from node.service.payments.stages.risk import NOT_SCORED, Passed, RiskCheck, Scored, as_payments
 from node.service.payments.steps import Steps
 from node.service.payments.stored import StoredPayments
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
 
 _OPERATOR_LACKS_MONEY = PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY.name.lower()
-_TRANSFER_BYTES = TRANSFER.itemsize
+_NONE: Int64s = np.zeros(0, np.int64)
+
+Decided = payments_pb2.Outcome | Packed | None
+
+
+@dataclass(frozen=True, slots=True)
+class Turn:
+    """The payments of a round. Each has a place in it, from 0 on."""
+
+    orders: Sequence[Order]
+    pins: Sequence[str]
+    places: Sequence[int]  # of the orders, rising
+    cleared: Cleared | None = None  # these have the other places
+
+    def __len__(self) -> int:
+        return len(self.orders) + len(self.cleared or ())
+
+
+@dataclass(frozen=True, slots=True)
+class _Columns:
+    cleared: Cleared
+    places: Int64s
+    passed: Passed = Passed(FraudDecision.NOT_SCORED, _NONE, _NONE)  # noqa: RUF009 (it is frozen)
+
+    @classmethod
+    def of(cls, turn: Turn) -> _Columns | None:
+        if not turn.cleared:
+            return None
+        every = np.arange(len(turn))
+        return cls(turn.cleared, np.delete(every, turn.places) if turn.places else every)
+
+    def staged(self, at: int) -> Staged:
+        return Staged(self.places.item(at), self.cleared.clearance(at))
 
 
 class Rounds:
@@ -50,110 +87,174 @@ class Rounds:
         self._admission = admission
         self._metrics = metrics
         self._stored = StoredPayments(view)
-        self._bill_notes = BillNotes(view.store)
+        self.bill_notes = BillNotes(view.store)
         self.steps = Steps()
         self.last_pins: deque[PinVerdict] = deque(maxlen=PINS_LOOKED_AT)
         self.pin_was_right = False  # since the node started: its key fits the ledger
 
-    async def run(
-        self, orders: Sequence[Order], pins: Sequence[str], must_wait: Callable[[Order], bool], term: int
-    ) -> list[payments_pb2.Outcome | None]:
-        """The orders have different ids and different signers. One that is cleared but `must_wait` for its payee goes
-        no further, and has no outcome. In another term than `term` nothing is proposed."""
+    async def run(self, turn: Turn, must_wait: Callable[[Order], bool], term: int) -> list[Decided]:
+        """By place. All have different ids and different signers. An order that is cleared but `must_wait` for its
+        payee goes no further, and has no outcome. In another term than `term` nothing is proposed."""
         view, now_ns = self._view, self._view.time_ns()
-        orders = [without_second_guess(view, one, now_ns) if one.signing.answer else one for one in orders]
-        prices = price_all(view, orders, now_ns)
-        clearances = clear_all(view, orders, prices, pins, now_ns)
-        goes_on = [one.refusal is not OK or not must_wait(one.order) for one in clearances]
-        outcomes = iter(await self._decide(list(compress(clearances, goes_on)), now_ns, term))
-        return [next(outcomes) if one else None for one in goes_on]
-
-    async def _decide(self, clearances: Sequence[Clearance], now_ns: int, term: int) -> list[payments_pb2.Outcome]:
-        view = self._view
-        places = [at for at, one in enumerate(clearances) if one.refusal is OK and one.order.terms.scored_as]
-        scored = [clearances[at].order for at in places]
-        risks = [NOT_SCORED] * len(clearances)
-        chains: list[Chain] = []
-
-        def make_chains() -> None:  # while the sidecar is busy, as if it let all through; it does with nearly all
-            if not chains:
-                chains.extend([chain_of(view.parties, clearance, NOT_SCORED) for clearance in clearances])
-
-        before, payments = self._in_flight.rows(), as_payments(scored)
-        flight = self._in_flight.add(payments)
-        rounds, self._scored_rounds = self._scored_rounds, self._scored_rounds + bool(scored)
+        orders = [without_second_guess(view, one, now_ns) if one.signing.answer else one for one in turn.orders]
+        clearances = clear_all(view, orders, price_all(view, orders, now_ns), turn.pins, now_ns)
+        staged = [
+            Staged(place, one)
+            for place, one in zip(turn.places, clearances, strict=True)
+            if one.refusal is not OK or not must_wait(one.order)
+        ]
+        scored = [one for one in staged if one.clearance.refusal is OK and one.clearance.order.terms.scored_as]
+        columns = _Columns.of(turn)
+        places, payments, answers = _to_score(scored, columns)
+        before, flight = self._in_flight.rows(), self._in_flight.add(payments)
+        rounds, self._scored_rounds = self._scored_rounds, self._scored_rounds + bool(len(payments))
         if TRAIL.is_on:
-            SCORED_STEPS.set(self.steps.of(scored))
+            SCORED_STEPS.set(self.steps.of(one.clearance.order for one in scored))
         try:
-            assessed = await self._risk.assess(scored, before, rounds, payments, now_ns, make_chains)
+            make_chains = partial(self._make_chains, staged)
+            scores = await self._risk.score(payments, answers, before, rounds, now_ns, make_chains)
             make_chains()
-            for at, risk in zip(places, assessed, strict=True):
-                risks[at] = risk
-                if risk.status is not OK:
-                    chains[at] = chain_of(view.parties, clearances[at], risk)
-            logged = await self._propose(clearances, risks, chains, term)
+            if columns is not None:
+                columns, stopped = self._let_pass(columns, scores, places, payments, now_ns)
+                staged, scored = _in_order(staged, stopped), _in_order(scored, stopped)
+            if scored:
+                self._assess(scored, scores, places, payments, now_ns)
+            return await self._propose(staged, columns, len(turn), term)
         finally:
             SCORED_STEPS.set(())  # tasks that this one starts would inherit them
             self._in_flight.remove(flight)
-            self._scored_rounds -= bool(scored)
-        outcomes = [logged.get(one.order.payment_id) or refusal(one.refusal) for one in clearances]
-        self._count(clearances, outcomes)
-        return outcomes
+            self._scored_rounds -= bool(len(payments))
 
-    async def _propose(
-        self, clearances: Sequence[Clearance], risks: Sequence[Risk], chains: Sequence[Chain], term: int
-    ) -> dict[int, payments_pb2.Outcome]:
-        """The outcomes of those that are logged, by id."""
-        records, transfers, commands, logged = bytearray(), bytearray(), [], []
-        for clearance, risk, chain in zip(clearances, risks, chains, strict=True):
-            if chain.status in NOT_LOGGED:
-                continue
-            first = len(transfers) // _TRANSFER_BYTES
-            transfers += chain.transfers
-            part = slice(first, len(transfers) // _TRANSFER_BYTES)
-            records += record_of(clearance, risk, chain, part)
-            if (command := command_of(clearance)) is not None:
-                commands.append(command)
-                if command is clearance.order.signing.if_right and command.HasField("set_pin_verifier"):
-                    commands.append(note_of_change(self._view.store, clearance.order.payer_account))
-            if not chain.transfers and (noting := clearance.order.signing.if_refused) is not None:
-                commands += filter(None, [noting(chain.status)])
-            if clearance.order.posting.command is not None and chain.transfers:
-                commands.append(clearance.order.posting.command)
-            if clearance.order.terms.payee_key == "paybill" and chain.transfers:
-                commands += self._bill_notes.of(clearance.order)
-            logged.append((clearance, risk, chain, part))
-        if not logged:
-            return {}
+    def _make_chains(self, staged: Sequence[Staged]) -> None:
+        """While the sidecar is busy, as if it let all through; it does with nearly all."""
+        for one in staged:
+            if one.chain is NO_CHAIN:
+                one.chain = chain_of(self._view.parties, one.clearance, NOT_SCORED)
+
+    def _let_pass(
+        self, columns: _Columns, scores: Scored | None, places: Int64s, payments: Payments, now_ns: int
+    ) -> tuple[_Columns | None, list[Staged]]:
+        """Those that go on by column, and those that need a closer look."""
+        if len(places) > len(columns.places):
+            own = np.searchsorted(places, columns.places)
+            scores, payments = scores and scores.only(own), payments[own]
+        passed, passes = self._risk.let_pass(scores, payments, now_ns)
+        if len(passed.sights) == len(passes):
+            return replace(columns, passed=passed), []
+        stopped = [columns.staged(at) for at in np.flatnonzero(~passes).tolist()]
+        self._make_chains(stopped)
+        kept = np.flatnonzero(passes).tolist()
+        return _Columns(columns.cleared.only(kept), columns.places[kept], passed) if kept else None, stopped
+
+    def _assess(
+        self, scored: Sequence[Staged], scores: Scored | None, places: Int64s, payments: Payments, now_ns: int
+    ) -> None:
+        if len(places) > len(scored):
+            own = np.searchsorted(places, [one.place for one in scored])
+            scores, payments = scores and scores.only(own), payments[own]
+        risks = self._risk.assess([one.clearance.order for one in scored], scores, payments, now_ns)
+        for one, risk in zip(scored, risks, strict=True):
+            one.risk = risk
+            if risk.status is not OK:
+                one.chain = chain_of(self._view.parties, one.clearance, risk)
+
+    async def _propose(self, staged: list[Staged], columns: _Columns | None, size: int, term: int) -> list[Decided]:
+        proposal, numbers = Proposal(self._view.store, self.bill_notes), _NONE
+        if columns is None:
+            for one in staged:
+                proposal.add(one)
+        else:
+            numbers = proposal.add_with_columns(staged, columns.places, *columns.cleared.for_the_log(columns.passed))
+        outcomes = {one.place: refusal(one.clearance.refusal) for one in staged if one.number < 0}
+        decided: list[Decided] = [None] * size
+        counts: Counter[tuple[PaymentKind, str]] = Counter()
+        if proposal.records:
+            applied = await self._submit(proposal, staged, term)
+            if columns is not None:
+                packed, refused = columns.cleared.outcomes(
+                    columns.passed, applied, proposal.records, proposal.transfers, numbers
+                )
+                for place, one_packed in zip(columns.places.tolist(), packed, strict=True):
+                    decided[place] = one_packed
+                staged = _in_order(staged, [self._as_logged(columns, at, numbers.item(at), proposal) for at in refused])
+                counts = columns.cleared.counts(but=refused)
+            outcomes |= self._outcomes([one for one in staged if one.number >= 0], proposal, applied)
+        for one in staged:
+            outcome = decided[one.place] = outcomes[one.place]
+            counts[one.clearance.order.terms.kind, outcome.status_name] += 1
+        self._count(counts, staged)
+        return decided
+
+    async def _submit(self, proposal: Proposal, staged: Sequence[Staged], term: int) -> Applied:
         started_ns = time.time_ns() if TRAIL.is_on else 0
         # No time limit: an account stays busy until its verdict is applied or surely lost, so that no further PIN is
         # compared against a count that is still on its way.
         applied = await self._admission.submit(
-            commands=commands, payments=records, transfers=bytes(transfers), wait_s=None, term=term
-        )
+            commands=proposal.commands, payments=proposal.records, transfers=bytes(proposal.transfers), wait_s=None,
+            term=term,
+        )  # fmt: skip
         if started_ns:
-            self.steps.note_commit((clearance.order for clearance, *_ in logged), started_ns)
+            self.steps.note_commit((one.clearance.order for one in staged if one.number >= 0), started_ns)
+        return applied
+
+    def _as_logged(self, columns: _Columns, at: int, number: int, proposal: Proposal) -> Staged:
+        """One that went by column, and that the ledger has refused."""
+        one, record = columns.staged(at), np.frombuffer(proposal.records, PAYMENT)[number]
+        one.risk, one.number, first = columns.passed.risk(at), number, int(record["first_transfer"])
+        one.chain = chain_of(self._view.parties, one.clearance, one.risk)
+        one.part = slice(first, first + int(record["legs"]))
+        return one
+
+    def _outcomes(
+        self, logged: Sequence[Staged], proposal: Proposal, applied: Applied
+    ) -> dict[int, payments_pb2.Outcome]:
+        """By place."""
+        if not logged:
+            return {}
         store, outcomes = self._view.store, {}
-        legs = Legs.of(applied.replies, np.frombuffer(transfers, TRANSFER), self._view.past)
-        for number, (clearance, risk, chain, part) in enumerate(logged):
-            order = clearance.order
-            outcome = outcomes[order.payment_id] = outcome_of(clearance, risk, chain, applied, number, legs, part)
+        legs = Legs.of(applied.replies, np.frombuffer(proposal.transfers, TRANSFER), self._view.past)
+        for one in logged:
+            order = one.clearance.order
+            outcome = outcome_of(one.clearance, one.risk, one.chain, applied, one.number, legs, one.part)
             if outcome.gsma_code:
                 add_limit(outcome, store.columns[order.payer_account], store.tiers, applied.timestamp_ns)
                 self._stored.correct_already_paid(outcome, order.payment_id)
                 self._stored.explain_refusal(outcome, order)
+            outcomes[one.place] = outcome
         return outcomes
 
-    def _count(self, clearances: Sequence[Clearance], outcomes: Sequence[payments_pb2.Outcome]) -> None:
+    def _count(self, counts: Counter[tuple[PaymentKind, str]], staged: Sequence[Staged]) -> None:
         """Once for a round: a labelled counter takes longer than a rule."""
-        pairs = zip(clearances, outcomes, strict=True)
-        counts = Counter([(clearance.order.terms.kind, outcome.status_name) for clearance, outcome in pairs])
         for (kind, status), count in counts.items():
             self._metrics.payments.labels(kind.name.lower(), status).inc(count)
             if status == _OPERATOR_LACKS_MONEY:
                 self._metrics.operator_lacks_money.inc(count)
-        verdicts = [clearance.pin_verdict for clearance in clearances if clearance.pin_verdict]
+        verdicts = [PinVerdict.RIGHT] * (counts.total() - len(staged))
+        verdicts += [one.clearance.pin_verdict for one in staged if one.clearance.pin_verdict]
         self.last_pins.extend(verdicts)
         self.pin_was_right |= PinVerdict.RIGHT in verdicts
         if wrong := verdicts.count(PinVerdict.WRONG):
             self._metrics.pin_wrong.inc(wrong)
+
+
+def _to_score(scored: Sequence[Staged], columns: _Columns | None) -> tuple[Int64s, Payments, bytes]:
+    """Places, rows and answers of all that the model sees, in the round's order: training reads it off the log."""
+    if columns is not None and not scored:
+        return columns.places, columns.cleared.as_payments(), bytes(len(columns.places))
+    orders = [one.clearance.order for one in scored]
+    places, payments = np.array([one.place for one in scored], np.int64), as_payments(orders)
+    answers = bytes([order.signing.answer for order in orders])
+    if columns is None:
+        return places, payments, answers
+    places = np.concatenate([places, columns.places])
+    in_order = np.argsort(places)
+    every = np.concatenate([payments, columns.cleared.as_payments()])
+    return (
+        places[in_order],
+        every[in_order],
+        np.frombuffer(answers.ljust(len(places), b"\0"), np.uint8)[in_order].tobytes(),
+    )
+
+
+def _in_order(some: list[Staged], more: list[Staged]) -> list[Staged]:
+    return sorted(some + more, key=attrgetter("place")) if more else some

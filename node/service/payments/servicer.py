@@ -11,7 +11,6 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.phones import normalised
-from kibubu_process.trail import TRAIL
 from node.ledger.columns import Column
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments.receipts import place_of
@@ -26,17 +25,14 @@ from node.service.customers.new_pin import is_too_easy
 from node.service.customers.records import Customer, read
 from node.service.documents.key_ring import KeyRing, KeySource
 from node.service.limits import RECENT_PAYMENTS_MAX
+from node.service.payments.calls import Answer, response_of
+from node.service.payments.columns.cleared import unpacked
 from node.service.payments.first_quotes import FirstQuotes
 from node.service.payments.habits.servicer import HabitsServicer, check_count
 from node.service.payments.kinds import own_account, vouchers
-from node.service.payments.order import Order
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.quotes import quote_of
 from node.service.payments.recent import recent_payments
-from node.service.payments.retries import Result
-from node.service.payments.stages.outcome import refusal
-from node.service.payments.stages.who import order_of
-from node.service.payments.steps import origins_of
 from node.service.payments.stops import PaymentStops
 from node.service.payments.view import LedgerView
 
@@ -84,42 +80,23 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             (result,) = await self._pay_all([request])
             if isinstance(result, ServiceError):
                 raise result
-            return payments_pb2.MakePaymentResponse(outcome=result)
+            return payments_pb2.MakePaymentResponse(outcome=unpacked(result) if isinstance(result, bytes) else result)
 
     async def MakePayments(  # noqa: N802
         self, request: payments_pb2.MakePaymentsRequest, context: Any
     ) -> payments_pb2.MakePaymentsResponse:
         async with self._guard.call("MakePayments", context, leader_only=True):
             check_count("payments", len(request.payments))
-            response = payments_pb2.MakePaymentsResponse()
-            for result in await self._pay_all(request.payments):
-                if isinstance(result, ServiceError):
-                    response.items.add(error_code=result.code.value[0], error_message=str(result))
-                else:
-                    response.items.add(outcome=result)  # the only copy that is made of it
-            return response
+            return response_of(await self._pay_all(request.payments))
 
-    async def _pay_all(self, requests: Sequence[payments_pb2.MakePaymentRequest]) -> list[Result]:
-        requests = list(requests)  # protobuf makes each item anew whenever it is read
-        payments = [request.payment for request in requests]
-        if any(request.answer for request in requests):
+    async def _pay_all(self, requests: Sequence[payments_pb2.MakePaymentRequest]) -> list[Answer]:
+        asked = [(request, request.payment) for request in requests]
+        if any([request.answer for request, _ in asked]):  # noqa: C419 (every payment asks, and a generator costs more)
             await self._barrier()  # only a proven leader may say that no question was asked
-        await self._find_originals(payments)
-        orders = [self._order(request, payment) for request, payment in zip(requests, payments, strict=True)]
-        signed = [(one, request.pin) for one, request in zip(orders, requests, strict=True) if isinstance(one, Order)]
-        decided = iter(await self._pipeline.decide_all(signed, origins_of(requests, orders) if TRAIL.is_on else None))
-        results = [next(decided) if isinstance(one, Order) else one for one in orders]
-        self._guard.count_answers(results)
-        return results
-
-    def _order(self, request: payments_pb2.MakePaymentRequest, payment: payments_pb2.Payment) -> Order | Result:
-        """Or the reason why there is none."""
-        try:
-            payment_id = id_from_bytes(payment.payment_id, "payment.payment_id")
-            order = order_of(self._view, payment_id, payment, request.secret, request.answer)
-        except InvalidRequestError as error:
-            return error
-        return order if isinstance(order, Order) else refusal(order)
+        await self._find_originals([payment for _, payment in asked])
+        answers = await self._pipeline.answer_all(asked)
+        self._guard.count_answers(answers)
+        return answers
 
     async def _find_originals(self, payments: Sequence[payments_pb2.Payment]) -> None:
         """Where a receipt or a number names another payment, fill in its id; it stays empty if there is none."""

@@ -50,6 +50,9 @@ class SlowPayee:
     def __init__(self, payee: Party) -> None:
         self._account, self.questions, self.may_answer = payee.account, 0, asyncio.Event()
 
+    def may_ask(self, account: int) -> bool:
+        return account == self._account
+
     def is_needed(self, order: Order) -> bool:
         return order.payee_account == self._account
 

@@ -10,11 +10,11 @@ from node.service.payments.kinds import plain
 from node.service.payments.order import Order, Posting, Request
 from node.service.payments.view import LedgerView
 
-_RESERVED = Posting(waits_s=AIRTIME_WAITS_S, waits_as=PaymentStatus.PROVIDER_HAS_NOT_ANSWERED)
+RESERVED = Posting(waits_s=AIRTIME_WAITS_S, waits_as=PaymentStatus.PROVIDER_HAS_NOT_ANSWERED)
 
 
 def buy(view: LedgerView, request: Request) -> Order | PaymentStatus:
     order = plain.pay(view, request)
     if isinstance(order, PaymentStatus) or not view.airtime_waits:
         return order
-    return replace(order, terms=AIRTIME_BY_PROVIDER, posting=_RESERVED)
+    return replace(order, terms=AIRTIME_BY_PROVIDER, posting=RESERVED)

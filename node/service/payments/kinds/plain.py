@@ -25,7 +25,7 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
     refusal = OK
     if amount_minor <= 0:
         refusal = PaymentStatus.AMOUNT_MUST_BE_POSITIVE
-    elif not _reference_is_well_formed(terms, reference):
+    elif not reference_is_well_formed(terms, reference):
         refusal = PaymentStatus.REFERENCE_MALFORMED
     elif not payee_account:
         refusal = PaymentStatus.PAYEE_NOT_FOUND
@@ -48,7 +48,7 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
     )
 
 
-def _reference_is_well_formed(terms: KindTerms, reference: str) -> bool:
+def reference_is_well_formed(terms: KindTerms, reference: str) -> bool:
     if terms.reference_is_payee:
         return not reference
     if terms.reference_needed and not reference.strip():

@@ -13,7 +13,7 @@ from node.service.payments.deposits import paid_as_one
 from node.service.payments.order import NOT_PRICED, OK, Order
 from node.service.payments.view import LedgerView
 
-_BEARER_IS_CHOSEN = frozenset({PaymentKind.PAY_BILL, PaymentKind.PAY_TILL})
+BEARER_IS_CHOSEN = frozenset({PaymentKind.PAY_BILL, PaymentKind.PAY_TILL})
 _NO_FEE = Fee(0, 0)
 
 
@@ -36,7 +36,7 @@ def _price(view: LedgerView, order: Order, tariff: Tariff | None, now_ns: int) -
     kind = terms.priced_as or terms.kind
     if tariff is None or kind not in tariff.tables:
         return Price(refusal=PaymentStatus.TARIFF_MISSING)
-    bearer = view.parties.bearer(order.payee_account) if kind in _BEARER_IS_CHOSEN else ""
+    bearer = view.parties.bearer(order.payee_account) if kind in BEARER_IS_CHOSEN else ""
     fee, stop_s = tariff.fee(kind, order.amount_minor, bearer), tariff.tables[kind].stop_s
     if order.posting.first_id:  # it answers a request or an order, and is no number that was mistyped
         stop_s = 0

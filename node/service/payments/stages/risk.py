@@ -9,12 +9,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
+import numpy.typing as npt
 from msgspec import Struct
 from msgspec.structs import replace
 
 from node.ledger import doubts, sight
 from node.ledger.columns import Column
-from node.ledger.overlay import FIELDS, PAYER, Payments
+from node.ledger.history import Int64s
+from node.ledger.overlay import AMOUNT, FIELDS, PAYER, Payments
 from node.ledger.statuses import FraudDecision, PaymentStatus, Question
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
@@ -29,6 +31,7 @@ from node.service.payments.order import OK, Order
 from node.service.payments.view import LedgerView
 
 _ALLOW, _CHALLENGE = FraudDecision.ALLOW, FraudDecision.CHALLENGE
+_OF_RULES = [int(Column.CREATED_NS), int(Column.PIN_SET_NS), int(Column.TIER)]
 _HOLDS = (FraudDecision.HOLD, FraudDecision.HOLD_UNSCORED, FraudDecision.HOLD_ANSWERED)
 _REFUSALS = (FraudDecision.REFUSE, FraudDecision.REFUSE_ANSWERED)
 _DECISIONS = {int(decision): decision for decision in FraudDecision}
@@ -58,6 +61,29 @@ class Risk(Struct, frozen=True, gc=False):
 
 
 NOT_SCORED = Risk()
+Mask = npt.NDArray[np.bool_]
+
+
+class Scored(Struct, frozen=True):
+    scores: Scores | None  # None = the sidecar gave none
+    sights: Int64s
+
+    def only(self, kept: Int64s) -> Scored:
+        return Scored(self.scores and self.scores.only(kept), self.sights[kept])
+
+
+class Passed(Struct, frozen=True):
+    """The Risk of many payments that go through."""
+
+    decision: FraudDecision
+    scores_ppm: Int64s
+    sights: Int64s
+    model_version: int = 0
+    thresholds_version: int = 0
+
+    def risk(self, at: int) -> Risk:
+        versions = self.model_version, self.thresholds_version
+        return Risk(self.decision, self.scores_ppm.item(at), *versions, self.sights.item(at))
 
 
 def as_payments(orders: Sequence[Order]) -> Payments:
@@ -78,22 +104,50 @@ class RiskCheck:
     rules: Callable[[], FraudRules]
     thresholds: Callable[[], Thresholds]
 
-    async def assess(
-        self, orders: Sequence[Order], before: Payments, rounds: int, payments: Payments, now_ns: int,
+    async def score(
+        self, payments: Payments, answers: bytes, before: Payments, rounds: int, now_ns: int,
         meanwhile: Callable[[], None],
-    ) -> list[Risk]:  # fmt: skip
-        """`payments`: the orders as rows; `before`: those on their way to the log, in so many `rounds`; `meanwhile`:
-        work for the time in which the sidecar is busy."""
-        if self.fraud is None or not orders:
+    ) -> Scored | None:  # fmt: skip
+        """None = nothing is scored. `before`: those on their way to the log, in so many `rounds`; `meanwhile`: work for
+        the time in which the sidecar is busy."""
+        if self.fraud is None or not len(payments):
+            return None
+        store = self.view.store
+        rows, sights = sight.look(store.columns, store.applied_position, before, rounds, payments, answers, now_ns)
+        started_at = time.perf_counter()
+        scores = await self.fraud.score(rows, meanwhile)
+        self.metrics.stage_score.observe(time.perf_counter() - started_at)
+        return Scored(scores, sights)
+
+    def let_pass(self, scored: Scored | None, payments: Payments, now_ns: int) -> tuple[Passed, Mask]:
+        """Of payments that answer no question: those to which neither the model nor a rule has anything to say."""
+        if scored is None or scored.scores is None:
+            is_off = np.full(len(payments), scored is None)
+            nothing = np.zeros(np.count_nonzero(is_off), np.int64)
+            return Passed(FraudDecision.NOT_SCORED, nothing, nothing), is_off
+        scores, rules, payers = scored.scores, self.rules(), payments[:, PAYER].copy()
+        doubt = np.empty(len(payments), np.uint8)
+        doubts.standings(self.view.store.columns, payers, now_ns, doubt)
+        passes = (scores.decisions == int(_ALLOW)) & ((doubt | scores.challenges | scores.reasons[:, 0]) == 0)
+        if listed := self.view.parties.listed(rules.lists):
+            passes &= [payer not in listed and payee not in listed for payer, payee in payments[:, :AMOUNT].tolist()]
+        if payments[:, AMOUNT].max() >= rules.least_minor:
+            created_ns, pin_set_ns, tiers = self.view.store.columns[payers][:, _OF_RULES].T
+            passes &= ~rules.may_concern(payments[:, AMOUNT], created_ns, pin_set_ns, (tiers >> SIM_SHIFT) * NS, now_ns)
+        if count := int(np.count_nonzero(passes)):
+            self.metrics.fraud_decisions.labels("allow").inc(count)
+        versions = scores.model_version, scores.thresholds_version
+        return Passed(_ALLOW, _ppm(scores)[passes], scored.sights[passes], *versions), passes
+
+    def assess(self, orders: Sequence[Order], scored: Scored | None, payments: Payments, now_ns: int) -> list[Risk]:
+        """`payments`: the orders as rows."""
+        if scored is None:
             risks = [self._answered(order, NOT_SCORED) for order in orders]
         else:
-            store, answers = self.view.store, bytes([order.signing.answer for order in orders])
-            rows, sights = sight.look(store.columns, store.applied_position, before, rounds, payments, answers, now_ns)
-            started_at = time.perf_counter()
-            scores = await self.fraud.score(rows, meanwhile)
-            self.metrics.stage_score.observe(time.perf_counter() - started_at)
+            scores = scored.scores
             asks = scores.challenges.tobytes() if scores is not None else bytes(len(orders))
-            risks = self._adjusted(orders, payments, self._by_model(orders, scores, sights.tolist()), asks, now_ns)
+            risks = self._by_model(orders, scores, scored.sights.tolist())
+            risks = self._adjusted(orders, payments, risks, asks, now_ns)
         for decision, count in Counter([risk.decision for risk in risks]).items():
             if decision is not FraudDecision.NOT_SCORED:
                 self.metrics.fraud_decisions.labels(decision.name.lower()).inc(count)
@@ -106,7 +160,7 @@ class RiskCheck:
                 Risk(decision_without_score(order.amount_minor, self.unscored_allow_max_minor), sight=seen)
                 for order, seen in zip(orders, sights, strict=True)
             ]
-        scores_ppm = np.rint(scores.probabilities.astype(np.float64) * 1_000_000).astype(np.int64)
+        scores_ppm = _ppm(scores)
         risks = [
             Risk(_DECISIONS[decision], score_ppm, scores.model_version, scores.thresholds_version, seen)
             for decision, score_ppm, seen in zip(scores.decisions.tolist(), scores_ppm.tolist(), sights, strict=True)
@@ -181,6 +235,10 @@ class RiskCheck:
         if risk.decision in _HOLDS or risk.decision in _REFUSALS:
             return replace(risk, status=PaymentStatus.REFUSED_BY_FRAUD_CHECK)
         return risk
+
+
+def _ppm(scores: Scores) -> Int64s:
+    return np.rint(scores.probabilities.astype(np.float64) * 1_000_000).astype(np.int64)
 
 
 def _for_rule(risk: Risk, rule: Rule) -> Risk:

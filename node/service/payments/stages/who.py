@@ -13,11 +13,14 @@ from msgspec.structs import replace
 from node.ledger.records import answered_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS
+from node.service.calls.codec import id_from_bytes
+from node.service.calls.errors import InvalidRequestError
 from node.service.payments import questions
 from node.service.payments.habits import billers
 from node.service.payments.kinds import airtime, pay_requests, plain, remittances, reversals, vouchers
 from node.service.payments.order import Order, Request, Signing
 from node.service.payments.past import id_of
+from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
 
 _MAKERS: dict[PaymentKind, Callable[[LedgerView, Request], Order | PaymentStatus]] = {
@@ -31,6 +34,18 @@ _MAKERS: dict[PaymentKind, Callable[[LedgerView, Request], Order | PaymentStatus
 }
 """All other kinds are plain."""
 _FOR_EVER_NS = 1 << 63
+
+
+def order_or_result(
+    view: LedgerView, request: payments_pb2.MakePaymentRequest, payment: payments_pb2.Payment
+) -> Order | payments_pb2.Outcome | InvalidRequestError:
+    """Or the reason why there is none."""
+    try:
+        payment_id = id_from_bytes(payment.payment_id, "payment.payment_id")
+        order = order_of(view, payment_id, payment, request.secret, request.answer)
+    except InvalidRequestError as error:
+        return error
+    return order if isinstance(order, Order) else refusal(order)
 
 
 def order_of(

@@ -1,0 +1,148 @@
+"""Price, clearance, legs and record of many everyday payments, each in one compiled pass. Pure.
+
+It only ever says yes. What breaks a rule, or may, is left to the stages (node/service/payments/stages), which say why;
+what it takes gets the very bytes that the stages would make.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Any
+
+import numpy as np
+
+from node.ledger import layout, usage
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.compiled import merged, njit
+from node.ledger.history import Int64s
+from node.ledger.statuses import PaymentKind, PinVerdict, TransferCode
+from node.payments.tariffs import Tariff
+
+# Words of a payment's row. Those from FEE on are filled in by `clear`, in the order of tariffs.Fee.
+ID_LO, ID_HI, PAYER, PAYEE, AMOUNT, HASH, TABLE, FEE_MAX, REFUSES_REPEAT, PIN, REFERENCE = range(11)
+FEE, EXCISE, PAYEE_FEE, PAYEE_EXCISE, COMMISSION = range(13, 18)
+ROW = struct.Struct("<4Qq2Qq2Q24s40x")
+ROW_WORDS = ROW.size // 8
+NO_FEE_MAX = (1 << 63) - 1
+LEGS_MAX = 6
+FIRST_TRANSFER = 8  # the word of a record (records.PAYMENT) that has it, below kind and legs
+
+# Words of a table: what all payments of one kind, currency and bearer share. Its bands are `bands[T_FIRST:T_END]`.
+T_KIND, T_SCORED_AS, T_CODE, T_LEDGER, T_FEES, T_EXCISE, T_COMMISSIONS, T_VERSION = range(8)
+T_STOP_S, T_WAITS_S, T_STATUS, T_PAYEE_KINDS, T_MINIMUM, T_FIRST, T_END = range(8, 15)
+
+# What `clear` says of a payment.
+LEFT, CLEARED, CLEARED_UNLESS_REPEATED = range(3)
+
+_SAFE_MINOR = 1 << 61  # sums of two stay within a word
+_SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
+_CANNOT_PAY = _SHUT | int(AccountFlag.PIN_LOCKED | AccountFlag.PIN_TEMPORARY)
+_KIND, _CUSTOMER, _RIGHT = int(Column.KIND), int(AccountKind.CUSTOMER), int(PinVerdict.RIGHT)
+_FEE, _EXCISE_DUTY = int(TransferCode.FEE), int(TransferCode.EXCISE_DUTY)
+_PAYEE_FEE, _COMMISSION = int(TransferCode.PAYEE_FEE), int(TransferCode.COMMISSION)
+
+
+def bands_of(tariff: Tariff, kind: PaymentKind, bearer: str) -> Int64s:
+    """Rows of an upper end and the Fee up to there, as the tariff itself tells it. An amount in no band is left."""
+    table, commissions = tariff.tables[kind], tariff.commissions.get(kind)
+    uppers = {*table.uppers_minor}
+    if commissions is not None:
+        uppers |= {commissions.minimum_minor - 1, *commissions.uppers_minor}
+    bands = []
+    for upper in sorted(one for one in uppers if table.minimum_minor <= one <= table.uppers_minor[-1]):
+        fee = tariff.fee(kind, upper, bearer) or (0, 0, upper, 0, 0)  # the payee's share would take it all
+        if max(upper, *fee) >= _SAFE_MINOR:
+            break
+        bands.append((upper, *fee))
+    return np.array(bands, np.int64).reshape(-1, 6)
+
+
+@njit
+def clear(
+    rows: Any, tables: Any, bands: Any, accounts: Any, tiers: Any, now_ns: int, repeats_since_ns: int, out: Any
+) -> None:
+    """All but the PIN. `accounts`: the rows of all payers, then those of all payees."""
+    for i in range(len(rows)):
+        table, amount, payee = rows[i, TABLE], rows[i, AMOUNT], len(rows) + i
+        out[i] = LEFT
+        band = tables[table, T_FIRST]
+        while band < tables[table, T_END] and bands[band, 0] < amount:
+            band += 1
+        if amount < tables[table, T_MINIMUM] or band == tables[table, T_END]:
+            continue
+        for at in range(5):
+            rows[i, FEE + at] = bands[band, 1 + at]
+        if rows[i, PAYEE_FEE] >= amount or rows[i, FEE] > rows[i, FEE_MAX]:
+            continue
+        if rows[i, COMMISSION] and not tables[table, T_COMMISSIONS]:
+            continue
+        if accounts[i, layout.FLAGS] & _CANNOT_PAY or accounts[payee, layout.FLAGS] & _SHUT:
+            continue
+        if accounts[i, _KIND] != _CUSTOMER or not tables[table, T_PAYEE_KINDS] >> accounts[payee, _KIND] & 1:
+            continue
+        has = accounts[i, layout.C_POSTED] - accounts[i, layout.D_POSTED] - accounts[i, layout.D_PENDING]
+        if has < amount + rows[i, FEE]:  # an overdraft is for the stages
+            continue
+        if usage.check_limits(accounts, tiers, i, payee, amount, tables[table, T_CODE], now_ns) != layout.OK:
+            continue
+        may_repeat = rows[i, REFUSES_REPEAT] and accounts[i, usage.LAST_OUT] >= repeats_since_ns
+        out[i] = CLEARED_UNLESS_REPEATED if may_repeat else CLEARED
+
+
+@merged
+def _leg(legs: Any, at: int, debit: int, credit: int, amount: int, code: int) -> int:
+    """Returns where the next one goes: a leg of nothing is none."""
+    if amount == 0:
+        return at
+    legs[at, layout.DEBIT], legs[at, layout.CREDIT], legs[at, layout.AMOUNT] = debit, credit, amount
+    legs[at, layout.W_CODE_FLAGS] = code
+    return at + 1
+
+
+@njit
+def write(
+    rows: Any, tables: Any, decision: int, scores_ppm: Any, sights: Any, model: int, thresholds: int, records: Any,
+    legs: Any, firsts: Any,
+) -> None:  # fmt: skip
+    """As plan.pack_legs and legs.record_of, into zeros. `firsts`: where the legs of each begin, and the last's end."""
+    end = 0
+    for i in range(len(rows)):
+        row, table, first = rows[i], tables[rows[i, TABLE]], end
+        payer, payee = row[PAYER], row[PAYEE]
+        end = _leg(legs, end, payer, payee, row[AMOUNT] - row[PAYEE_FEE], table[T_CODE])
+        end = _leg(legs, end, payer, table[T_FEES], row[FEE] - row[EXCISE], _FEE)
+        end = _leg(legs, end, payer, table[T_FEES], row[PAYEE_FEE] - row[PAYEE_EXCISE], _PAYEE_FEE)
+        end = _leg(legs, end, payer, table[T_EXCISE], row[PAYEE_EXCISE], _PAYEE_FEE)
+        end = _leg(legs, end, payer, table[T_EXCISE], row[EXCISE], _EXCISE_DUTY)
+        end = _leg(legs, end, table[T_COMMISSIONS], payee, row[COMMISSION], _COMMISSION)
+        flags = layout.PENDING if table[T_STOP_S] or table[T_WAITS_S] else 0
+        for at in range(first, end):
+            legs[at, layout.ID_LO], legs[at, layout.ID_HI] = row[ID_LO], row[ID_HI] ^ (at - first) << 60
+            legs[at, 7], legs[at, 8] = row[ID_LO], row[ID_HI]
+            legs[at, layout.W_TIMEOUT_LEDGER] = table[T_WAITS_S] | table[T_LEDGER] << 32
+            legs[at, layout.W_CODE_FLAGS] |= (flags | layout.LINKED if at + 1 < end else flags) << 16
+            legs[at, 12], legs[at, 13], legs[at, 14] = row[REFERENCE], row[REFERENCE + 1], row[REFERENCE + 2]
+        record = records[i]
+        record[0], record[1], record[2], record[3] = row[ID_LO], row[ID_HI], payer, payee
+        record[4], record[5], record[6], record[7] = row[AMOUNT], row[FEE], row[EXCISE], row[HASH]
+        record[FIRST_TRANSFER] = first | table[T_KIND] << 32 | (end - first) << 48
+        record[9] = table[T_STATUS] | decision << 16 | _RIGHT << 24 | scores_ppm[i] << 32
+        record[10], record[11] = model, table[T_VERSION] | table[T_LEDGER] << 32
+        record[12], record[13], record[14] = row[REFERENCE], row[REFERENCE + 1], row[REFERENCE + 2] | thresholds << 32
+        record[15] = table[T_STOP_S] | sights[i] << 32
+        firsts[i], firsts[i + 1] = first, end
+
+
+@njit
+def settle(records: Any, numbers: Any, legs: Any, replies: Any, balances: Any, went_through: Any) -> None:
+    """Of the applied records with these numbers: whether all legs were new and taken, and then the payer's balance and
+    what is available."""
+    for i in range(len(numbers)):
+        record = records[numbers[i]]
+        first = record[FIRST_TRANSFER] & 0xFFFF_FFFF
+        went_through[i] = True
+        for at in range(first, first + (record[FIRST_TRANSFER] >> 48)):
+            if replies[at, 0] & 0xFFFF_FFFF:  # a status or a flag
+                went_through[i] = False
+            if legs[at, layout.DEBIT] == record[2]:
+                balances[i, 0], balances[i, 1] = replies[at, 3], replies[at, 4]

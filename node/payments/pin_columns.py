@@ -1,0 +1,104 @@
+"""Many PINs compared with their verifiers in one compiled pass, while the interpreter goes on.
+
+It is HMAC-SHA256 as in pin.py (RFC 2104, FIPS 180-4), written out for a message of 13 bytes: a call into the library
+costs several times as much as the hashing. Verifiers are made by the library alone, and so is every verdict "wrong".
+"""
+
+from __future__ import annotations
+
+import hashlib
+from functools import lru_cache
+from math import isqrt
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from node.ledger.columns import Column
+from node.ledger.compiled import merged, unlocked
+from node.ledger.history import Int64s
+from node.payments.pin import VERIFIER_VERSION
+
+_BLOCK_BYTES, _MESSAGE_BYTES, _DIGEST_BYTES = 64, 13, 32
+_WORD = 0xFFFF_FFFF
+_VERIFIER = int(Column.PIN_VERIFIER_0)
+_PRIMES = [number for number in range(2, 312) if all(number % other for other in range(2, number))]
+
+
+def _cube_root(number: int) -> int:
+    root = round(number ** (1 / 3)) + 1
+    while root**3 > number:
+        root -= 1
+    return int(root)
+
+
+_START = np.array([isqrt(prime << 64) & _WORD for prime in _PRIMES[:8]], np.int64)
+_ROUNDS = np.array([_cube_root(prime << 96) & _WORD for prime in _PRIMES], np.int64)
+
+
+def are_right(keys: tuple[bytes, ...], accounts: Int64s, pins: Int64s, rows: Int64s) -> npt.NDArray[np.bool_]:
+    """`pins`: the four characters of each as a big-endian number; `rows`: of these accounts, in their order."""
+    found = np.zeros(len(accounts), np.bool_)
+    _compare(_states_of(keys), accounts, pins, rows, np.empty(64, np.int64), np.empty(8, np.int64), found)
+    return found
+
+
+@lru_cache(maxsize=1)
+def _states_of(keys: tuple[bytes, ...]) -> Int64s:
+    """Of each key the inner and the outer hash after their first block, which no message changes."""
+    states = np.tile(_START, (len(keys), 2, 1))
+    for at, key in enumerate(keys):
+        block = (hashlib.sha256(key).digest() if len(key) > _BLOCK_BYTES else key).ljust(_BLOCK_BYTES, b"\0")
+        for side, pad in enumerate((0x3636_3636, 0x5C5C_5C5C)):
+            words = np.zeros(64, np.int64)
+            words[:16] = np.frombuffer(block, ">u4") ^ pad
+            _compress(states[at, side], words, states[at, side])
+    return states
+
+
+@merged
+def _turned(word: int, bits: int) -> Any:
+    return np.uint32(np.uint32(word) >> np.uint32(bits) | np.uint32(word) << np.uint32(32 - bits))
+
+
+@merged
+def _swapped(word: int) -> int:
+    """The low four bytes in the other order."""
+    return (word & 0xFF) << 24 | (word & 0xFF00) << 8 | word >> 8 & 0xFF00 | word >> 24 & 0xFF
+
+
+@unlocked
+def _compress(state: Any, words: Any, out: Any) -> None:
+    """One block, which is in the first 16 of 64 `words`."""
+    for i in range(16, 64):
+        far, near = words[i - 15], words[i - 2]
+        mixed = (_turned(far, 7) ^ _turned(far, 18) ^ far >> 3) + (_turned(near, 17) ^ _turned(near, 19) ^ near >> 10)
+        words[i] = (words[i - 16] + words[i - 7] + mixed) & _WORD
+    a, b, c, d, e, f, g, h = state[0], state[1], state[2], state[3], state[4], state[5], state[6], state[7]
+    for i in range(64):
+        first = h + (_turned(e, 6) ^ _turned(e, 11) ^ _turned(e, 25)) + (e & f ^ ~e & g) + _ROUNDS[i] + words[i]
+        second = (_turned(a, 2) ^ _turned(a, 13) ^ _turned(a, 22)) + (a & b ^ a & c ^ b & c)
+        a, b, c, d, e, f, g, h = (first + second) & _WORD, a, b, c, (d + first) & _WORD, e, f, g
+    for i, word in enumerate((a, b, c, d, e, f, g, h)):
+        out[i] = (state[i] + word) & _WORD
+
+
+@unlocked
+def _compare(states: Any, accounts: Any, pins: Any, rows: Any, words: Any, digest: Any, found: Any) -> None:
+    for i in range(len(accounts)):
+        account, pin = accounts[i], pins[i]
+        for key in range(len(states)):
+            for at in range(16):
+                words[at] = 0
+            words[0] = _swapped(VERIFIER_VERSION | account << 8)
+            words[1] = _swapped(account >> 24)
+            words[2] = (account >> 56) << 24 | pin >> 8
+            words[3] = (pin & 0xFF) << 24 | 0x80 << 16
+            words[15] = 8 * (_BLOCK_BYTES + _MESSAGE_BYTES)
+            _compress(states[key, 0], words, digest)
+            for at in range(8):
+                words[at] = digest[at]
+            words[8], words[15] = 0x80 << 24, 8 * (_BLOCK_BYTES + _DIGEST_BYTES)
+            _compress(states[key, 1], words, digest)
+            low, high = _swapped(digest[0]) | _swapped(digest[1]) << 32, _swapped(digest[2]) | _swapped(digest[3]) << 32
+            found[i] |= (low ^ rows[i, _VERIFIER]) | (high ^ rows[i, _VERIFIER + 1]) == 0

@@ -1,0 +1,106 @@
+"""Who, price and clearance: which of the requests of a round are everyday payments that break no rule."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import numpy as np
+
+from kibubu_client.phones import normalised
+from node.ledger.columns import AccountKind, Column
+from node.ledger.history import Int64s
+from node.ledger.records import REFERENCE_BYTES_MAX
+from node.ledger.tiers import NS
+from node.payments import by_column as c
+from node.payments.pin import PIN_DIGITS
+from node.payments.pin_columns import are_right
+from node.payments.plan import content_hash
+from node.service.limits import REPEAT_WINDOW_S
+from node.service.payments.calls import Asked, Seat
+from node.service.payments.columns.cleared import Cleared
+from node.service.payments.columns.tables import Bands, Tables
+from node.service.payments.kinds.plain import reference_is_well_formed
+from node.service.payments.members import Row
+from node.service.payments.stages.price import BEARER_IS_CHOSEN
+from node.service.payments.view import LedgerView
+
+_ID_BYTES = 16
+_LOW = (1 << 64) - 1
+
+
+class Reader:
+    """Payments to an account that wants to be asked first, or that presents bills, are left to the stages."""
+
+    def __init__(self, view: LedgerView, may_ask: Callable[[int], bool], presents_bills: Callable[[int], bool]) -> None:
+        self._view = view
+        self._may_ask, self._presents_bills = may_ask, presents_bills
+        self._bands = Bands()
+
+    def read(self, asked: Sequence[Asked], seats: Sequence[Seat]) -> tuple[dict[int, int], dict[int, Row]]:
+        """The reference of each id, 0 = it is new; and what is cleared, by where it stands among `asked`."""
+        ids = [int.from_bytes(raw) if len(raw := payment.payment_id) == _ID_BYTES else 0 for _, payment in asked]
+        references = dict(zip(ids, self._view.store.payment_references(ids), strict=True))
+        now_ns = self._view.time_ns()
+        tables = Tables(self._view, self._bands, now_ns)
+        packed, places, names = self._who(asked, [0 if references[one] else one for one in ids], tables)
+        if not places:
+            return references, {}
+        rows = np.frombuffer(bytearray(b"".join(packed)), np.int64).reshape(-1, c.ROW_WORDS)
+        words, bands = tables.arrays()
+        cleared = Cleared(rows, words, tables.in_order, names, [asked[at][1] for at in places])
+        payers = rows[:, c.PAYER].tolist()
+        kept = [(number, places[number]) for number in self._clear(rows, words, bands, now_ns)]
+        return references, {at: Row(ids[at], payers[n], cleared, n, asked[at][0], seats[at]) for n, at in kept}
+
+    def _who(
+        self, asked: Sequence[Asked], new_ids: Sequence[int], tables: Tables
+    ) -> tuple[list[bytes], list[int], list[str]]:
+        """As kinds/plain.py, in one loop: each call here costs every payment."""
+        parties = self._view.parties
+        account, name_of, pack = parties.account, parties.name_of, c.ROW.pack
+        packed, places, names = [], [], []
+        for at, ((request, payment), payment_id) in enumerate(zip(asked, new_ids, strict=True)):
+            kind, currency, pin = payment.kind, payment.currency, request.pin.encode()
+            table = tables[kind, currency, ""]
+            if table is None or not payment_id or len(pin) != PIN_DIGITS or not pin.isdigit() or request.answer:
+                continue
+            terms, ledger, reference = table.terms, table.tariff.ledger, payment.reference
+            payer = normalised(payment.payer_msisdn, currency)
+            payee = normalised(payment.payee, currency) if terms.payee_is_number else payment.payee
+            payer_account, payee_account = account(ledger, "msisdn", payer), parties.payee(ledger, terms, payee)
+            if not payer_account or not payee_account or payer_account == payee_account:
+                continue
+            if (reference or terms.reference_needed) and not reference_is_well_formed(terms, reference):
+                continue
+            if terms.kind in BEARER_IS_CHOSEN:
+                table = tables[kind, currency, parties.bearer(payee_account)]
+                if table is None or payment.save_biller or self._presents_bills(payee_account):
+                    continue
+            amount_minor, is_top_up = payment.amount_minor, terms.reference_is_payee
+            packed.append(
+                pack(
+                    payment_id & _LOW, payment_id >> 64, payer_account, payee_account, amount_minor,
+                    content_hash(kind, payer, payee, amount_minor, currency, reference), table.number,
+                    payment.quoted_fee_minor if payment.HasField("quoted_fee_minor") else c.NO_FEE_MAX,
+                    payment.refuse_repeat, int.from_bytes(pin),
+                    (payee if is_top_up else reference).encode()[:REFERENCE_BYTES_MAX],
+                )
+            )  # fmt: skip
+            places.append(at)
+            names.append(payee if is_top_up else name_of(payee_account))
+        return packed, places, names
+
+    def _clear(self, rows: Int64s, tables: Int64s, bands: Int64s, now_ns: int) -> list[int]:
+        """Which of the rows break no rule. They have their prices afterwards."""
+        view, since_ns = self._view, now_ns - REPEAT_WINDOW_S * NS
+        numbers = rows[:, c.PAYER : c.PAYEE + 1].T.flatten()
+        accounts, verdicts = view.store.columns[numbers], np.empty(len(rows), np.uint8)
+        c.clear(rows, tables, bands, accounts, view.store.tiers.rows_at(now_ns), now_ns, since_ns, verdicts)
+        verdicts *= are_right(view.key_ring.all, numbers[: len(rows)], rows[:, c.PIN].copy(), accounts)
+        for at in np.flatnonzero(verdicts == c.CLEARED_UNLESS_REPEATED).tolist():
+            payer, payee, amount_minor = rows[at, c.PAYER : c.AMOUNT + 1].tolist()
+            verdicts[at] = view.repeats.is_surely_first(payer, payee, amount_minor, since_ns)
+        for at in np.flatnonzero(accounts[len(rows) :, Column.KIND] != AccountKind.CUSTOMER).tolist():
+            verdicts[at] = verdicts[at] and not self._may_ask(rows.item(at, c.PAYEE))
+        kept: list[int] = np.flatnonzero(verdicts).tolist()
+        return kept
