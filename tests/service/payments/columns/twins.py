@@ -164,7 +164,7 @@ class Twin:
         )  # fmt: skip
         if rng.random() < 0.3:
             payment.quoted_fee_minor = rng.choice((0, 7, 13, 400)) * MINOR[ledger]
-        return p.MakePaymentRequest(payment=payment, pin=PIN)
+        return p.MakePaymentRequest(payment=payment, pin=PIN if rng.random() < 0.97 else "2469")
 
     def _ask_again(self, request: p.MakePaymentRequest) -> None:
         how = self.rng.choice(("retry", "retry", "answer", "repeat", "repeat", "again", "leg", "other"))
