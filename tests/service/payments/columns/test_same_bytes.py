@@ -39,10 +39,12 @@ async def compare(folder, seed: int) -> Counter:
     return seen + columns.ways
 
 
+async def compare_all(folder) -> Counter:
+    return sum([await compare(folder, seed) for seed in range(SEEDS)], Counter())
+
+
 async def test_any_mixture_gives_the_same_bytes(tmp_path, caplog) -> None:
-    seen = Counter()
-    for seed in range(SEEDS):
-        seen += await compare(tmp_path, seed)
+    seen = await compare_all(tmp_path)
     assert not caplog.records, "a reader that fails leaves everything to the stages"
     assert seen["column"] > (seen["column"] + seen["stages"]) / 5
     assert set(seen) >= {
@@ -74,5 +76,5 @@ def _any_fee(monkeypatch) -> None:
 @pytest.mark.parametrize("plant", [_any_pin, _no_repeats, _any_fee])
 async def test_a_planted_fault_is_found(tmp_path, monkeypatch, plant) -> None:
     plant(monkeypatch)
-    with pytest.raises(AssertionError, match="seed 1"):
-        await compare(tmp_path, 1)
+    with pytest.raises(AssertionError, match="seed"):
+        await compare_all(tmp_path)

@@ -140,8 +140,8 @@ class Twin:
     def _request(self) -> p.MakePaymentRequest:
         rng = self.rng
         request = p.MakePaymentRequest()
-        if self.sent and rng.random() < 0.12:
-            request.CopyFrom(rng.choice(self.sent[-60:]))
+        if self.sent and rng.random() < 0.15:
+            request.CopyFrom(rng.choice(self.sent[-30:]))
             self._ask_again(request)
         else:
             request.CopyFrom(self._usual())
@@ -167,7 +167,7 @@ class Twin:
         return p.MakePaymentRequest(payment=payment, pin=PIN if rng.random() < 0.97 else "2469")
 
     def _ask_again(self, request: p.MakePaymentRequest) -> None:
-        how = self.rng.choice(("retry", "retry", "answer", "repeat", "repeat", "again", "leg", "other"))
+        how = self.rng.choice(("retry", "retry", "answer", "repeat", "repeat", "repeat", "again", "leg", "other"))
         number = int.from_bytes(request.payment.payment_id)
         if how in ("repeat", "again"):
             request.payment.payment_id, request.payment.again = raw(self.rng.getrandbits(100)), how == "again"
