@@ -7,7 +7,6 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from kibubu_client.attempts import ATTEMPT_S_MIN
@@ -15,14 +14,7 @@ from kibubu_client.errors import NotAppliedError
 
 Ask = TypeVar("Ask")
 Answer = TypeVar("Answer")
-
-
-@dataclass(slots=True)
-class _Waiting(Generic[Ask, Answer]):
-    ask: Ask
-    weight: int
-    ends_batch: bool  # nobody else's may follow it in the same batch
-    future: asyncio.Future[Answer]
+_Waiting = tuple[Ask, int, bool, "asyncio.Future[Answer]"]  # with its weight, and whether it ends its batch
 
 
 class Batcher(Generic[Ask, Answer]):
@@ -38,12 +30,14 @@ class Batcher(Generic[Ask, Answer]):
         self._tasks: set[asyncio.Task[None]] = set()
         self._flush_is_due = False
 
-    async def submit(self, ask: Ask, *, weight: int = 1, ends_batch: bool = False) -> Answer:
+    def submit(self, ask: Ask, *, weight: int = 1, ends_batch: bool = False) -> asyncio.Future[Answer]:
+        """`ends_batch`: nobody else's may follow it in the same batch. No coroutine, for each costs every payment."""
         loop = asyncio.get_running_loop()
-        waiting: _Waiting[Ask, Answer] = _Waiting(ask, weight, ends_batch, loop.create_future())
-        self._waiting.append(waiting)
-        self._wake(loop)
-        return await waiting.future
+        future: asyncio.Future[Answer] = loop.create_future()
+        self._waiting.append((ask, weight, ends_batch, future))
+        if not self._flush_is_due:
+            self._wake(loop)
+        return future
 
     def _wake(self, loop: asyncio.AbstractEventLoop) -> None:
         if not self._flush_is_due and self._waiting and len(self._tasks) < self._in_flight_max:
@@ -63,27 +57,28 @@ class Batcher(Generic[Ask, Answer]):
     def _take(self) -> list[_Waiting[Ask, Answer]]:
         batch: list[_Waiting[Ask, Answer]] = []
         weight = 0
-        while self._waiting and (not batch or weight + self._waiting[0].weight <= self._weight_max):
-            waiting = self._waiting.popleft()
-            if waiting.future.done():
+        while self._waiting and (not batch or weight + self._waiting[0][1] <= self._weight_max):
+            _, more, ends_batch, future = waiting = self._waiting.popleft()
+            if future.done():
                 continue  # its caller went away before anything was sent
             batch.append(waiting)
-            weight += waiting.weight
-            if waiting.ends_batch:
+            weight += more
+            if ends_batch:
                 break
         return batch
 
     async def _run(self, batch: list[_Waiting[Ask, Answer]]) -> None:
+        asks, _, _, futures = zip(*batch, strict=True)
         try:
-            answers = await self._send([waiting.ask for waiting in batch])
+            answers = await self._send(list(asks))
         except Exception as error:
-            for waiting in batch:
-                if not waiting.future.done():
-                    waiting.future.set_exception(error)
+            for future in futures:
+                if not future.done():
+                    future.set_exception(error)
             return
-        for waiting, answer in zip(batch, answers, strict=True):
-            if not waiting.future.done():
-                waiting.future.set_result(answer)
+        for future, answer in zip(futures, answers, strict=True):
+            if not future.done():
+                future.set_result(answer)
 
     def _finished(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
@@ -92,7 +87,7 @@ class Batcher(Generic[Ask, Answer]):
     async def close(self) -> None:
         """Waits for what is under way; what was not sent yet is cancelled."""
         while self._waiting:
-            self._waiting.popleft().future.cancel()
+            self._waiting.popleft()[3].cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
 
@@ -108,12 +103,12 @@ class DueBatcher(Generic[Ask, Answer]):
             self._send_due, weight_max=weight_max, in_flight_max=in_flight_max
         )
 
-    async def submit(self, ask: Ask, end_s: float, weight: int = 1) -> Answer:
+    def submit(self, ask: Ask, end_s: float, weight: int = 1) -> asyncio.Future[Answer]:
         """`end_s` is of time.monotonic()."""
-        return await self._batcher.submit((end_s, ask), weight=weight)
+        return self._batcher.submit((end_s, ask), weight=weight)
 
     async def _send_due(self, batch: list[tuple[float, Ask]]) -> list[Answer]:
-        left_s = min(end_s for end_s, _ in batch) - time.monotonic()
+        left_s = min([end_s for end_s, _ in batch]) - time.monotonic()
         if left_s < ATTEMPT_S_MIN:  # one waited too long behind other calls; the rest of the batch may ask again
             raise NotAppliedError("no call could be begun in time")
         return await self._send([ask for _, ask in batch], left_s)

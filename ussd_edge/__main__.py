@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry, Gauge
 from kibubu_client import Client
 from kibubu_client.tls_source import source_of
 from kibubu_process import http
+from kibubu_process.small_calls import rest_collector
 from kibubu_process.start import begin
 from ussd_edge.app import UssdApp
 from ussd_edge.config import EdgeConfig, load_config
@@ -56,7 +57,9 @@ def main() -> int:
         lambda config: source_of(config.tls),
         https=lambda config: config.https,
     )
-    http.serve(build_app(config, registry), config.http_address, connections_max=CONNECTIONS_MAX, tls=config.https)
+    app = build_app(config, registry)
+    rest_collector()
+    http.serve(app, config.http_address, connections_max=CONNECTIONS_MAX, tls=config.https)
     return 0
 
 
