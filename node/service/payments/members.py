@@ -11,7 +11,7 @@ from node.service.payments.calls import Seat
 from node.service.payments.columns.cleared import Cleared
 from node.service.payments.order import Order
 from node.service.payments.retries import Listener, Result
-from node.service.payments.rounds import Turn
+from node.service.payments.turn import Turn
 
 
 @dataclass(slots=True)

@@ -1,4 +1,4 @@
-"""Orders wait for their turn here, and go through the stages a round at a time (rounds.py).
+"""Payments wait for their turn here (lineup.py), and are decided a round at a time (rounds.py).
 
 One event loop owns all of this, so the rules hold without locks: an id is worked on once (a second call with it waits
 for the first), and while one payment of an account is being decided no other PIN try on that account is compared. The
@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import cast
 
@@ -26,18 +25,12 @@ from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.fraud.thresholds import Thresholds
-from node.service.limits import (
-    PAYMENTS_IN_CALL_MAX,
-    PAYMENTS_IN_SCORE_MAX,
-    QUEUED_PAYMENTS_MAX,
-    WAITING_PER_ACCOUNT_MAX,
-)
+from node.service.limits import PAYMENTS_IN_CALL_MAX, PAYMENTS_IN_SCORE_MAX, QUEUED_PAYMENTS_MAX
 from node.service.metrics import NodeMetrics
 from node.service.payments.calls import Answer, Arrived, Asked, Call, Seat
-from node.service.payments.claims import Claims
-from node.service.payments.columns.cleared import unpacked
 from node.service.payments.columns.reading import Reader
 from node.service.payments.kinds.own_account import pin_of_retry
+from node.service.payments.lineup import Lineup
 from node.service.payments.members import Job, Members, Row
 from node.service.payments.order import Order
 from node.service.payments.payee_check import REFUSED_BY_PAYEE, NoPayeeCheck, PayeeCheck
@@ -55,7 +48,7 @@ from node.storage.disk.damage import STORAGE_FAILURES
 _log = logging.getLogger("kibubu.service")
 _INTERNAL = "internal error; ask again with the same id"
 ROUNDS_IN_FLIGHT_MAX = 3  # while one is at the sidecar and one in the log, the next gathers
-BY_COLUMN_FROM = 1  # payments in a call
+BY_COLUMN_FROM = 4  # requests in a round: with fewer, setting up the columns costs more than it saves
 
 
 class PaymentPipeline:
@@ -85,11 +78,8 @@ class PaymentPipeline:
         )
         self.by_column_from = BY_COLUMN_FROM
         self._arrived = Arrived()
-        self._by_id: dict[int, Job] = {}
-        self._by_column: dict[int, Row] = {}  # by id, too
-        self._busy: dict[int, deque[Job]] = {}  # signer's account -> who waits behind the payment being decided
-        self.claims = Claims()  # what orders that are being decided must have for themselves
-        self._ready: deque[Job] = deque()
+        self._lineup = Lineup(metrics)
+        self.claims = self._lineup.claims
         self._other_pins: dict[int, list[tuple[Order, str, Listener, int]]] = {}  # for ids that are being decided
         self._rounds_in_flight = 0
         self._tasks: set[asyncio.Task[None]] = set()
@@ -99,7 +89,7 @@ class PaymentPipeline:
     @property
     def queue_length(self) -> int:
         """Payments and balance checks that were taken in and have no outcome yet."""
-        return len(self._by_id) + len(self._by_column) + len(self._arrived)
+        return len(self._lineup) + len(self._arrived)
 
     async def decide(self, order: Order, pin: str, origins: Origins | None = None) -> payments_pb2.Outcome:
         """The outcome of one payment or balance check. Raises a ServiceError where there is none."""
@@ -131,7 +121,7 @@ class PaymentPipeline:
     async def answer_all(self, asked: Sequence[Asked]) -> list[Answer]:
         """The same for requests, which wait as they are for the next round: so everyday payments go by column. A trail
         is left by the stages alone."""
-        if TRAIL.is_on or len(asked) < self.by_column_from or self.queue_length + len(asked) > QUEUED_PAYMENTS_MAX:
+        if TRAIL.is_on or not asked or self.queue_length + len(asked) > QUEUED_PAYMENTS_MAX:
             orders = [order_or_result(self._view, *one) for one in asked]
             requests = [request for request, _ in asked]
             signed = [
@@ -145,9 +135,7 @@ class PaymentPipeline:
         return await call.answers()
 
     def _take_in(self, order: Order, pin: str, call: Listener, index: int, *, is_known: bool) -> None:
-        if (row := self._by_column.pop(order.payment_id, None)) is not None:  # asked for twice: it needs a job
-            self._by_id[order.payment_id] = row.job()
-        running = self._by_id.get(order.payment_id)
+        running = self._lineup.job(order.payment_id)
         if running is not None:
             if running.order.content_hash != order.content_hash:
                 call.put(index, refusal(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT))
@@ -162,7 +150,8 @@ class PaymentPipeline:
             return
         if self.queue_length >= QUEUED_PAYMENTS_MAX:
             raise self._metrics.queue_full("payments", "the payment queue of this node is full; nothing was applied")
-        self._enqueue(Job(order, pin, [(call, index)], self._term))
+        self._lineup.add(Job(order, pin, [(call, index)], self._term))
+        self._wake()
 
     def _answer_retry(self, order: Order, pin: str, first: payments_pb2.Outcome, call: Listener, index: int) -> None:
         """A right PIN is judged at once, unless another one of this account is on its way; a wrong one is logged."""
@@ -170,7 +159,7 @@ class PaymentPipeline:
             call.put(index, first)
             return
         check = pin_of_retry(self._view, order, pin)
-        if order.signer_account not in self._busy:
+        if not self._lineup.is_busy(order.signer_account):
             (clearance,) = dry_run(self._view, [check], self._view.time_ns(), pin)
             if not clearance.refusal:
                 call.put(index, first)
@@ -184,30 +173,9 @@ class PaymentPipeline:
         except ServiceError as error:
             call.put(index, error)
 
-    def _enqueue(self, job: Job) -> None:
-        alone_on = job.order.signing.alone_on
-        if alone_on in self.claims:
-            raise self._metrics.queue_full(
-                "same_payment", "another payment of the same thing is being decided; nothing was applied"
-            )
-        if len(self._busy.get(job.order.signer_account, ())) >= WAITING_PER_ACCOUNT_MAX:
-            raise self._metrics.queue_full("pin", "too many payments under this PIN wait; nothing was applied")
-        self._by_id[job.order.payment_id] = job
-        if alone_on:
-            self.claims.add(alone_on)
-        self._line_up(job)
-
-    def _line_up(self, job: Job) -> None:
-        waiting = self._busy.get(job.order.signer_account)
-        if waiting is None:
-            self._busy[job.order.signer_account] = deque()
-            self._ready.append(job)
-        else:
-            waiting.append(job)
-        self._wake()
-
     def _wake(self) -> None:
-        if not self._round_is_due and (self._ready or self._arrived) and self._rounds_in_flight < ROUNDS_IN_FLIGHT_MAX:
+        some_wait = self._lineup.ready or self._arrived
+        if not self._round_is_due and some_wait and self._rounds_in_flight < ROUNDS_IN_FLIGHT_MAX:
             self._round_is_due = True
             self._loop.call_soon(self._start_round)
 
@@ -216,9 +184,9 @@ class PaymentPipeline:
         self._round_is_due = False
         if self._rounds_in_flight >= ROUNDS_IN_FLIGHT_MAX:
             return
-        asked, seats = self._arrived.take(PAYMENTS_IN_SCORE_MAX - min(len(self._ready), PAYMENTS_IN_CALL_MAX))
-        jobs = [self._ready.popleft() for _ in range(min(len(self._ready), PAYMENTS_IN_SCORE_MAX - len(asked)))]
-        members = Members(jobs)
+        ready = self._lineup.ready
+        asked, seats = self._arrived.take(PAYMENTS_IN_SCORE_MAX - min(len(ready), PAYMENTS_IN_CALL_MAX))
+        members = Members([ready.popleft() for _ in range(min(len(ready), PAYMENTS_IN_SCORE_MAX - len(asked)))])
         if asked:
             self._take_in_arrived(asked, seats, members)
         if members.in_order:
@@ -234,20 +202,18 @@ class PaymentPipeline:
                 call.fail(self._admission.not_leader())
             return
         try:
-            references, rows = self._reader.read(asked, seats)
+            references, rows = self._reader.read(asked, seats, by_column=len(asked) >= self.by_column_from)
         except Exception as error:  # the stages find out whose request it was
             self._failure(error)
             references, rows = {}, {}
-        busy, by_id, by_column, left_ready = self._busy, self._by_id, self._by_column, len(self._ready)
+        lineup, left_ready = self._lineup, len(self._lineup.ready)
         for at, seat in enumerate(seats):
-            row = rows.get(at)
-            if row is None or row.payer in busy or row.payment_id in by_column or row.payment_id in by_id:
-                self._take_in_request(asked[at], seat, references)
-                if len(self._ready) > left_ready:
-                    members.in_order.append(self._ready.pop())
-            else:
-                busy[row.payer], by_column[row.payment_id] = deque(), row
+            if (row := rows.get(at)) is not None and lineup.takes_row(row):
                 members.in_order.append(row)
+                continue
+            self._take_in_request(asked[at], seat, references)
+            if len(lineup.ready) > left_ready:
+                members.in_order.append(lineup.ready.pop())
 
     def _take_in_request(self, asked: Asked, seat: Seat, references: Mapping[int, int]) -> None:
         try:
@@ -276,26 +242,22 @@ class PaymentPipeline:
             self._rounds_in_flight -= 1
             for member, result in zip(members.in_order, results, strict=True):
                 if isinstance(member, Row):
-                    self._finish_row(member, cast("Answer", result))
+                    self._lineup.finish_row(member, cast("Answer", result))
                     continue
-                self._pass_turn(member.order.signer_account)
+                self._lineup.pass_turn(member.order.signer_account)
                 if result is None:
                     self._start(self._validate(member))
                 else:
-                    self._finish(member, cast("Result", result))
+                    self._lineup.finish(member, cast("Result", result))
             self._wake()
         if self._other_pins:
             self._judge_other_pins([member.payment_id for member in members.in_order])
 
-    def _finish_row(self, row: Row, answer: Answer) -> None:
-        self._pass_turn(row.payer)
-        if self._by_column.pop(row.payment_id, None) is not None:
-            row.seat[0].put(row.seat[1], answer)
-        else:
-            self._finish(self._by_id[row.payment_id], unpacked(answer) if isinstance(answer, bytes) else answer)
-
     def _must_wait(self, order: Order) -> bool:
-        return self.payee_check.is_needed(order) and not self._by_id[order.payment_id].is_validated
+        if not self.payee_check.is_needed(order):
+            return False
+        job = self._lineup.job(order.payment_id)
+        return job is None or not job.is_validated
 
     async def _validate(self, job: Job) -> None:
         """The signer's other payments go on meanwhile, so this one is cleared anew afterwards."""
@@ -305,11 +267,12 @@ class PaymentPipeline:
             if not await self.payee_check.accepts(job.order):
                 job.order = job.order.refused(REFUSED_BY_PAYEE)
         except Exception as error:
-            self._finish(job, self._failure(error))
+            self._lineup.finish(job, self._failure(error))
             self._judge_other_pins([job.payment_id])
         else:
             job.is_validated = True
-            self._line_up(job)
+            self._lineup.wait_for_turn(job)
+            self._wake()
 
     def _failure(self, error: Exception) -> ServiceError:
         if isinstance(error, ServiceError):
@@ -323,17 +286,3 @@ class PaymentPipeline:
         for payment_id in payment_ids:
             for other in self._other_pins.pop(payment_id, ()):
                 self._take_in_or_refuse(*other, is_known=True)
-
-    def _finish(self, job: Job, result: Result) -> None:
-        del self._by_id[job.order.payment_id]
-        if alone_on := job.order.signing.alone_on:
-            self.claims.discard(alone_on)
-            self.claims.on_decided(alone_on)
-        job.finish(result)
-
-    def _pass_turn(self, signer: int) -> None:
-        waiting = self._busy[signer]
-        if waiting:
-            self._ready.append(waiting.popleft())
-        else:
-            del self._busy[signer]

@@ -6,9 +6,8 @@ from __future__ import annotations
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from operator import attrgetter
 
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
@@ -17,14 +16,14 @@ from kibubu_process.trail import TRAIL
 from node.ledger.history import Int64s
 from node.ledger.overlay import Payments
 from node.ledger.records import PAYMENT, TRANSFER
-from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, PinVerdict
+from node.ledger.statuses import PaymentKind, PaymentStatus, PinVerdict
 from node.service.business.bills.keys import BillNotes
 from node.service.calls.admission import Admission, Applied
 from node.service.fraud.client import SCORED_STEPS
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
 from node.service.metrics import NodeMetrics
-from node.service.payments.columns.cleared import Cleared, Packed
+from node.service.payments.columns.cleared import Packed
 from node.service.payments.order import OK, Order
 from node.service.payments.proposal import NO_CHAIN, Proposal, Staged
 from node.service.payments.questions import without_second_guess
@@ -32,46 +31,16 @@ from node.service.payments.stages.clearance import clear_all
 from node.service.payments.stages.legs import chain_of
 from node.service.payments.stages.outcome import Legs, outcome_of, refusal
 from node.service.payments.stages.price import price_all
-from node.service.payments.stages.risk import NOT_SCORED, Passed, RiskCheck, Scored, as_payments
+from node.service.payments.stages.risk import NOT_SCORED, RiskCheck, Scored
 from node.service.payments.steps import Steps
 from node.service.payments.stored import StoredPayments
+from node.service.payments.turn import NO_ROWS, Columns, Turn, in_order, to_score
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
 
 _OPERATOR_LACKS_MONEY = PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY.name.lower()
-_NONE: Int64s = np.zeros(0, np.int64)
 
 Decided = payments_pb2.Outcome | Packed | None
-
-
-@dataclass(frozen=True, slots=True)
-class Turn:
-    """The payments of a round. Each has a place in it, from 0 on."""
-
-    orders: Sequence[Order]
-    pins: Sequence[str]
-    places: Sequence[int]  # of the orders, rising
-    cleared: Cleared | None = None  # these have the other places
-
-    def __len__(self) -> int:
-        return len(self.orders) + len(self.cleared or ())
-
-
-@dataclass(frozen=True, slots=True)
-class _Columns:
-    cleared: Cleared
-    places: Int64s
-    passed: Passed = Passed(FraudDecision.NOT_SCORED, _NONE, _NONE)  # noqa: RUF009 (it is frozen)
-
-    @classmethod
-    def of(cls, turn: Turn) -> _Columns | None:
-        if not turn.cleared:
-            return None
-        every = np.arange(len(turn))
-        return cls(turn.cleared, np.delete(every, turn.places) if turn.places else every)
-
-    def staged(self, at: int) -> Staged:
-        return Staged(self.places.item(at), self.cleared.clearance(at))
 
 
 class Rounds:
@@ -104,8 +73,8 @@ class Rounds:
             if one.refusal is not OK or not must_wait(one.order)
         ]
         scored = [one for one in staged if one.clearance.refusal is OK and one.clearance.order.terms.scored_as]
-        columns = _Columns.of(turn)
-        places, payments, answers = _to_score(scored, columns)
+        columns = Columns.of(turn)
+        places, payments, answers = to_score(scored, columns)
         before, flight = self._in_flight.rows(), self._in_flight.add(payments)
         rounds, self._scored_rounds = self._scored_rounds, self._scored_rounds + bool(len(payments))
         if TRAIL.is_on:
@@ -116,7 +85,7 @@ class Rounds:
             make_chains()
             if columns is not None:
                 columns, stopped = self._let_pass(columns, scores, places, payments, now_ns)
-                staged, scored = _in_order(staged, stopped), _in_order(scored, stopped)
+                staged, scored = in_order(staged, stopped), in_order(scored, stopped)
             if scored:
                 self._assess(scored, scores, places, payments, now_ns)
             return await self._propose(staged, columns, len(turn), term)
@@ -132,8 +101,8 @@ class Rounds:
                 one.chain = chain_of(self._view.parties, one.clearance, NOT_SCORED)
 
     def _let_pass(
-        self, columns: _Columns, scores: Scored | None, places: Int64s, payments: Payments, now_ns: int
-    ) -> tuple[_Columns | None, list[Staged]]:
+        self, columns: Columns, scores: Scored | None, places: Int64s, payments: Payments, now_ns: int
+    ) -> tuple[Columns | None, list[Staged]]:
         """Those that go on by column, and those that need a closer look."""
         if len(places) > len(columns.places):
             own = np.searchsorted(places, columns.places)
@@ -144,7 +113,7 @@ class Rounds:
         stopped = [columns.staged(at) for at in np.flatnonzero(~passes).tolist()]
         self._make_chains(stopped)
         kept = np.flatnonzero(passes).tolist()
-        return _Columns(columns.cleared.only(kept), columns.places[kept], passed) if kept else None, stopped
+        return Columns(columns.cleared.only(kept), columns.places[kept], passed) if kept else None, stopped
 
     def _assess(
         self, scored: Sequence[Staged], scores: Scored | None, places: Int64s, payments: Payments, now_ns: int
@@ -158,8 +127,8 @@ class Rounds:
             if risk.status is not OK:
                 one.chain = chain_of(self._view.parties, one.clearance, risk)
 
-    async def _propose(self, staged: list[Staged], columns: _Columns | None, size: int, term: int) -> list[Decided]:
-        proposal, numbers = Proposal(self._view.store, self.bill_notes), _NONE
+    async def _propose(self, staged: list[Staged], columns: Columns | None, size: int, term: int) -> list[Decided]:
+        proposal, numbers = Proposal(self._view.store, self.bill_notes), NO_ROWS
         if columns is None:
             for one in staged:
                 proposal.add(one)
@@ -176,7 +145,7 @@ class Rounds:
                 )
                 for place, one_packed in zip(columns.places.tolist(), packed, strict=True):
                     decided[place] = one_packed
-                staged = _in_order(staged, [self._as_logged(columns, at, numbers.item(at), proposal) for at in refused])
+                staged = in_order(staged, [self._as_logged(columns, at, numbers.item(at), proposal) for at in refused])
                 counts = columns.cleared.counts(but=refused)
             outcomes |= self._outcomes([one for one in staged if one.number >= 0], proposal, applied)
         for one in staged:
@@ -197,7 +166,7 @@ class Rounds:
             self.steps.note_commit((one.clearance.order for one in staged if one.number >= 0), started_ns)
         return applied
 
-    def _as_logged(self, columns: _Columns, at: int, number: int, proposal: Proposal) -> Staged:
+    def _as_logged(self, columns: Columns, at: int, number: int, proposal: Proposal) -> Staged:
         """One that went by column, and that the ledger has refused."""
         one, record = columns.staged(at), np.frombuffer(proposal.records, PAYMENT)[number]
         one.risk, one.number, first = columns.passed.risk(at), number, int(record["first_transfer"])
@@ -235,26 +204,3 @@ class Rounds:
         self.pin_was_right |= PinVerdict.RIGHT in verdicts
         if wrong := verdicts.count(PinVerdict.WRONG):
             self._metrics.pin_wrong.inc(wrong)
-
-
-def _to_score(scored: Sequence[Staged], columns: _Columns | None) -> tuple[Int64s, Payments, bytes]:
-    """Places, rows and answers of all that the model sees, in the round's order: training reads it off the log."""
-    if columns is not None and not scored:
-        return columns.places, columns.cleared.as_payments(), bytes(len(columns.places))
-    orders = [one.clearance.order for one in scored]
-    places, payments = np.array([one.place for one in scored], np.int64), as_payments(orders)
-    answers = bytes([order.signing.answer for order in orders])
-    if columns is None:
-        return places, payments, answers
-    places = np.concatenate([places, columns.places])
-    in_order = np.argsort(places)
-    every = np.concatenate([payments, columns.cleared.as_payments()])
-    return (
-        places[in_order],
-        every[in_order],
-        np.frombuffer(answers.ljust(len(places), b"\0"), np.uint8)[in_order].tobytes(),
-    )
-
-
-def _in_order(some: list[Staged], more: list[Staged]) -> list[Staged]:
-    return sorted(some + more, key=attrgetter("place")) if more else some

@@ -36,10 +36,14 @@ class Reader:
         self._may_ask, self._presents_bills = may_ask, presents_bills
         self._bands = Bands()
 
-    def read(self, asked: Sequence[Asked], seats: Sequence[Seat]) -> tuple[dict[int, int], dict[int, Row]]:
+    def read(
+        self, asked: Sequence[Asked], seats: Sequence[Seat], *, by_column: bool
+    ) -> tuple[dict[int, int], dict[int, Row]]:
         """The reference of each id, 0 = it is new; and what is cleared, by where it stands among `asked`."""
         ids = [int.from_bytes(raw) if len(raw := payment.payment_id) == _ID_BYTES else 0 for _, payment in asked]
         references = dict(zip(ids, self._view.store.payment_references(ids), strict=True))
+        if not by_column:
+            return references, {}
         now_ns = self._view.time_ns()
         tables = Tables(self._view, self._bands, now_ns)
         packed, places, names = self._who(asked, [0 if references[one] else one for one in ids], tables)

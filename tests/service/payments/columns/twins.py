@@ -19,7 +19,7 @@ from node.payments import pin as pin_rules
 from node.payments.tariffs import SAMPLE_FOLDER
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules, Listed, Rule
-from node.service.limits import PAYMENTS_IN_CALL_MAX
+from node.service.limits import PAYMENTS_IN_SCORE_MAX
 from node.service.payments.calls import response_of
 from node.service.payments.pipeline import PaymentPipeline
 from tests.service.one_node import PIN, PIN_KEY, START_NS, raw
@@ -103,7 +103,7 @@ class Twin:
             leader.view, leader.admission, MoodyCheck() if seed % 4 else None, leader.metrics,
             unscored_allow_max_minor=100_000, rules=lambda: rules,
         )  # fmt: skip
-        self.pipeline.by_column_from = 1 if by_column else PAYMENTS_IN_CALL_MAX + 1
+        self.pipeline.by_column_from = 1 if by_column else PAYMENTS_IN_SCORE_MAX + 1
         self.pipeline.payee_check = PickyPayee(next(one.account for one in self.people if one.kind is K.TILL))
         self.sent: list[p.MakePaymentRequest] = []
         self.ways: Counter[str] = Counter()
