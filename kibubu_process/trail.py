@@ -42,9 +42,15 @@ class Trail:
         self._lines, self._export = lines, export
         self._sampled_below = (1 << 32) // one_in if export is not None else 0
 
+    def follows(self, payment_id: bytes) -> bool:
+        """Whether this process writes anything of it."""
+        return self._lines or self._is_sampled(payment_id)
+
+    def _is_sampled(self, payment_id: bytes) -> bool:
+        return zlib.crc32(payment_id) < self._sampled_below and any(payment_id)
+
     def begin(self, payment_id: bytes, parent_span_id: int = 0, *, started_ns: int = 0, span_id: int = 0) -> Step:
-        is_sampled = zlib.crc32(payment_id) < self._sampled_below and any(payment_id)
-        span_id = (span_id or random.getrandbits(64)) if is_sampled else 0
+        span_id = (span_id or random.getrandbits(64)) if self._is_sampled(payment_id) else 0
         return Step(payment_id, started_ns or time.time_ns(), span_id, parent_span_id)
 
     def end(self, name: str, step: Step, fields: Fields) -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from itertools import compress
 from typing import cast
 
 from kibubu.payments.v1 import payments_pb2
@@ -119,20 +120,29 @@ class PaymentPipeline:
         return cast("list[Result]", await call.answers())  # only what goes by column is packed
 
     async def answer_all(self, asked: Sequence[Asked]) -> list[Answer]:
-        """The same for requests, which wait as they are for the next round: so everyday payments go by column. A trail
-        is left by the stages alone."""
-        if TRAIL.is_on or not asked or self.queue_length + len(asked) > QUEUED_PAYMENTS_MAX:
-            orders = [order_or_result(self._view, *one) for one in asked]
-            requests = [request for request, _ in asked]
-            signed = [
-                (one, request.pin) for one, request in zip(orders, requests, strict=True) if isinstance(one, Order)
-            ]
-            decided = iter(await self.decide_all(signed, origins_of(requests, orders) if TRAIL.is_on else None))
-            return [next(decided) if isinstance(one, Order) else one for one in orders]
+        """The same for requests. Those that leave a trail become orders at once, for only the stages write one."""
+        followed = [bool(one.answer) or TRAIL.follows(payment.payment_id) for one, payment in asked if TRAIL.is_on]
+        if not any(followed):
+            return await self._in_next_round(asked)
+        others = [one for one, is_followed in zip(asked, followed, strict=True) if not is_followed]
+        both = await asyncio.gather(self._in_next_round(others), self._as_orders([*compress(asked, followed)]))
+        answers = iter(both[False]), iter(both[True])
+        return [next(answers[is_followed]) for is_followed in followed]
+
+    async def _in_next_round(self, asked: Sequence[Asked]) -> list[Answer]:
+        """They wait as they are, so that everyday payments can go by column."""
+        if not asked or self.queue_length + len(asked) > QUEUED_PAYMENTS_MAX:
+            return await self._as_orders(asked)  # retries are still answered
         call = Call(len(asked))
         self._arrived.add(call, asked)
         self._wake()
         return await call.answers()
+
+    async def _as_orders(self, asked: Sequence[Asked]) -> list[Answer]:
+        orders, requests = [order_or_result(self._view, *one) for one in asked], [request for request, _ in asked]
+        signed = [(one, request.pin) for one, request in zip(orders, requests, strict=True) if isinstance(one, Order)]
+        decided = iter(await self.decide_all(signed, origins_of(requests, orders) if TRAIL.is_on else None))
+        return [next(decided) if isinstance(one, Order) else one for one in orders]
 
     def _take_in(self, order: Order, pin: str, call: Listener, index: int, *, is_known: bool) -> None:
         running = self._lineup.job(order.payment_id)
@@ -198,8 +208,9 @@ class PaymentPipeline:
         """In their order, each by column if it can."""
         self._term = members.term = self._admission.ready_term
         if not self._term:  # they have waited, and only a leader may say whether the PIN of a retry is right
-            for call, _ in seats:
-                call.fail(self._admission.not_leader())
+            not_leader = self._admission.not_leader()
+            for call, index in seats:  # not of the whole call: what it had for the trail may be under way
+                call.put(index, not_leader)
             return
         try:
             references, rows = self._reader.read(asked, seats, by_column=len(asked) >= self.by_column_from)
@@ -219,10 +230,12 @@ class PaymentPipeline:
         try:
             order = order_or_result(self._view, *asked)
             if isinstance(order, Order):
-                self._take_in_or_refuse(order, asked[0].pin, *seat, is_known=references.get(order.payment_id) != 0)
+                self._take_in(order, asked[0].pin, *seat, is_known=references.get(order.payment_id) != 0)
             else:
                 seat[0].put(seat[1], order)
-        except Exception as error:
+        except ServiceError as error:
+            seat[0].put(seat[1], error)
+        except Exception as error:  # its call hears that nothing is known
             self._failure(error)
             seat[0].fail(error)
 

@@ -12,7 +12,7 @@ from functools import partial
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
 
-from kibubu_process.trail import TRAIL
+from kibubu_process.trail import TRAIL, Step
 from node.ledger.history import Int64s
 from node.ledger.overlay import Payments
 from node.ledger.records import PAYMENT, TRANSFER
@@ -78,7 +78,7 @@ class Rounds:
         before, flight = self._in_flight.rows(), self._in_flight.add(payments)
         rounds, self._scored_rounds = self._scored_rounds, self._scored_rounds + bool(len(payments))
         if TRAIL.is_on:
-            SCORED_STEPS.set(self.steps.of(one.clearance.order for one in scored))
+            SCORED_STEPS.set(self._steps_by_place(scored, columns))
         try:
             make_chains = partial(self._make_chains, staged)
             scores = await self._risk.score(payments, answers, before, rounds, now_ns, make_chains)
@@ -93,6 +93,16 @@ class Rounds:
             SCORED_STEPS.set(())  # tasks that this one starts would inherit them
             self._in_flight.remove(flight)
             self._scored_rounds -= bool(len(payments))
+
+    def _steps_by_place(self, scored: Sequence[Staged], columns: Columns | None) -> list[Step]:
+        """The sidecar hears the id of each row, for its log may have lines where this node's has none."""
+        steps = dict(
+            zip([one.place for one in scored], self.steps.of(one.clearance.order for one in scored), strict=True)
+        )
+        if columns is not None:
+            for place, payment in zip(columns.places.tolist(), columns.cleared.asked, strict=True):
+                steps[place] = Step(payment.payment_id, 0, 0)
+        return [steps[place] for place in sorted(steps)]
 
     def _make_chains(self, staged: Sequence[Staged]) -> None:
         """While the sidecar is busy, as if it let all through; it does with nearly all."""

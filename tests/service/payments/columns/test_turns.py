@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import compress
 
 import pytest
 from kibubu.payments.v1 import payments_pb2 as p
 
+from kibubu_process.trail import TRAIL
 from node.ledger.columns import AccountKind
 from node.service.business.bills.keys import BILL, BILLS, PAYMENTS, bill_key
 from node.service.calls.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
+from node.service.fraud.client import SCORED_STEPS
 from node.service.limits import PAYMENTS_IN_CALL_MAX, QUEUED_PAYMENTS_MAX
 from node.service.payments import pipeline as pipeline_module
 from node.service.payments.calls import response_of
@@ -121,8 +124,7 @@ async def test_a_former_leader_does_not_say_whether_the_pin_of_a_waiting_retry_i
     await asyncio.sleep(0)
     street.node.is_leader = False
     street.go_on()
-    with pytest.raises(NotAppliedError, match="not the leader"):
-        await retry
+    assert [type(one) for one in await retry] == [NotAppliedError]
     await asyncio.gather(*others)
 
 
@@ -150,6 +152,31 @@ async def test_a_request_that_breaks_the_program_fails_no_other_call(street: Str
     with pytest.raises(ZeroDivisionError):
         await bad
     assert "ZeroDivisionError" in caplog.text
+
+
+async def test_only_what_is_traced_leaves_the_columns(street: Street) -> None:
+    spans, heard, score = [], [], street.town.check.score
+
+    async def listening(*asked):
+        heard.extend(SCORED_STEPS.get())
+        return await score(*asked)
+
+    street.town.check.score = listening
+    TRAIL.configure(export=lambda name, step, *_: spans.append((name, step.payment_id)), one_in=3)
+    try:
+        ids = [raw(number + 1) for number in range(12)]
+        traced = [TRAIL.follows(one) for one in ids]
+        answers = await street.call(*(street.request(n + 1, n, amount_minor=100 * (n + 1)) for n in range(12)))
+    finally:
+        TRAIL.configure()
+    assert [not isinstance(one, bytes) for one in answers] == traced
+    assert 0 < sum(traced) < len(ids)
+    assert [one.amount_minor for one in outcomes(answers)] == list(range(100, 1_300, 100))
+    assert sorted(one for _, one in spans) == sorted([*compress(ids, traced)] * 2)  # deciding and committing
+    logged = sorted(ids, key=lambda one: street.node.store.lookup_payment(int.from_bytes(one)).offset)
+    assert [(step.payment_id, bool(step.span_id)) for step in heard] == [
+        (one, traced[ids.index(one)]) for one in logged
+    ]
 
 
 async def test_the_payment_of_a_presented_bill_is_noted(street: Street) -> None:
