@@ -67,7 +67,10 @@ class CallLoad:
         self._per_second = per_second
 
     async def run(self, seconds: float) -> Tally:
-        tally, timetable = Tally(), Timetable(seconds, self._per_second)
+        return await self.follow(Timetable(seconds, self._per_second))
+
+    async def follow(self, timetable: Timetable) -> Tally:
+        tally = Tally()
         await asyncio.gather(*(self._caller(tally, timetable) for _ in range(self._clients)))
         return tally
 

@@ -47,6 +47,16 @@ class Bare:
 
 
 @dataclass(frozen=True, slots=True)
+class Beside:
+    """Of the row `bulk`, medians: the ordinary payments without the batch, and the batch's steps."""
+
+    calm_p99_ms: float
+    calm_calls: int  # of the repeat that had fewest
+    calm_cores: float  # what these payments take alone; the row's CPU has theirs in it, too
+    steps_s: dict[str, float]
+
+
+@dataclass(frozen=True, slots=True)
 class Measured:
     """The repeats of one setting. "Each" is one transfer, payment or screen that was done."""
 
@@ -66,6 +76,7 @@ class Measured:
     load_average_before: float
     load_average_after: float
     bare: Bare | None = None  # of settings with one transfer a call, and of requests to pay
+    beside: Beside | None = None
 
     @property
     def ratio_to_reference(self) -> float:
@@ -77,6 +88,13 @@ class Measured:
         return self.calls >= P99_CALLS_MIN
 
     @property
+    def p99_times(self) -> float:
+        """With a batch against without it; 0 = not known."""
+        if self.beside is None or min(self.calls, self.beside.calm_calls) < P99_CALLS_MIN:
+            return 0.0
+        return self.p99_ms.median / self.beside.calm_p99_ms
+
+    @property
     def stopped_share(self) -> float | None:
         """Of what the fraud check has decided, all that it did not allow."""
         decided = {name: count for name, count in self.others.items() if name.startswith(DECIDED)}
@@ -85,7 +103,7 @@ class Measured:
 
     def ratios_to_target(self) -> dict[str, float]:
         """By figure of the target; 1 is reached, above 1 is better than asked."""
-        return target_ratios(self.setting.target, self.figures())
+        return target_ratios(self.setting.target, self.figures() | {"p99_times": self.p99_times})
 
     def figures(self) -> dict[str, float]:
         return {

@@ -15,7 +15,15 @@ from rich.table import Table
 
 from cluster.bench.measured import Measured, Spread
 from cluster.bench.meters import NOISE_CORES
-from cluster.bench.settings import P99_CALLS_MIN, REPLICAS, SIZE_SHARE_MIN, SYNCED_REPLICAS, Setting, Target
+from cluster.bench.settings import (
+    BESIDE_PER_SECOND,
+    P99_CALLS_MIN,
+    REPLICAS,
+    SIZE_SHARE_MIN,
+    SYNCED_REPLICAS,
+    Setting,
+    Target,
+)
 from cluster.home import is_checkout
 from cluster.layout import PROJECT_ROOT
 
@@ -26,6 +34,7 @@ CONDITIONS = (
     "CPU of all processes including the generator; "
     f"p99 needs {P99_CALLS_MIN:,} calls a repeat, and shows stalls only by a timetable; "
     "silence: the longest time without any answer; scored amounts are small, so few alarm the model; "
+    f"bulk: latencies are those of {BESIDE_PER_SECOND:,} payments a second beside it, whose CPU is in its own; "
     "ratio to target: 1 is reached, more is better"
 )
 _COLUMNS = (
@@ -86,6 +95,8 @@ def target_text(target: Target) -> str:
         parts.append(f"p50 {target.p50_ms:g} ms")
     if target.p99_ms is not None:
         parts.append(f"p99 {target.p99_ms:g} ms")
+    if target.p99_times is not None:
+        parts.append(f"others' p99 x{target.p99_times:g}")
     return ", ".join(parts) or "-"
 
 

@@ -24,7 +24,8 @@ from cluster.bench.people import People, Size, fill, grow, make_people
 from cluster.bench.reference import synced_records_per_second
 from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_once, warm_up
 from cluster.bench.restart import Restart, measure_restart
-from cluster.bench.settings import API_ROWS, PAYMENTS, TRANSFERS, UNARY, USSD, Setting
+from cluster.bench.salaries.row import measure_salaries
+from cluster.bench.settings import API_ROWS, BULK, PAYMENTS, TRANSFERS, UNARY, USSD, Setting
 from cluster.bench.ussd import UssdLoad
 from cluster.calls import Caller, operator_caller
 from cluster.clients import operator_client
@@ -115,11 +116,13 @@ def measure_one(
 ) -> Measured:
     reference = synced_records_per_second(layout.home, setting.batch, min(pace.seconds, 1.0))
     load_average_before = os.getloadavg()[0]
-    leader_id = find_leader(caller, layout)
+    leader_id, bare, beside = find_leader(caller, layout), None, None
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         before = decisions(layout, leader_id) if setting.fraud_in_path else Counter[str]()
         if setting.what in API_ROWS and api is not None and people.payers is not None:
             runs, bare = runner.run(api.measure(setting, people.payers))
+        elif setting.what == BULK and people.payers is not None:
+            runs, beside = runner.run(measure_salaries(layout, caller, leader_id, setting, people.payers, pace))
         else:
             runs = runner.run(_repeats(layout, leader_id, setting, people, pace))
             bare = runner.run(_bare(layout, setting, people, pace)) if _is_a_call_each(setting) else None
@@ -127,7 +130,7 @@ def measure_one(
         say(f"{setting.name}: the leader changed meanwhile; the parts of leader and followers are mixed")
     if setting.fraud_in_path:
         runs[-1].tally.others.update(decisions(layout, leader_id) - before)  # the warm-up included
-    measured = summary(setting, runs, reference, load_average_before, bare)
+    measured = replace(summary(setting, runs, reference, load_average_before, bare), beside=beside)
     say(line_of(measured))
     return measured
 
@@ -143,6 +146,12 @@ def line_of(measured: Measured) -> str:
     if measured.bare is not None:
         others += f"; a server that only answers: {measured.bare.per_second:,.0f}/s, p50 {measured.bare.p50_ms:.1f} ms"
         others += f", {measured.bare.cpu_us_each:.2f} us CPU each" if measured.bare.cpu_us_each else ""
+    if (beside := measured.beside) is not None:
+        others += "".join(f"; {name} {setting.batch / took_s:,.0f}/s" for name, took_s in beside.steps_s.items())
+        others += f"; the other payments alone take {beside.calm_cores:.2f} cores"
+        others += (
+            f", p99 {beside.calm_p99_ms:.1f} ms: x{measured.p99_times:.2f} beside it" if measured.p99_times else ""
+        )
     p99 = f"p99 {measured.p99_ms.median:.1f} ms" if measured.has_p99 else f"no p99 of {measured.calls:,} calls"
     return (
         f"{measured.setting.name}: {measured.per_second.median:,.0f}/s, {measured.cpu_us_each.median:.2f} us CPU each "

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 BATCHES = (1, 10, 100, 1_000, 8_000)
 CLIENTS = (1, 8, 64)
 JOINED_BATCH_MAX = 1_000  # at most so many in one call of a caller are joined with those of others
-SIZE_SHARE_MIN = 0.8  # of the empty ledger's speed, when it is large
+SIZE_SHARE_MIN = 0.9  # of the empty ledger's speed, when it is large
 ACCOUNTS = 10_000
 CUSTOMERS = 20_000
 REPLICAS = 3
@@ -18,8 +18,10 @@ P99_CALLS_MIN = 1_000  # in a repeat; of fewer calls p99 is one of the worst few
 SESSIONS = 500  # at the edge at the same time
 RECEIVERS = 4  # businesses, each with a server for its callbacks
 THINK_S = 0.5  # people take about three seconds, so this is the load of six times as many sessions
+SALARIES = 100_000  # the largest batch
+BESIDE_PER_SECOND = 1_000  # ordinary payments, by a timetable, while the salaries are paid
 
-TRANSFERS, PAYMENTS, UNARY, USSD = "transfers", "payments", "unary", "ussd"
+TRANSFERS, PAYMENTS, UNARY, USSD, BULK = "transfers", "payments", "unary", "ussd", "bulk"
 API_ROWS = API_CALLBACKS, API_REQUESTS, API_TIMETABLE = "api callbacks", "api requests", "api timetable"
 
 
@@ -31,11 +33,12 @@ class Target:
     cpu_us_each: float | None = None
     p50_ms: float | None = None
     p99_ms: float | None = None
+    p99_times: float | None = None  # of the payments beside a batch, against their p99 without it
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    what: str  # transfers | payments | unary (transfers, a call each, from Node.js) | ussd (screens) | API_ROWS
+    what: str  # transfers | payments | unary (transfers, a call each, from Node.js) | ussd (screens) | bulk | API_ROWS
     batch: int
     clients: int  # calls, or phones, at work at the same time
     fraud_in_path: bool = False
@@ -65,20 +68,22 @@ TABLE = (
     Setting(TRANSFERS, 10, 32, target=Target(per_second=60_000)),
     Setting(TRANSFERS, 1, 64, target=Target(per_second=25_000)),
     Setting(TRANSFERS, 1, 1, target=Target(p50_ms=1.5)),
-    Setting(PAYMENTS, 1, 256, fraud_in_path=True, target=Target(per_second=12_000)),
-    Setting(PAYMENTS, 1, 256, fraud_in_path=True, target=Target(p99_ms=100), rate_share=RATE_SHARE),
-    Setting(UNARY, 1, 64, target=Target(per_second=4_000)),
-    Setting(USSD, 1, 64, fraud_in_path=True, target=Target(per_second=4_000)),
+    Setting(PAYMENTS, 1, 256, fraud_in_path=True, target=Target(per_second=30_000, cpu_us_each=45)),
+    Setting(PAYMENTS, 1, 256, fraud_in_path=True, target=Target(p99_ms=50), rate_share=RATE_SHARE),
+    Setting(PAYMENTS, 1, 1, fraud_in_path=True, target=Target(p50_ms=1.2)),
+    Setting(UNARY, 1, 64, target=Target(per_second=6_000)),
+    Setting(USSD, 1, 64, fraud_in_path=True, target=Target(per_second=8_000)),
     Setting(USSD, 1, 64, fraud_in_path=True, target=Target(p99_ms=100), rate_share=RATE_SHARE),
     Setting(USSD, 1, SESSIONS, fraud_in_path=True, target=Target(p99_ms=100), think_s=THINK_S),
-    # Whoever never thinks is served in turn: 500 phones wait 100 ms at 5,000 screens a second, however short each is.
-    Setting(USSD, 1, SESSIONS, fraud_in_path=True, target=Target(per_second=5_000)),
+    # Whoever never thinks is served in turn: 500 phones wait 62 ms at 8,000 screens a second, however short each is.
+    Setting(USSD, 1, SESSIONS, fraud_in_path=True, target=Target(per_second=8_000, p99_ms=60)),
+    Setting(BULK, SALARIES, 256, target=Target(per_second=20_000, p99_times=2)),
     # Requests to pay come last: nobody answers them, so the leader ends them all five minutes later.
     Setting(API_CALLBACKS, 1, RECEIVERS, target=Target(per_second=2_000)),
     Setting(API_REQUESTS, 1, 256, target=Target(per_second=3_000)),
     Setting(API_TIMETABLE, 1, 256, target=Target(p99_ms=100), rate_share=0.5),
 )
-QUICK = tuple(one for one in TABLE if one.what not in (UNARY, *API_ROWS) and one.batch != 100)
+QUICK = tuple(one for one in TABLE if one.what not in (UNARY, BULK, *API_ROWS) and one.batch != 100)
 GRID = (
     *(Setting(TRANSFERS, batch, clients) for batch in BATCHES for clients in CLIENTS),
     Setting(PAYMENTS, 1, 64, fraud_in_path=True),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import signal
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ import click
 from cluster import output
 from cluster.layout import layout_from_environment
 from cluster.output import Report
+from cluster.vocabulary import BATCH_ROWS_MAX
 
 ACCOUNTS_MAX = 20_000_000
 STORED_MAX = 1_000_000_000
@@ -36,6 +38,10 @@ _MODES = ("compare", "peer", "restart", "overload", "fraud_cost")
     multiple=True,
     help="Transfers that the ledger holds before; given again, everything is measured at each size.",
 )
+@click.option(
+    "--salaries", type=click.IntRange(1, BATCH_ROWS_MAX), default=BATCH_ROWS_MAX, show_default=True,
+    help="In the batch of the row bulk.",
+)  # fmt: skip
 @click.option("--restart", is_flag=True, help="Also the time from kill -9 of all nodes to the first transfer.")
 @click.option("--overload", is_flag=True, help="Each setting again with 10 and 100 times the callers.")
 @click.option("--fraud-cost", is_flag=True, help="Payments with the fraud check and without it, and its call alone.")
@@ -57,7 +63,7 @@ def bench(
     **options: Any,
 ) -> None:
     """Transfers, payments, calls and screens a second on a temporary cluster: a table, a JSON file and plots."""
-    from cluster.bench.settings import GRID, QUICK, TABLE
+    from cluster.bench.settings import BULK, GRID, QUICK, TABLE
 
     options |= {"compare": compare, "peer": peer}
     if table + quick + grid > 1:
@@ -74,7 +80,10 @@ def bench(
     if options["fraud_cost"]:
         _fraud_cost(options)
         return
-    _measure(_named(GRID if grid else QUICK if quick else TABLE, only), options)
+    rows = GRID if grid else QUICK if quick else TABLE
+    _measure(
+        _named([replace(one, batch=options["salaries"]) if one.what == BULK else one for one in rows], only), options
+    )
 
 
 def _named(table: Sequence[Any], only: tuple[str, ...]) -> list[Any]:

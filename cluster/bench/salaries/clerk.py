@@ -1,0 +1,58 @@
+"""Runs `kibubu bulk` in a process of its own, so that reading a large file does not hold up the load beside it.
+
+The process stays, since Python's start is no part of a batch, and the CPU of one that has ended would not be counted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import io
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+
+from cluster.layout import HOME_VARIABLE, PORT_BASE_VARIABLE, PROJECT_ROOT, Layout
+
+
+class Clerk:
+    def __init__(self, process: subprocess.Popen[bytes]) -> None:
+        self._process = process
+
+    async def bulk(self, *arguments: str) -> None:
+        """Raises RuntimeError with what the command has said against it."""
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        self._process.stdin.write(json.dumps(arguments).encode() + b"\n")
+        answer = await asyncio.to_thread(self._process.stdout.readline)
+        if problem := json.loads(answer) if answer else "its process has ended":
+            raise RuntimeError(f"kibubu bulk {arguments[0]}: {problem}")
+
+
+@contextlib.contextmanager
+def clerk_of(layout: Layout) -> Iterator[Clerk]:
+    environment = {**os.environ, HOME_VARIABLE: str(layout.home), PORT_BASE_VARIABLE: str(layout.port_base)}
+    command, pipe = [sys.executable, "-m", "cluster.bench.salaries.clerk"], subprocess.PIPE
+    with subprocess.Popen(command, bufsize=0, cwd=PROJECT_ROOT, env=environment, stdin=pipe, stdout=pipe) as process:
+        try:
+            yield Clerk(process)
+        finally:
+            process.kill()
+
+
+def main() -> None:
+    from cluster.cli import main as kibubu
+
+    for line in sys.stdin:
+        said = io.StringIO()
+        try:
+            with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(said):
+                kibubu.main(["bulk", *json.loads(line)], "kibubu")
+        except SystemExit as end:
+            print(json.dumps(f"exit code {end.code}: {said.getvalue().strip()}" if end.code else ""), flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,87 @@
+"""Measures the row. Its rate is that of the salaries, from reading their file to the last one paid; its latencies are
+those of the ordinary payments that fall due meanwhile, and each repeat first measures these alone."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import statistics
+import time
+from contextlib import AsyncExitStack
+from dataclasses import replace
+
+from cluster.bench.load import CallLoad, Payers, payment_call
+from cluster.bench.measured import Beside, Run
+from cluster.bench.meters import Meter, cost
+from cluster.bench.repeats import CLIENT_DEADLINE_S, Pace, run_once, warm_up
+from cluster.bench.salaries.clerk import Clerk, clerk_of
+from cluster.bench.salaries.payroll import Payroll, hire, new_employer, write_payroll
+from cluster.bench.settings import BESIDE_PER_SECOND, Setting
+from cluster.bench.timetable import Timetable
+from cluster.calls import Caller
+from cluster.clients import operator_client
+from cluster.layout import Layout
+
+WARM_UP_ROWS = 500
+_CHECKER = "bench-checker"
+
+
+async def measure_salaries(
+    layout: Layout, caller: Caller, leader_id: str, setting: Setting, payers: Payers, pace: Pace
+) -> tuple[list[Run], Beside]:
+    """Raises RuntimeError where a command fails, or somebody was not paid exactly once."""
+    hire(caller, setting.batch)
+    few = write_payroll(layout.home / "few-salaries.csv", min(setting.batch, WARM_UP_ROWS))
+    payroll = write_payroll(layout.home / "salaries.csv", setting.batch)
+    calm, runs, steps = [], [], []
+    async with AsyncExitStack() as stack:
+        clerk = stack.enter_context(clerk_of(layout))
+        client = await stack.enter_async_context(operator_client(layout, deadline_s=CLIENT_DEADLINE_S))
+        others = CallLoad(payment_call(client, payers), setting.clients, BESIDE_PER_SECOND)
+        await _pay(clerk, few, new_employer(caller, few))
+        await warm_up(others, pace.warm_up_s)
+        meter, before_minor = Meter.of_cluster(layout, leader_id), payroll.balances_minor(caller)
+        for _ in range(pace.repeats):
+            employer = new_employer(caller, payroll)
+            calm.append(await run_once(others, meter, pace.seconds))
+            run, steps_s = await _beside(others, meter, clerk, payroll, employer)
+            runs.append(run)
+            steps.append(steps_s)
+            payroll.check_paid_once(before_minor, before_minor := payroll.balances_minor(caller))
+    return runs, Beside(
+        calm_p99_ms=statistics.median(run.tally.latencies.quantile_ms(0.99) for run in calm),
+        calm_calls=min(run.tally.latencies.total for run in calm),
+        calm_cores=statistics.median(sum(run.cost.cpu_s.values()) / run.seconds for run in calm),
+        steps_s={name: statistics.median(one[name] for one in steps) for name in steps[0]},
+    )
+
+
+async def _beside(
+    others: CallLoad, meter: Meter, clerk: Clerk, payroll: Payroll, employer: str
+) -> tuple[Run, dict[str, float]]:
+    before, timetable = meter.read(), Timetable(math.inf, BESIDE_PER_SECOND)
+    paying = asyncio.create_task(others.follow(timetable))
+    try:
+        steps_s = await _pay(clerk, payroll, employer)
+    finally:
+        timetable.end_s = time.perf_counter()
+        spent = cost(before, meter.read())  # what is due within the next moments is no part of it
+        tally = await paying
+    return Run(
+        sum(steps_s.values()), replace(tally, done=len(payroll.amounts_minor)), spent, os.getloadavg()[0]
+    ), steps_s
+
+
+async def _pay(clerk: Clerk, payroll: Payroll, employer: str) -> dict[str, float]:
+    """How long each step took."""
+    batch_id, steps_s = f"salaries-{employer}", {}
+    for name, arguments in (
+        ("submitting", ("submit", str(payroll.file), "--from", f"paybill:{employer}", "--id", batch_id)),
+        ("approving", ("approve", batch_id, "--as", _CHECKER, "--yes", "--no-run", "--refuse-repeats")),
+        ("paying", ("resume", batch_id, "--yes")),
+    ):
+        started_s = time.perf_counter()
+        await clerk.bulk(*arguments)
+        steps_s[name] = time.perf_counter() - started_s
+    return steps_s
