@@ -13,7 +13,9 @@ from cluster import progress
 from cluster.calls import Caller, CallError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.references import reference_key
 
-PAGE_ROWS = 100
+PAGE_ROWS = 100  # that the runner begins with, and goes back to after any trouble
+PAGE_ROWS_MAX = 1_000  # it doubles them up to this
+SHOWN_ROWS_MAX = 500  # in one call
 PATIENCE_S = 60.0  # without any progress; then the runner says how to go on
 STATES = {
     bulk_pb2.BATCH_STATE_SUBMITTED: "waits for approval",
@@ -101,16 +103,19 @@ def all_batches(caller: Caller) -> Iterator[bulk_pb2.Batch]:
 def submitted_again(caller: Caller, batch: bulk_pb2.Batch) -> dict[int, str]:
     """Refused rows that a later batch of this payer has as well, and which one: to pay them here too would pay them
     twice."""
+    later_ones = [
+        one for one in all_batches(caller)
+        if one.submit_time_ns > batch.submit_time_ns and one.state != bulk_pb2.BATCH_STATE_REJECTED
+        and (one.payer, one.currency) == (batch.payer, batch.currency)
+    ]  # fmt: skip
     refused: dict[tuple[str, int, str], list[int]] = defaultdict(list)
-    for one in outcomes(caller, batch):
+    for one in outcomes(caller, batch) if later_ones else ():
         if is_refused(one):
             refused[_what(one.row)].append(one.row.row)
     found: dict[int, str] = {}
-    for later in all_batches(caller) if refused else ():
-        is_later = later.submit_time_ns > batch.submit_time_ns and later.state != bulk_pb2.BATCH_STATE_REJECTED
-        if is_later and later.payer == batch.payer and later.currency == batch.currency:
-            again = [numbers for one in outcomes(caller, later) if (numbers := refused.get(_what(one.row)))]
-            found |= {numbers.pop(0): later.batch_id for numbers in again if numbers}
+    for later in later_ones if refused else ():
+        again = [numbers for one in outcomes(caller, later) if (numbers := refused.get(_what(one.row)))]
+        found |= {numbers.pop(0): later.batch_id for numbers in again if numbers}
     return found
 
 
@@ -123,10 +128,10 @@ def is_refused(one: bulk_pb2.RowOutcome) -> bool:
 
 
 def outcomes(caller: Caller, batch: bulk_pb2.Batch, *, with_prospects: bool = False) -> Iterator[bulk_pb2.RowOutcome]:
-    firsts = range(1, batch.rows + 1, PAGE_ROWS)
+    firsts = range(1, batch.rows + 1, SHOWN_ROWS_MAX)
     for first in progress.counted(f"pages of {batch.batch_id}", firsts, len(firsts)):
         request = bulk_pb2.GetBatchRequest(
-            batch_id=batch.batch_id, first_row=first, count=PAGE_ROWS, with_prospects=with_prospects
+            batch_id=batch.batch_id, first_row=first, count=SHOWN_ROWS_MAX, with_prospects=with_prospects
         )
         yield from _get(caller, request).rows
 
@@ -148,19 +153,27 @@ def run(
     """Pays every row but those `left_out`, from the first. A paid row is not paid twice; a refused one is tried again.
     Raises StoppedError."""
     tally, first, last_progress_s = Tally(), 1, time.monotonic()
+    size, size_max = PAGE_ROWS, PAGE_ROWS_MAX
     while first <= batch.rows:
         if first in left_out:
             tally.rows, first = tally.rows + 1, first + 1
             tally.statuses[LEFT_OUT] += 1
             continue
-        count = next((n for n in range(1, PAGE_ROWS) if first + n in left_out), PAGE_ROWS)
+        count, size = next((n for n in range(1, size) if first + n in left_out), size), PAGE_ROWS
         request = bulk_pb2.PayRowsRequest(batch_id=batch.batch_id, first_row=first, count=count)
         try:
             answer = caller.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).PayRows, request)
         except (NotAppliedError, UnknownOutcomeError) as error:
             _give_up_late(last_progress_s, str(error))
             continue
+        except CallError:
+            if count <= PAGE_ROWS:
+                raise
+            size_max = PAGE_ROWS  # a leader of release 0.1.0 takes no large pages
+            continue
         if answer.status == bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS:
+            if count > PAGE_ROWS:
+                continue  # the money may do for some of them
             raise StoppedError(f"stopped before row {first}: {SENTENCES[answer.status]}")
         check(answer.status)
         for one in answer.rows:
@@ -171,6 +184,7 @@ def run(
             last_progress_s = time.monotonic()
         else:
             say(tally)
+            size = min(max(2 * count, PAGE_ROWS), size_max)
             continue
         _give_up_late(last_progress_s, one.error_message)
     return tally

@@ -14,24 +14,28 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+import numpy as np
 from kibubu.bulk.v1 import bulk_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
+from msgspec import Struct
 from msgspec.structs import replace
 
 from node.ledger.history import Document
+from node.ledger.records import split_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS
 from node.payments.plan import content_hash
 from node.service.bulk import references
 from node.service.bulk.documents import KIND, StoredRow, digest_of, part_key, put, rows_in
+from node.service.bulk.turns import Turns
 from node.service.limits import BULK_ROWS_REMEMBERED_MAX
 from node.service.payments.kinds import plain
 from node.service.payments.order import Order, Posting, Request
 from node.service.payments.past import payment_id_of
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
-from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 TERMS = KINDS[int(PaymentKind.BULK_PAYOUT)]
 ID_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,31}", re.ASCII)
@@ -52,8 +56,7 @@ def row_id(batch_id: str, row: int | str, refused: int = 0) -> int:
     return int.from_bytes(digest_of("row", batch_id, str(row), *([str(refused)] if refused else [])), "big")
 
 
-@dataclass(frozen=True, slots=True)
-class Tries:
+class Tries(Struct, frozen=True, gc=False):
     """Of one row."""
 
     payment_id: int  # of the payment that has moved its money, or else of the next one
@@ -61,6 +64,7 @@ class Tries:
     refused: payments_pb2.Outcome | None  # the last one, where nothing has moved
     is_paid: bool
     is_paid_elsewhere: bool = False  # by a correction of it, or by what it corrects
+    payment: StoredPayment | None = None  # that has paid it, where that was read already
 
 
 class Batches:
@@ -109,18 +113,28 @@ class Batches:
 
     def rows(self, stored: Stored) -> Sequence[StoredRow]:
         """From any thread: what is remembered is replaced, never changed."""
-        batch_id = stored.batch.batch_id
-        rows = self._rows.get(batch_id)
+        rows = self._rows.get(stored.batch.batch_id)
         if rows is None:
-            rows = rows_in(part.body for part in self.parts(batch_id, stored.parts))
-            kept = self._rows | {batch_id: rows}
-            while sum(map(len, kept.values())) > BULK_ROWS_REMEMBERED_MAX:
-                del kept[next(iter(kept))]
-            self._rows = kept
+            rows = rows_in(part.body for part in self.parts(stored.batch.batch_id, stored.parts))
+            self._remember(stored.batch.batch_id, rows)
         return rows
 
+    async def read_rows(self, stored: Stored, turns: Turns) -> None:
+        """So that `rows` has them at once: reading a large batch in one go would hold up other calls."""
+        if stored.batch.batch_id not in self._rows:
+            bodies = [part.body for part in self.parts(stored.batch.batch_id, stored.parts)]
+            rows = [row async for body in turns.slices(bodies, 1) for row in rows_in(body)]
+            self._remember(stored.batch.batch_id, rows)
+
+    def _remember(self, batch_id: str, rows: list[StoredRow]) -> None:
+        kept = self._rows | {batch_id: rows}
+        while sum(map(len, kept.values())) > BULK_ROWS_REMEMBERED_MAX:
+            del kept[next(iter(kept))]
+        self._rows = kept
+
     def message(self, stored: Stored, number: int) -> bulk_pb2.Row:
-        return bulk_pb2.Row(row=number, **self.rows(stored)[number - 1]._asdict())
+        payee, amount_minor, reference, corrects = self.rows(stored)[number - 1]
+        return bulk_pb2.Row(row=number, payee=payee, amount_minor=amount_minor, reference=reference, corrects=corrects)
 
     def origin(self, stored: Stored, number: int) -> str:
         """The same for a row and all that correct it."""
@@ -144,18 +158,63 @@ class Batches:
             content_hash=content_hash(TERMS.kind, stored.payer, row.payee, row.amount_minor, currency, row.reference),
         )  # fmt: skip
 
+    def orders(self, stored: Stored, tries: Mapping[int, Tries]) -> dict[int, Order | PaymentStatus]:
+        """What `order` gives for each. Once it has found nothing against one row, it has found nothing against the
+        payer, and other rows with nothing against them take that one's order as their pattern."""
+        rows, parties, currency = self.rows(stored), self._view.parties, stored.batch.currency
+        made: dict[int, Order | PaymentStatus] = {}
+        pattern: Order | None = None
+        for number, tried in tries.items():
+            payee, amount_minor, reference, _ = rows[number - 1]
+            account = parties.account(pattern.ledger, TERMS.payee_key, payee) if pattern is not None else 0
+            if pattern is None or account in (0, pattern.payer_account) or not reference.isprintable():
+                made[number] = order = self.order(stored, number, tried)
+                pattern = order if isinstance(order, Order) and not order.refusal else pattern
+                continue
+            made[number] = replace(
+                pattern, payment_id=tried.payment_id, signer_account=account, payee_account=account,
+                payee_name=parties.name_of(account), amount_minor=amount_minor,
+                reference=references.beginning(reference).encode(), posting=Posting(first_id=tried.first_id),
+                content_hash=content_hash(TERMS.kind, stored.payer, payee, amount_minor, currency, reference),
+            )  # fmt: skip
+        return made
+
     def reference_commands(self, stored: Stored, orders: Mapping[int, Order]) -> list[raft_pb2.Command]:
         """For the references that a record cannot hold, unless they are stored already."""
         rows = self.rows(stored)
-        by_key = {references.key_of(order.content_hash): rows[number - 1].reference for number, order in orders.items()}
+        by_key = {
+            references.key_of(order.content_hash): reference for number, order in orders.items()
+            if (reference := rows[number - 1].reference).encode() != order.reference
+        }  # fmt: skip
         return [
             put(key, reference.encode(), stored.batch.maker, references.KIND)
             for key, reference in by_key.items()
-            if reference != references.beginning(reference) and self._store.document(references.KIND, key) is None
+            if self._store.document(references.KIND, key) is None
         ]
+
+    def untried(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
+        """Those that correct nothing and whose first id is neither a payment's nor a transfer's: of a new batch all.
+        They are looked for together, which costs a twentieth of `tries` for each."""
+        batch_id, rows = stored.batch.batch_id, self.rows(stored)
+        ids = {number: row_id(batch_id, number) for number in numbers if not rows[number - 1].corrects}
+        if not ids:
+            return {}
+        words = np.array([split_id(one) for one in ids.values()], dtype=np.uint64).view(np.int64)
+        as_legs, as_payments = self._store.references(words).tolist(), self._store.payment_references([*ids.values()])
+        return {
+            number: Tries(own_id, own_id, None, is_paid=False)
+            for (number, own_id), as_leg, as_payment in zip(ids.items(), as_legs, as_payments, strict=True)
+            if not (as_leg or as_payment)
+        }
+
+    def tries_of(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
+        untried = self.untried(stored, numbers)
+        return {number: untried.get(number) or self.tries(stored, number) for number in numbers}
 
     def tries(self, stored: Stored, number: int) -> Tries:
         batch_id, past = stored.batch.batch_id, self._view.past
+        if (paid := self._paid_at_first_try(stored, number)) is not None:
+            return paid
         first_id = self._first_id(self.origin(stored, number))
         moved = self._store.lookup_transfer(first_id)
         refused, last = 0, None
@@ -169,15 +228,25 @@ class Batches:
         outcome = self._payments.described(last).outcome if last is not None else None
         return Tries(own_id, first_id, outcome, is_paid=False)
 
+    def _paid_at_first_try(self, stored: Stored, number: int) -> Tries | None:
+        """Nearly every row of an earlier batch was, and its one record says so."""
+        own_id = row_id(stored.batch.batch_id, number)
+        found = None if self.rows(stored)[number - 1].corrects else self._view.past.payment(own_id)
+        if found is None or int(found.record["kind"]) != TERMS.kind or not self._view.past.moved(found):
+            return None
+        first_leg = int(found.transfers["id_lo"][0]), int(found.transfers["id_hi"][0])
+        return Tries(own_id, own_id, None, is_paid=True, payment=found) if first_leg == split_id(own_id) else None
+
     def _first_id(self, origin: str) -> int:
         batch_id, _, place = origin.partition("/")
         row = place.removeprefix("row-")
         return row_id(batch_id, row, self._view.past.tries(lambda refused: row_id(batch_id, row, refused), TERMS.kind))
 
-    def shown(self, stored: Stored, number: int) -> bulk_pb2.RowOutcome:
+    def shown(self, stored: Stored, number: int, tries: Tries | None = None) -> bulk_pb2.RowOutcome:
         """With the payment, or why there is none yet; not `decided` = it was not tried."""
-        tries = self.tries(stored, number)
-        outcome = self._payments.lookup(tries.payment_id).outcome if tries.is_paid else tries.refused
+        tries = tries or self.tries(stored, number)
+        paid = (tries.payment or self._view.past.payment(tries.payment_id)) if tries.is_paid else None
+        outcome = self._payments.described(paid).outcome if paid is not None else tries.refused
         return bulk_pb2.RowOutcome(
             row=self.message(stored, number), decided=outcome is not None, outcome=outcome,
             paid_elsewhere=tries.is_paid_elsewhere,

@@ -6,13 +6,15 @@ import re
 from collections.abc import Iterator, Sequence
 from functools import cache
 
-from kibubu.bulk.v1.bulk_pb2 import Problem, SubmitBatchRequest
+from kibubu.bulk.v1.bulk_pb2 import Problem, Row, SubmitBatchRequest
 
 from kibubu_client.phones import MsisdnError, read_phone
 from node.ledger.currencies import BY_NUMBER
+from node.payments.tariffs import Tariff
 from node.service.bulk.batches import ID_FORM, TERMS, Batches
 from node.service.bulk.documents import StoredRow
-from node.service.limits import BULK_BATCH_ROWS_MAX, BULK_REFERENCE_CHARACTERS_MAX, BULK_ROWS_MAX
+from node.service.bulk.turns import Turns
+from node.service.limits import BULK_BATCH_ROWS_MAX, BULK_CHECKED_ROWS_MAX, BULK_REFERENCE_CHARACTERS_MAX, BULK_ROWS_MAX
 from node.service.payments.view import LedgerView
 
 AMOUNT_MINOR_MAX = 10**14
@@ -20,14 +22,23 @@ TOTAL_MINOR_MAX = (1 << 63) - 1
 _CORRECTS = re.compile(rf"({ID_FORM.pattern})/(row|line)-([1-9][0-9]{{0,6}})", re.ASCII)
 
 
-def of_page(
-    view: LedgerView, bulk: Batches, request: SubmitBatchRequest, rows_before: int, *, is_stored: bool
+async def of_page(
+    view: LedgerView, bulk: Batches, turns: Turns, request: SubmitBatchRequest, rows_before: int, *, is_stored: bool
 ) -> list[Problem]:
     """`is_stored`: the batch is there already, and was held against the tariff then."""
-    found = [*_of_batch(request, rows_before), *_of_rows(request, rows_before)] or [*_of_payer(view, bulk, request)]
+    rows, found = request.rows[:BULK_ROWS_MAX], [*_of_batch(request, rows_before)]
+    async for places in turns.slices(range(len(rows)), BULK_CHECKED_ROWS_MAX):
+        found += _of_rows(rows[places[0] : places[-1] + 1], request.currency, rows_before + places[0])
+    found = found or [*_of_payer(view, bulk, request)]
     if found or is_stored:
         return found
-    return [*_unpriced(view, request), *_of_corrections(bulk, request)]
+    ledger = view.tariffs.ledger_of(request.currency)
+    tariff = view.tariffs.in_force(ledger, view.time_ns())
+    if tariff is None or TERMS.kind not in tariff.tables:
+        return [Problem(field="currency", rule="the tariff has no prices for batches")]
+    async for some in turns.slices(rows, BULK_CHECKED_ROWS_MAX):
+        found += [*_unpriced(tariff, ledger, some), *_of_corrections(bulk, request, some)]
+    return found
 
 
 def of_all_rows(rows: Sequence[StoredRow]) -> Iterator[Problem]:
@@ -51,12 +62,12 @@ def _of_batch(request: SubmitBatchRequest, rows_before: int) -> Iterator[Problem
         yield Problem(field="rows", rule=f"at most {BULK_BATCH_ROWS_MAX} in all pages")
 
 
-def _of_rows(request: SubmitBatchRequest, rows_before: int) -> Iterator[Problem]:
-    for number, row in enumerate(request.rows[:BULK_ROWS_MAX], rows_before + 1):
+def _of_rows(rows: Sequence[Row], currency: str, rows_before: int) -> Iterator[Problem]:
+    for number, row in enumerate(rows, rows_before + 1):
         if row.row != number:
             yield Problem(row=number, field="row", rule=f"must be {number}, is {row.row}")
         try:
-            read_phone(row.payee, request.currency)
+            read_phone(row.payee, currency)
         except MsisdnError as error:
             yield Problem(row=number, field="payee", rule=f"must be a mobile number, is {row.payee[:20]!r}: {error}")
         if not 0 < row.amount_minor <= AMOUNT_MINOR_MAX:
@@ -76,24 +87,20 @@ def _of_payer(view: LedgerView, bulk: Batches, request: SubmitBatchRequest) -> I
         yield Problem(field="payer", rule="no account has this number")
 
 
-def _unpriced(view: LedgerView, request: SubmitBatchRequest) -> Iterator[Problem]:
+def _unpriced(tariff: Tariff, ledger: int, rows: Sequence[Row]) -> Iterator[Problem]:
     """What could not be paid, whoever approved it."""
-    ledger = view.tariffs.ledger_of(request.currency)
-    tariff, money = view.tariffs.in_force(ledger, view.time_ns()), BY_NUMBER[ledger].text
-    if tariff is None or TERMS.kind not in tariff.tables:
-        yield Problem(field="currency", rule="the tariff has no prices for batches")
-        return
-    for row in request.rows:
+    money = BY_NUMBER[ledger].text
+    for row in rows:
         if tariff.fee(TERMS.kind, row.amount_minor) is None:
             nearest = money(tariff.tables[TERMS.kind].nearest_minor(row.amount_minor))
             rule = f"the tariff has no price for {money(row.amount_minor)}, the nearest is for {nearest}"
             yield Problem(row=row.row, field="amount_minor", rule=rule)
 
 
-def _of_corrections(bulk: Batches, request: SubmitBatchRequest) -> Iterator[Problem]:
+def _of_corrections(bulk: Batches, request: SubmitBatchRequest, rows: Sequence[Row]) -> Iterator[Problem]:
     """A correction uses up the row that it names, so nobody may name another payer's."""
     find, payer = cache(bulk.find), bulk.payer_account(request)
-    for row in request.rows:
+    for row in rows:
         if (named := _CORRECTS.fullmatch(row.corrects)) is None:
             continue
         earlier, is_row, number = find(named[1]), named[2] == "row", int(named[3])

@@ -1,28 +1,29 @@
-"""BulkService: batches are submitted, decided by another person, and paid row by row, each row once. What was refused
-is tried again when its row is asked for again: a payee may have registered, or been thawed, by then."""
+"""BulkService: batches are submitted, decided by another person, and paid row by row, each row once."""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable
 from itertools import islice
 from typing import Any
 
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
-from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.currencies import CURRENCIES
-from node.ledger.statuses import CommandStatus, PaymentStatus
-from node.service.bulk.batches import TERMS, Batches, Stored
+from node.ledger.statuses import CommandStatus
+from node.service.bulk.batches import Batches, Stored
 from node.service.bulk.documents import decision_command
+from node.service.bulk.paying import Paying
 from node.service.bulk.repeats import repeats_of
+from node.service.bulk.showing import Showing
 from node.service.bulk.submitting import Submissions
+from node.service.bulk.turns import Turns
 from node.service.calls.admission import Admission
 from node.service.calls.auth import is_same_person, person_of
 from node.service.calls.codec import page_size
-from node.service.calls.errors import InvalidRequestError, ServiceError
+from node.service.calls.errors import InvalidRequestError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.limits import (
@@ -32,10 +33,7 @@ from node.service.limits import (
     BULK_PROBLEMS_MAX,
     BULK_SHOW_ROWS_MAX,
 )
-from node.service.payments.order import Order
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.stages.clearance import Clearance, dry_run
-from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
 from node.service.staff.allowances import BULK, Allowances
 
@@ -50,13 +48,13 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         guard: Guard, time_ns: Callable[[], int] = time.time_ns,
     ) -> None:  # fmt: skip
         self._bulk = bulk
-        self._view = view
-        self._pipeline = pipeline
         self._admission = admission
         self._barrier = barrier
         self._guard = guard
-        self._time_ns = time_ns
-        self._submissions = Submissions(view, bulk, self._put)
+        self._turns = Turns(lambda: pipeline.queue_length)
+        self._submissions = Submissions(view, bulk, self._put, self._turns)
+        self._paying = Paying(bulk, view, pipeline, admission, self._turns, time_ns)
+        self._showing = Showing(bulk, view, self._turns, time_ns)
         self._allowances = Allowances(view.store, admission, time_ns)
         self._deciding = asyncio.Lock()  # of twins that are approved at once, the second must see the first
 
@@ -128,47 +126,8 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             numbers = _numbers(request.first_row, request.count, stored, BULK_PAY_ROWS_MAX)
             if not numbers:
                 raise InvalidRequestError(f"first_row: 1 to {stored.batch.rows}, is {request.first_row}")
-            await asyncio.to_thread(self._bulk.rows, stored)  # reading a large batch would hold up other calls
-            return await self._pay(stored, numbers)
-
-    async def _pay(self, stored: Stored, numbers: Sequence[int]) -> bulk_pb2.PayRowsResponse:
-        """None of them where the payer has not enough for all that can be paid now."""
-        tries = {number: self._bulk.tries(stored, number) for number in numbers}
-        own = [number for number in numbers if not tries[number].is_paid_elsewhere]
-        orders = {number: self._bulk.order(stored, number, tries[number]) for number in own}
-        by_row: dict[int, payments_pb2.Outcome | ServiceError] = {
-            number: refusal(order) for number, order in orders.items() if isinstance(order, PaymentStatus)
-        }
-        due = {number: order for number, order in orders.items() if isinstance(order, Order)}
-        judged = self._judged({number: order for number, order in due.items() if not tries[number].is_paid})
-        payer = self._bulk.payer_account(stored.batch)
-        if _cost_minor(judged.values()) > max(self._view.past.available_minor(payer), 0):
-            return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS)
-        for number, clearance in judged.items():
-            last = tries[number].refused
-            if last is not None and clearance.refusal and clearance.refusal == last.status:
-                by_row[number] = last  # the same again is not logged again
-                del due[number]
-        if commands := self._bulk.reference_commands(stored, due):
-            await self._admission.submit(commands=commands)
-        results = await self._pipeline.decide_all([(order, "") for order in due.values()])
-        by_row.update(zip(due, results, strict=True))
-        rows = [self._after_run(stored, number, by_row.get(number)) for number in numbers]
-        return bulk_pb2.PayRowsResponse(status=_OK, rows=rows)
-
-    def _after_run(
-        self, stored: Stored, number: int, result: payments_pb2.Outcome | ServiceError | None
-    ) -> bulk_pb2.RowOutcome:
-        """`result`: None = the row was paid elsewhere."""
-        if result is None:
-            return self._bulk.shown(stored, number)
-        is_refused = isinstance(result, payments_pb2.Outcome) and result.transfer_status
-        if is_refused and (shown := self._bulk.shown(stored, number)).decided:
-            return shown  # another leader's try, or a correction, may have been the one that paid it
-        return _row_outcome(self._bulk.message(stored, number), result)
-
-    def _judged(self, orders: Mapping[int, Order]) -> dict[int, Clearance]:
-        return dict(zip(orders, dry_run(self._view, list(orders.values()), self._time_ns()), strict=True))
+            await self._bulk.read_rows(stored, self._turns)
+            return await self._paying.pay(stored, numbers)
 
     async def GetBatch(  # noqa: N802
         self, request: bulk_pb2.GetBatchRequest, context: Any
@@ -179,28 +138,11 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
             if stored is None:
                 return bulk_pb2.GetBatchResponse(status=_NOT_FOUND)
             numbers = _numbers(request.first_row, request.count, stored, BULK_SHOW_ROWS_MAX)
-            rows = await asyncio.to_thread(self._shown, stored, numbers)
-            if request.with_prospects:
-                self._add_prospects(stored, rows)
+            if numbers or request.with_repeats:
+                await self._bulk.read_rows(stored, self._turns)
+            rows = await self._showing.rows(stored, numbers, with_prospects=request.with_prospects)
             repeats = await self._repeats(stored) if request.with_repeats else []
             return bulk_pb2.GetBatchResponse(status=_OK, batch=stored.batch, rows=rows, repeats=repeats)
-
-    def _shown(self, stored: Stored, numbers: Sequence[int]) -> list[bulk_pb2.RowOutcome]:
-        return [self._bulk.shown(stored, number) for number in numbers]
-
-    def _add_prospects(self, stored: Stored, rows: Sequence[bulk_pb2.RowOutcome]) -> None:
-        by_number = {one.row.row: one.prospect for one in rows}
-        orders: dict[int, Order] = {}
-        for number, prospect in by_number.items():
-            order = self._bulk.order(stored, number, self._bulk.tries(stored, number))
-            if isinstance(order, Order):
-                orders[number] = order
-            else:
-                prospect.status_name = order.name.lower()
-        for number, clearance in self._judged(orders).items():
-            prospect, order = by_number[number], clearance.order
-            prospect.payee_name, prospect.payee_account = order.payee_name, order.payee_account
-            prospect.fee_minor, prospect.status_name = clearance.price.fee.fee_minor, clearance.refusal.name.lower()
 
     async def ListBatches(  # noqa: N802
         self, request: bulk_pb2.ListBatchesRequest, context: Any
@@ -217,16 +159,3 @@ def _numbers(first: int, count: int, stored: Stored, maximum: int) -> range:
     if count > maximum:
         raise InvalidRequestError(f"count: at most {maximum}, is {count}")
     return range(first, min(first + count, stored.batch.rows + 1)) if first else range(0)
-
-
-def _row_outcome(row: bulk_pb2.Row, result: payments_pb2.Outcome | ServiceError) -> bulk_pb2.RowOutcome:
-    if isinstance(result, ServiceError):
-        code: int = result.code.value[0]
-        return bulk_pb2.RowOutcome(row=row, error_code=code, error_message=str(result))
-    return bulk_pb2.RowOutcome(row=row, decided=True, outcome=result)
-
-
-def _cost_minor(judged: Iterable[Clearance]) -> int:
-    """Of those that only money can hinder."""
-    payable = (PaymentStatus.OK, TERMS.too_little)
-    return sum(one.order.amount_minor + one.price.fee.fee_minor for one in judged if one.refusal in payable)

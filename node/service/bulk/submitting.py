@@ -12,9 +12,10 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.service.bulk import problems
 from node.service.bulk.batches import Batches
-from node.service.bulk.documents import header_of, part_commands, parts_of, put, rows_in
+from node.service.bulk.documents import header_of, lines_of, part_commands, parts_of, put, rows_in
+from node.service.bulk.turns import Turns
 from node.service.calls.errors import InvalidRequestError
-from node.service.limits import BULK_ROWS_MAX
+from node.service.limits import BULK_CHECKED_ROWS_MAX, BULK_ROWS_MAX
 from node.service.payments.view import LedgerView
 
 _TOKEN = re.compile(r"([0-9]{1,6})-([0-9]{1,6})", re.ASCII)  # parts and rows of the pages before
@@ -22,11 +23,14 @@ _NOT_OURS = "page_token: not one that this service gave to this person for this 
 
 
 class Submissions:
-    def __init__(self, view: LedgerView, bulk: Batches, store: Callable[[raft_pb2.Command], Awaitable[bool]]) -> None:
+    def __init__(
+        self, view: LedgerView, bulk: Batches, store: Callable[[raft_pb2.Command], Awaitable[bool]], turns: Turns
+    ) -> None:
         """`store`: False = another document has that key."""
         self._view = view
         self._bulk = bulk
         self._store = store
+        self._turns = turns
 
     async def take(self, request: bulk_pb2.SubmitBatchPageRequest, maker: str) -> bulk_pb2.SubmitBatchPageResponse:
         """Raises InvalidRequestError."""
@@ -35,11 +39,11 @@ class Submissions:
             raise InvalidRequestError(_NOT_OURS)
         parts_before, rows_before = int(token[1]), int(token[2])
         is_stored = not request.validate_only and self._bulk.find(page.batch_id) is not None
-        found = problems.of_page(self._view, self._bulk, page, rows_before, is_stored=is_stored)
-        parts = [] if found or request.validate_only else parts_of(page)
+        found = await problems.of_page(self._view, self._bulk, self._turns, page, rows_before, is_stored=is_stored)
+        parts = [] if found or request.validate_only else await self._parts(page)
         commands = part_commands(page.batch_id, parts, parts_before, maker)
         if parts and request.is_last:
-            header, found = await asyncio.to_thread(self._header, page, parts_before, parts, maker)
+            header, found = await self._header(page, parts_before, parts, maker)
             commands.append(header)
         answer = bulk_pb2.SubmitBatchPageResponse(
             status=bulk_pb2.BULK_STATUS_ROWS_BREAK_RULES if found else await self._store_all(commands),
@@ -51,16 +55,21 @@ class Submissions:
             answer.batch.CopyFrom(stored.batch)
         return answer
 
-    def _header(
+    async def _parts(self, page: bulk_pb2.SubmitBatchRequest) -> list[bytes]:
+        slices = self._turns.slices(page.rows, BULK_CHECKED_ROWS_MAX)
+        return parts_of([line async for rows in slices for line in lines_of(rows, page.currency)])
+
+    async def _header(
         self, page: bulk_pb2.SubmitBatchRequest, parts_before: int, last_parts: list[bytes], maker: str
     ) -> tuple[raft_pb2.Command, list[bulk_pb2.Problem]]:
         # All parts must be the maker's: who wrote some of the rows could otherwise approve them.
         earlier = [part.body for part in self._bulk.parts(page.batch_id, parts_before) if part.author == maker]
         parts = earlier + last_parts
-        rows = rows_in(parts)
+        rows = [row async for part in self._turns.slices(parts, 1) for row in rows_in(part)]
         if len(earlier) != parts_before or len(rows) != page.rows[-1].row:
             raise InvalidRequestError(_NOT_OURS)
-        return put(page.batch_id, header_of(page, parts, rows), maker), list(problems.of_all_rows(rows))
+        header = await asyncio.to_thread(header_of, page, parts, rows)
+        return put(page.batch_id, header, maker), await asyncio.to_thread(list, problems.of_all_rows(rows))
 
     async def _store_all(self, commands: list[raft_pb2.Command]) -> bulk_pb2.BulkStatus.ValueType:
         for command in commands:

@@ -8,7 +8,17 @@ from typing import Any
 import pytest
 from kibubu.bulk.v1 import bulk_pb2
 
-from cluster.operations.bulk import LEFT_OUT, PAGE_ROWS, run, submitted_again
+from cluster.calls import CallError
+from cluster.operations.bulk import (
+    LEFT_OUT,
+    PAGE_ROWS,
+    PAGE_ROWS_MAX,
+    SHOWN_ROWS_MAX,
+    StoppedError,
+    run,
+    submitted_again,
+)
+from node.service.limits import BULK_PAY_ROWS_MAX, BULK_SHOW_ROWS_MAX
 
 REJECTED, APPROVED = bulk_pb2.BATCH_STATE_REJECTED, bulk_pb2.BATCH_STATE_APPROVED
 Row = tuple[str, int, str]
@@ -22,6 +32,8 @@ class Office:
         self.rows: dict[str, list[Row]] = {}
         self.refused: set[tuple[str, int]] = set()
         self.asked: list[int] = []
+        self.pages: list[int] = []  # of rows that were paid or shown
+        self.page_rows_max, self.affordable_rows = BULK_PAY_ROWS_MAX, 10**9
 
     def submit(self, batch_id: str, rows: list[Row], **changes: Any) -> bulk_pb2.Batch:
         fields = {"state": APPROVED, "payer": "till:1", "currency": "KES", "submit_time_ns": len(self.batches) + 1}
@@ -46,6 +58,10 @@ class Office:
         return bulk_pb2.GetBatchResponse(status=bulk_pb2.BULK_STATUS_OK, rows=self._told(request))
 
     def PayRows(self, request: bulk_pb2.PayRowsRequest) -> bulk_pb2.PayRowsResponse:  # noqa: N802
+        if request.count > self.page_rows_max:
+            raise CallError(f"invalid argument: count: at most {self.page_rows_max}")
+        if request.first_row + request.count - 1 > self.affordable_rows:
+            return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS)
         rows = self._told(request)
         self.asked += [one.row.row for one in rows]
         return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_OK, rows=rows)
@@ -60,6 +76,7 @@ class Office:
             is_refused = (request.batch_id, number) in self.refused
             one.outcome.status_name, one.outcome.receipt = ("payee_frozen", "") if is_refused else ("ok", "R")
             told.append(one)
+        self.pages.append(len(told))
         return told
 
 
@@ -92,3 +109,31 @@ def test_every_other_row_is_asked_for_once(office: Any, left_out: set[int]) -> N
     assert office.asked == [number for number in range(1, 251) if number not in left_out]
     assert (tally.rows, tally.paid, tally.statuses[LEFT_OUT]) == (250, 250 - len(left_out), len(left_out))
     assert batch.rows > 2 * PAGE_ROWS
+
+
+def test_pages_grow_to_what_a_node_takes(office: Any) -> None:
+    run(office, office.submit("m", [("1", 100, "")] * 3_501), lambda _: None)
+    assert office.pages == [100, 200, 400, 800, 1_000, 1_000, 1]
+    assert (PAGE_ROWS_MAX, SHOWN_ROWS_MAX) == (BULK_PAY_ROWS_MAX, BULK_SHOW_ROWS_MAX)
+
+
+def test_an_older_leader_gets_small_pages_and_another_refusal_ends_the_run(office: Any) -> None:
+    batch, office.page_rows_max = office.submit("m", [("1", 100, "")] * 600), 200
+    assert run(office, batch, lambda _: None).paid == 600
+    assert office.pages == [100, 200, 100, 100, 100]
+    office.page_rows_max = 0
+    with pytest.raises(CallError, match="at most 0"):
+        run(office, batch, lambda _: None)
+
+
+def test_large_pages_leave_no_more_money_unused_than_small_ones(office: Any) -> None:
+    batch, office.affordable_rows = office.submit("m", [("1", 100, "")] * 2_000), 1_299
+    with pytest.raises(StoppedError, match="stopped before row 1201"):
+        run(office, batch, lambda _: None)
+    assert office.asked == list(range(1, 1_201))
+
+
+def test_without_a_later_batch_no_row_is_read(office: Any) -> None:
+    office.submit("before", [("1", 100, "")])
+    assert submitted_again(office, office.submit("m", [("1", 100, "")])) == {}
+    assert not office.pages

@@ -298,7 +298,7 @@ async def test_without_money_nothing_is_tried_and_later_it_goes_on(books: Books)
         assert [one.outcome.status_name for one in answer.rows] == ["ok"] * 4
 
 
-@pytest.mark.parametrize(("first", "count", "field"), [(0, 5, "first_row"), (7, 5, "first_row"), (1, 201, "count")])
+@pytest.mark.parametrize(("first", "count", "field"), [(0, 5, "first_row"), (7, 5, "first_row"), (1, 1_001, "count")])
 async def test_rows_that_are_not_there(books: Books, first: int, count: int, field: str) -> None:
     await approved(books, batch())
     async with books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as stub:

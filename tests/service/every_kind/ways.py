@@ -12,7 +12,7 @@ from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import Signer
 from node.service.bulk.batches import Batches
-from node.service.bulk.documents import decision_command, header_of, part_commands, parts_of, put, rows_in
+from node.service.bulk.documents import decision_command, header_of, lines_of, part_commands, parts_of, put, rows_in
 from node.service.bulk.servicer import BulkServicer
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
@@ -207,7 +207,7 @@ class Salary(Way):
         request = bulk_pb2.SubmitBatchRequest(
             batch_id=case.batch_id, payer=f"paybill:{case.payer.number}", currency=CURRENCY[case.ledger], rows=[row]
         )
-        parts = parts_of(request)
+        parts = parts_of(lines_of(request.rows, request.currency))
         header = put(case.batch_id, header_of(request, parts, rows_in(parts)), "amina")
         await case.leader.admission.submit(commands=[*part_commands(case.batch_id, parts, 0, "amina"), header])
         stored = Batches(case.town.node.store, case.leader.view).find(case.batch_id)

@@ -47,11 +47,23 @@ async def test_problems_that_are_listed(stub: Any, amount_minor: int) -> None:
     assert [problem.row for problem in response.problems] == list(range(1, limits.BULK_PROBLEMS_MAX + 1))
 
 
+@pytest.mark.parametrize(("change", "field"), [({"payee": "12"}, "payee"), ({"amount_minor": 1}, "amount_minor")])
+async def test_rows_that_are_checked_in_one_turn(stub: Any, change: dict[str, Any], field: str) -> None:
+    last = limits.BULK_CHECKED_ROWS_MAX
+    request = batch(last + 1)
+    for row in request.rows[-2:]:
+        row.MergeFrom(pb.Row(**change))
+    assert [(one.row, one.field) for one in (await stub.SubmitBatch(request)).problems] == [
+        (last, field),
+        (last + 1, field),
+    ]
+
+
 async def test_rows_in_a_call(books: Books, stub: Any) -> None:
     books.node.fund(books.people["paybill"], 10_000_000, books.people["issuance"])
     for number in range(limits.BULK_PAY_ROWS_MAX):
         books.node.account("msisdn", str(PHONE + number))
-    digest = (await stub.SubmitBatch(batch(limits.BULK_SHOW_ROWS_MAX + 1))).batch.digest
+    digest = (await stub.SubmitBatch(batch(limits.BULK_PAY_ROWS_MAX + 1))).batch.digest
     async with books.stub(bulk_pb2_grpc.BulkServiceStub, "baraka") as checker:
         await checker.DecideBatch(pb.DecideBatchRequest(batch_id="b", approve=True, digest=digest))
     rows: Any = {"batch_id": "b", "first_row": 1}

@@ -459,7 +459,7 @@ class PayRowsRequest(_message.Message):
     batch_id: _builtins.str
     first_row: _builtins.int
     count: _builtins.int
-    """at most 200"""
+    """at most 1,000; a node of release 0.1.0 takes 200"""
     def __init__(
         self,
         *,

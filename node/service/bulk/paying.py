@@ -1,0 +1,132 @@
+"""Pays rows of an approved batch, each once. What was refused is tried again when its row is asked for again: a payee
+may have registered, or been thawed, by then."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+
+from kibubu.bulk.v1 import bulk_pb2
+from kibubu.payments.v1 import payments_pb2
+
+from node.ledger.statuses import PaymentStatus
+from node.service.bulk.batches import TERMS, Batches, Stored, Tries
+from node.service.bulk.turns import Turns
+from node.service.calls.admission import Admission
+from node.service.calls.errors import ServiceError, UnknownOutcomeError
+from node.service.limits import BULK_SLICE_ROWS_MAX, BULK_SLICES_IN_FLIGHT_MAX
+from node.service.payments.order import Order
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.stages.clearance import Clearance, dry_run
+from node.service.payments.stages.outcome import refusal
+from node.service.payments.view import LedgerView
+
+Result = payments_pb2.Outcome | ServiceError
+_PAYABLE = (PaymentStatus.OK, TERMS.too_little)  # only money can hinder these
+_NOT_TRIED = "an earlier row has no outcome; ask again"
+
+
+class Paying:
+    def __init__(
+        self, bulk: Batches, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, turns: Turns,
+        time_ns: Callable[[], int],
+    ) -> None:  # fmt: skip
+        self._bulk = bulk
+        self._view = view
+        self._pipeline = pipeline
+        self._admission = admission
+        self._turns = turns
+        self._time_ns = time_ns
+
+    async def pay(self, stored: Stored, numbers: Sequence[int]) -> bulk_pb2.PayRowsResponse:
+        """None of them where the payer has not enough for all that can be paid now."""
+        if not await self._has_enough(stored, numbers):
+            return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS)
+        answer = bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_OK)
+        under_way: deque[asyncio.Task[list[bulk_pb2.RowOutcome]]] = deque()
+        try:
+            async for some in self._turns.slices(numbers, BULK_SLICE_ROWS_MAX):
+                under_way.append(asyncio.create_task(self._pay_slice(stored, some)))
+                if len(under_way) >= BULK_SLICES_IN_FLIGHT_MAX:
+                    answer.rows.extend(rows := await under_way.popleft())
+                    if not all(one.decided for one in rows):
+                        break  # its caller asks again from there, and may have to find another leader first
+            while under_way:
+                answer.rows.extend(await under_way.popleft())
+        finally:
+            for task in under_way:
+                task.cancel()
+        answer.rows.extend(self._told(stored, one, UnknownOutcomeError(_NOT_TRIED)) for one in numbers[len(answer.rows) :])
+        return answer
+
+    async def _has_enough(self, stored: Stored, numbers: Sequence[int]) -> bool:
+        """Rows are judged only where the money would not do for all of them at the highest fee."""
+        payer, rows = self._bulk.payer_account(stored.batch), self._bulk.rows(stored)
+        most_minor = sum([rows[number - 1].amount_minor for number in numbers])
+        if most_minor + len(numbers) * self._fee_minor_max(stored) <= self._view.past.available_minor(payer):
+            return True
+        cost_minor = 0
+        async for some in self._turns.slices(numbers, BULK_SLICE_ROWS_MAX):
+            tries = self._bulk.tries_of(stored, some)
+            orders = self._bulk.orders(stored, {number: one for number, one in tries.items() if not one.is_paid})
+            payable = (one for one in self._judged(orders).values() if one.refusal in _PAYABLE)
+            cost_minor += sum(one.order.amount_minor + one.price.fee.fee_minor for one in payable)
+        return cost_minor <= max(self._view.past.available_minor(payer), 0)
+
+    def _fee_minor_max(self, stored: Stored) -> int:
+        tariffs = self._view.tariffs
+        tariff = tariffs.in_force(tariffs.ledger_of(stored.batch.currency), self._time_ns())
+        table = tariff.tables.get(TERMS.kind) if tariff is not None else None
+        return max(table.fees_minor, default=0) if table is not None else 0
+
+    async def _pay_slice(self, stored: Stored, numbers: Sequence[int]) -> list[bulk_pb2.RowOutcome]:
+        tries = self._bulk.tries_of(stored, numbers)
+        orders = self._bulk.orders(stored, {number: one for number, one in tries.items() if not one.is_paid_elsewhere})
+        by_row: dict[int, Result] = {
+            number: refusal(order) for number, order in orders.items() if isinstance(order, PaymentStatus)
+        }
+        by_row |= self._refused_again(orders, tries)
+        due = {number: order for number, order in orders.items() if isinstance(order, Order) and number not in by_row}
+        by_row.update(zip(due, await self._decide(stored, due), strict=True))
+        return [self._told(stored, number, by_row.get(number)) for number in numbers]
+
+    def _refused_again(
+        self, orders: Mapping[int, Order | PaymentStatus], tries: Mapping[int, Tries]
+    ) -> dict[int, payments_pb2.Outcome]:
+        """The same refusal is not logged again."""
+        last = {number: outcome for number in orders if (outcome := tries[number].refused) is not None}
+        judged = self._judged({number: orders[number] for number in last})
+        return {one: last[one] for one, now in judged.items() if now.refusal and now.refusal == last[one].status}
+
+    async def _decide(self, stored: Stored, due: Mapping[int, Order]) -> Sequence[Result]:
+        try:
+            if commands := self._bulk.reference_commands(stored, due):
+                await self._admission.submit(commands=commands)
+        except ServiceError as error:  # Other slices may have been paid, and some of these rows by an earlier call.
+            return [UnknownOutcomeError(str(error))] * len(due)
+        self._turns.rows_under_way += len(due)
+        try:
+            return await self._pipeline.decide_all([(order, "") for order in due.values()])
+        finally:
+            self._turns.rows_under_way -= len(due)
+
+    def _told(self, stored: Stored, number: int, result: Result | None) -> bulk_pb2.RowOutcome:
+        """`result`: None = the row was paid elsewhere."""
+        if result is None:
+            return self._bulk.shown(stored, number)
+        row = self._bulk.message(stored, number)
+        if isinstance(result, ServiceError):
+            return bulk_pb2.RowOutcome(row=row, error_code=result.code.value[0], error_message=str(result))
+        if result.transfer_status and (shown := self._bulk.shown(stored, number)).decided:
+            return shown  # another leader's try, or a correction, may have been the one that paid it
+        return bulk_pb2.RowOutcome(row=row, decided=True, outcome=result)
+
+    def _judged(self, orders: Mapping[int, Order | PaymentStatus]) -> dict[int, Clearance]:
+        return judged(self._view, orders, self._time_ns())
+
+
+def judged(view: LedgerView, orders: Mapping[int, Order | PaymentStatus], now_ns: int) -> dict[int, Clearance]:
+    """What would become of each row that has an order."""
+    made = {number: order for number, order in orders.items() if isinstance(order, Order)}
+    return dict(zip(made, dry_run(view, list(made.values()), now_ns), strict=True))
