@@ -30,7 +30,7 @@ LIBRARIES = {
     "console": _CONSOLE,
     "pdf": ("fpdf2", "uharfbuzz", "anyascii", "matplotlib"),  # the fonts are those of matplotlib
     "training": (*_MODEL, "polars", "pyarrow", "lightgbm", "scikit-learn", "matplotlib"),
-    "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "psycopg"),  # it starts whole clusters
+    "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "psycopg", "tigerbeetle"),  # it starts whole clusters
 }
 OF_SERVICE = {
     "node": "node", "backup": "node", "fraud": "fraud", "review": "console",

@@ -1,16 +1,18 @@
 """Packed transfers for the load, at a small part of a microsecond each: built by the thousand with numpy, handed out in
 slices. Ids are fresh and grow; both accounts are random and differ. What is to be scored for fraud is what
 people send, in whole shillings, but small: every account here is minutes old and pays several times a second, and of
-larger amounts a good model would hold most."""
+larger amounts a good model would hold most (town.py sends those)."""
 
 from __future__ import annotations
+
+from collections.abc import Callable
 
 import numpy as np
 
 from cluster.operations.accounts import LEDGER_KES
 from cluster.packed import IdSource, fresh_batch, template
 from cluster.vocabulary import CODE_BENCH, CODE_PRINCIPAL
-from kibubu_client.records import TRANSFER
+from kibubu_client.records import TRANSFER, Records
 
 BLOCK_TRANSFERS = 4_096  # built in one go; a call takes at most a few of them, or more than all
 AMOUNT_MINOR = 1
@@ -23,12 +25,15 @@ class TransferFeed:
     """Raises ValueError when there are not two accounts to move money between."""
 
     def __init__(
-        self, accounts: list[int], batch: int, *, seed: int = 1, ids: IdSource | None = None, scored: bool = False
-    ) -> None:
+        self, accounts: list[int], batch: int, *, seed: int = 1, ids: IdSource | None = None, scored: bool = False,
+        pack: Callable[[Records], bytes] = np.ndarray.tobytes,
+    ) -> None:  # fmt: skip
+        """`pack`: into records of the same size, for a peer."""
         if len(accounts) < 2:
             raise ValueError(f"accounts: at least two, is {len(accounts)}")
         self._accounts = np.array(accounts, dtype=np.uint64)
         self._rng = np.random.default_rng(seed)
+        self._pack = pack
         self._ids = ids or IdSource()
         self._bytes = batch * TRANSFER.itemsize
         count = batch * max(1, BLOCK_TRANSFERS // batch)
@@ -43,14 +48,13 @@ class TransferFeed:
     def take(self) -> bytes:
         """The next batch."""
         if self._at >= len(self._block):
-            self._build()
+            self._block, self._at = self._pack(self._next_block()), 0
         at = self._at
         self._at = end = at + self._bytes
         return self._block[at:end]
 
-    def _build(self) -> None:
+    def _next_block(self) -> Records:
         count, many = len(self._form), len(self._accounts)
         at = self._rng.integers(0, many, count)
         other = (at + self._rng.integers(1, many, count)) % many
-        self._block = fresh_batch(self._form, self._ids, self._accounts[at], self._accounts[other]).tobytes()
-        self._at = 0
+        return fresh_batch(self._form, self._ids, self._accounts[at], self._accounts[other])

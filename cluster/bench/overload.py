@@ -44,7 +44,7 @@ class Overload:
 
 def steps(setting: Setting) -> list[Setting]:
     """The setting and its overloads; none when one caller, a timetable or another program makes the load."""
-    if setting.what not in (TRANSFERS, PAYMENTS) or setting.clients == 1 or setting.rate_share:
+    if setting.what not in (TRANSFERS, PAYMENTS) or setting.clients == 1 or setting.rate_share or setting.of_town:
         return []
     callers = [setting.clients * times for times in TIMES]
     fitting = [one for one in callers if one <= CALLERS_MAX and one * setting.batch <= TRANSFERS_IN_FLIGHT_MAX]

@@ -21,6 +21,7 @@ from cluster.bench.memory import (
     settled_memory,
 )
 from cluster.bench.settings import ACCOUNTS, API_ROWS, BULK, CUSTOMERS, PAYMENTS, USSD, Setting
+from cluster.bench.town import Town, settle_town
 from cluster.bench.wallets import make_wallets, store_transfers
 from cluster.calls import Caller
 from cluster.clients import operator_client
@@ -33,6 +34,7 @@ from kibubu_client import Client
 
 FILL_DEADLINE_S = 60.0
 BUFFERED = 1_200_000  # transfers: more than two checkpoints and the log in memory hold
+TOWN_CUSTOMERS_MIN = 200  # the simulator founds no smaller one
 _CHUNK = 500
 _OPENING_MINOR = 100_000_000
 Answer = TypeVar("Answer")
@@ -53,16 +55,19 @@ class People:
     payers: Payers | None  # shared by all settings with payments, so that its turns go on
     ids: IdSource
     stored: int = 0
+    town: Town | None = None
     memory: list[Footprint] = field(default_factory=list)  # without accounts, with a tenth, with all of them
 
 
 def make_people(layout: Layout, caller: Caller, wanted: list[Setting], size: Size, say: Say) -> People:
     """With the accounts of an empty ledger; `grow` makes the others."""
     memory = [footprint(largest(node_memory(layout)), 0, 0)]
-    pays = any(setting.what in (PAYMENTS, USSD, BULK, *API_ROWS) for setting in wanted)
+    pays = any(setting.what in (PAYMENTS, USSD, BULK, *API_ROWS) and not setting.of_town for setting in wanted)
     payers = Payers(make_customers(caller, size.customers)) if pays else None
     people = People([], payers, IdSource(), memory=memory)
-    _make_accounts(layout, people, min(size.accounts, ACCOUNTS), say)
+    if any(setting.of_town for setting in wanted):
+        people.town = settle_town(caller, max(size.customers // 2, TOWN_CUSTOMERS_MIN))
+    make_accounts(layout, people, min(size.accounts, ACCOUNTS), say)
     return people
 
 
@@ -71,7 +76,7 @@ def grow(layout: Layout, people: People, accounts: int, say: Say) -> None:
     for many in (accounts // 10, accounts):
         started_s, missing = time.monotonic(), many - len(people.accounts)
         if missing > 0:
-            _make_accounts(layout, people, many, say)
+            make_accounts(layout, people, many, say)
             say(f"{missing:,} accounts made and opened in {time.monotonic() - started_s:,.0f} s")
         if accounts >= ACCOUNTS_MIN:
             fill_buffers(layout, people, say)
@@ -85,7 +90,7 @@ def fill_buffers(layout: Layout, people: People, say: Say) -> None:
     run_with_client(layout, lambda client: store_transfers(client, people.accounts, BUFFERED, people.ids, say))
 
 
-def _make_accounts(layout: Layout, people: People, until: int, say: Say) -> None:
+def make_accounts(layout: Layout, people: People, until: int, say: Say) -> None:
     first = len(people.accounts)
     people.accounts += run_with_client(
         layout, lambda client: make_wallets(client, until - first, people.ids, say, first=first)

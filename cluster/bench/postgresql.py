@@ -19,6 +19,7 @@ import psutil
 import psycopg
 
 from cluster.bench.meters import FOLLOWERS, LEADER
+from cluster.bench.peers import PeerError
 from cluster.layout import LOOPBACK, free_port_base
 from cluster.operations.processes import kill_group, log_tail, wait_ended
 from cluster.packages import ensure_packages
@@ -127,10 +128,6 @@ BEGIN
     END;
 END $$ LANGUAGE plpgsql;
 """
-
-
-class PeerError(Exception):
-    """PostgreSQL is not there, cannot be set up, or its ledger is wrong; the message says which and why."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
+from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
+import psutil
 import psycopg
 from psycopg.adapt import Dumper
 
 from cluster.bench.feed import TransferFeed
 from cluster.bench.load import CallLoad, Tally
-from cluster.bench.postgresql import FUNCTIONS, Peer
+from cluster.bench.postgresql import FUNCTIONS, Peer, check
 from cluster.bench.settings import Setting
 from kibubu_client.records import TRANSFER
 
@@ -77,12 +79,13 @@ class PeerLoad:
         connections = [await connect(peer.conninfo, autocommit=True) for _ in range(setting.clients)]
         return cls(connections, TransferFeed(list(range(1, accounts + 1)), setting.batch))
 
-    async def take_quicker_function(self, seconds: float) -> None:
-        """Tries each twice for so long, as the first tries also warm the server up."""
+    async def take_quickest_way(self, seconds: float) -> str:
+        """Tries each function twice for so long, as the first tries also warm the server up."""
         done = Counter[str]()
         for self.function in (*FUNCTIONS, *reversed(FUNCTIONS)):
             done[self.function] += (await self.run(seconds)).done
         self.function = done.most_common(1)[0][0]
+        return self.function
 
     async def run(self, seconds: float) -> Tally:
         return await CallLoad(self._call, len(self._connections)).run(seconds)
@@ -101,3 +104,25 @@ class PeerLoad:
     async def close(self) -> None:
         for connection in self._connections:
             await connection.close()
+
+
+@dataclass(frozen=True, slots=True)
+class PostgreSql:
+    """Its servers and its load, as a run beside Kibubu wants them."""
+
+    servers: Peer
+    accounts: int
+    acks: int
+
+    def description(self) -> str:
+        version, standbys = self.servers.version, len(self.servers.standbys)
+        return f"postgresql {version}: a primary, {standbys} standbys, {self.acks} of them synced before a reply"
+
+    def watched(self) -> list[tuple[str, psutil.Process]]:
+        return self.servers.watched()
+
+    async def load(self, setting: Setting) -> PeerLoad:
+        return await PeerLoad.connect(self.servers, setting, self.accounts)
+
+    def check(self, done: int) -> str:
+        return check(self.servers, self.accounts, done)

@@ -7,12 +7,14 @@ import os
 import platform
 import subprocess
 import time
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from rich.table import Table
 
+from cluster.bench.decisions import DECIDED
 from cluster.bench.measured import Measured, Spread
 from cluster.bench.meters import NOISE_CORES
 from cluster.bench.settings import (
@@ -33,7 +35,8 @@ CONDITIONS = (
     f"{SYNC}; load generator on the same machine; median (range) of the repeats; "
     "CPU of all processes including the generator; "
     f"p99 needs {P99_CALLS_MIN:,} calls a repeat, and shows stalls only by a timetable; "
-    "silence: the longest time without any answer; scored amounts are small, so few alarm the model; "
+    "silence: the longest time without any answer; "
+    "scored amounts are small but for the town's, so few alarm the model; "
     f"bulk: latencies are those of {BESIDE_PER_SECOND:,} payments a second beside it, whose CPU is in its own; "
     "ratio to target: 1 is reached, more is better"
 )
@@ -44,13 +47,13 @@ _COLUMNS = (
 
 
 def table(rows: list[Measured]) -> Table:
-    view = Table(title="Kibubu bench", caption=CONDITIONS)
+    view = Table(title="Kibubu bench", caption="; ".join([CONDITIONS, *_town_texts(rows)]))
     for title in (*_COLUMNS, "of raw disk", "target", "ratio", "others' cores"):
         view.add_column(title, justify="left" if title in ("what", "fraud", "target") else "right")
     for row in rows:
         setting = row.setting
         view.add_row(
-            setting.what,
+            f"{setting.what}, town" if setting.of_town else setting.what,
             f"{setting.batch:,}",
             _clients_text(setting),
             _fraud_text(row),
@@ -67,6 +70,14 @@ def table(rows: list[Measured]) -> Table:
             f"{row.foreign_cores.median:.2f}{' !' if row.foreign_cores.median > NOISE_CORES else ''}",
         )
     return view
+
+
+def _town_texts(rows: list[Measured]) -> Iterator[str]:
+    for row in rows:
+        decided = {name.removeprefix(DECIDED): count for name, count in row.others.items() if name.startswith(DECIDED)}
+        if row.setting.of_town and decided:
+            counts = ", ".join(f"{name} {count:,}" for name, count in sorted(decided.items()))
+            yield f"the model on the town's {row.setting.what}, a month of them in seconds: {counts}"
 
 
 def _clients_text(setting: Setting) -> str:

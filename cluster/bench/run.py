@@ -26,6 +26,7 @@ from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_onc
 from cluster.bench.restart import Restart, measure_restart
 from cluster.bench.salaries.row import measure_salaries
 from cluster.bench.settings import API_ROWS, BULK, PAYMENTS, TRANSFERS, UNARY, USSD, Setting
+from cluster.bench.town import TownFeed, town_payment_call
 from cluster.bench.ussd import UssdLoad
 from cluster.calls import Caller, operator_caller
 from cluster.clients import operator_client
@@ -210,6 +211,10 @@ async def load_of(
     """`per_second`: of the timetable, for payments and screens."""
     if setting.what == UNARY:
         return await unary.UnaryLoad.start(layout, address, people.accounts, setting.clients)
+    if setting.of_town and (town := people.town) is not None:
+        if setting.what == PAYMENTS:
+            return CallLoad(town_payment_call(client, town), setting.clients, per_second)
+        return CallLoad(transfer_call(client, setting, TownFeed(town, setting.batch)), setting.clients)
     if setting.what in (PAYMENTS, USSD):
         if people.payers is None:
             raise ValueError(f"{setting.name}: no customers were made")

@@ -18,6 +18,7 @@ P99_CALLS_MIN = 1_000  # in a repeat; of fewer calls p99 is one of the worst few
 SESSIONS = 500  # at the edge at the same time
 RECEIVERS = 4  # businesses, each with a server for its callbacks
 THINK_S = 0.5  # people take about three seconds, so this is the load of six times as many sessions
+PEER_TIMES_MIN = 3  # of TigerBeetle's speed, at each batch
 SALARIES = 100_000  # the largest batch
 BESIDE_PER_SECOND = 1_000  # ordinary payments, by a timetable, while the salaries are paid
 
@@ -47,6 +48,7 @@ class Setting:
     think_s: float = 0.0  # what a phone's owner takes to read a screen and type, on average
     accounts: int = 0  # 0 = as many as an empty ledger has
     rate_share: float = 0.0  # of the best rate, by a timetable (timetable.py); 0 = each caller asks again at once
+    of_town: bool = False  # pairs and amounts are those of the simulated town (town.py)
 
     @property
     def name(self) -> str:
@@ -56,7 +58,8 @@ class Setting:
         think = f" thinking {self.think_s:g} s" if self.think_s else ""
         accounts = f" accounts {self.accounts:,}" if self.accounts else ""
         timetable = " timetable" if self.rate_share and self.what != API_TIMETABLE else ""
-        return f"{self.what} batch {self.batch:,} clients {self.clients:,}{timetable}{think}{fraud}{accounts}{stored}"
+        how = f"{timetable}{think}{fraud}{' town' if self.of_town else ''}"
+        return f"{self.what} batch {self.batch:,} clients {self.clients:,}{how}{accounts}{stored}"
 
 
 TABLE = (
@@ -78,12 +81,15 @@ TABLE = (
     # Whoever never thinks is served in turn: 500 phones wait 62 ms at 8,000 screens a second, however short each is.
     Setting(USSD, 1, SESSIONS, fraud_in_path=True, target=Target(per_second=8_000, p99_ms=60)),
     Setting(BULK, SALARIES, 256, target=Target(per_second=20_000, p99_times=2)),
+    # The town comes late: what the model holds of it waits in the ledger for a day.
+    Setting(PAYMENTS, 1, 256, fraud_in_path=True, target=Target(per_second=30_000), of_town=True),
+    Setting(TRANSFERS, 1_000, 4, fraud_in_path=True, target=Target(per_second=130_000), of_town=True),
     # Requests to pay come last: nobody answers them, so the leader ends them all five minutes later.
     Setting(API_CALLBACKS, 1, RECEIVERS, target=Target(per_second=2_000)),
     Setting(API_REQUESTS, 1, 256, target=Target(per_second=3_000)),
     Setting(API_TIMETABLE, 1, 256, target=Target(p99_ms=100), rate_share=0.5),
 )
-QUICK = tuple(one for one in TABLE if one.what not in (UNARY, BULK, *API_ROWS) and one.batch != 100)
+QUICK = tuple(one for one in TABLE if one.what not in (UNARY, BULK, *API_ROWS) and one.batch != 100 and not one.of_town)
 GRID = (
     *(Setting(TRANSFERS, batch, clients) for batch in BATCHES for clients in CLIENTS),
     Setting(PAYMENTS, 1, 64, fraud_in_path=True),

@@ -19,7 +19,20 @@ from cluster.vocabulary import BATCH_ROWS_MAX
 ACCOUNTS_MAX = 20_000_000
 STORED_MAX = 1_000_000_000
 _WIDTH = 240
-_MODES = ("compare", "peer", "restart", "overload", "fraud_cost")
+_MODES = ("compare", "peer", "restart", "overload", "fraud_cost", "growth")
+GROWTH_ACCOUNTS = 100_000
+
+
+class _Peer(click.ParamType[tuple[str, Path | None]]):
+    """A command gets its name, and its binary."""
+
+    name = "peer"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> tuple[str, Path | None]:
+        name, _, binary = value.partition("=")
+        if value != "postgresql" and not (name == "tigerbeetle" and binary):
+            self.fail(f"{value!r} is not 'postgresql' or 'tigerbeetle=PATH', the path of its binary", param, ctx)
+        return name, Path(binary).expanduser().absolute() if binary else None
 
 
 @click.command()
@@ -45,10 +58,20 @@ _MODES = ("compare", "peer", "restart", "overload", "fraud_cost")
 @click.option("--restart", is_flag=True, help="Also the time from kill -9 of all nodes to the first transfer.")
 @click.option("--overload", is_flag=True, help="Each setting again with 10 and 100 times the callers.")
 @click.option("--fraud-cost", is_flag=True, help="Payments with the fraud check and without it, and its call alone.")
-@click.option("--peer", type=click.Choice(["postgresql"]), help="The same work on another database, side by side.")
+@click.option(
+    "--growth", is_flag=True,
+    help=f"Whether ten times the accounts (up to {GROWTH_ACCOUNTS:,}, or --accounts), the batch or the callers take at "
+    "most ten times as long.",
+)  # fmt: skip
+@click.option(
+    "--peer",
+    type=_Peer(),
+    metavar="postgresql|tigerbeetle=PATH",
+    help="The same work on another database, side by side.",
+)
 @click.option(
     "--peer-acks", type=click.IntRange(1, 2), default=1, show_default=True,
-    help="Standbys that must have it; Kibubu waits for one follower.",
+    help="PostgreSQL's standbys that must have it; Kibubu waits for one follower.",
 )  # fmt: skip
 @click.option("--compare", nargs=2, help="No run: two JSON files, or 'previous' and 'last'.", metavar="BEFORE AFTER")
 @click.option("--output", type=click.Path(path_type=Path), default=Path("bench-results"), show_default=True)
@@ -59,7 +82,7 @@ def bench(
     grid: bool,
     only: tuple[str, ...],
     compare: tuple[str, str] | None,
-    peer: str,
+    peer: tuple[str, Path | None] | None,
     **options: Any,
 ) -> None:
     """Transfers, payments, calls and screens a second on a temporary cluster: a table, a JSON file and plots."""
@@ -75,7 +98,10 @@ def bench(
         _compare(*compare, options["output"])
         return
     if peer:
-        _beside_peer(only, options)
+        _beside_peer(*peer, only, options)
+        return
+    if options["growth"]:
+        _growth(only, options)
         return
     if options["fraud_cost"]:
         _fraud_cost(options)
@@ -165,23 +191,50 @@ def _fraud_cost(options: dict[str, Any]) -> None:
     _report_files(report.write([], options["output"], **more))
 
 
-def _beside_peer(only: tuple[str, ...], options: dict[str, Any]) -> None:
-    from cluster.bench import peer_run, report
-    from cluster.bench.postgresql import PeerError
+def _growth(only: tuple[str, ...], options: dict[str, Any]) -> None:
+    from cluster.bench import growth, report
+    from cluster.bench.growth_plot import write_growth_plot
     from cluster.bench.repeats import Pace
-    from cluster.bench.run import WrongBooksError
     from cluster.temporary import temporary_cluster
 
-    wanted = _named(peer_run.SETTINGS, only)
-    pace = Pace(options["seconds"], options["repeats"])
+    is_given = click.get_current_context().get_parameter_source("accounts") is not click.core.ParameterSource.DEFAULT
+    accounts = options["accounts"] if is_given else GROWTH_ACCOUNTS
+    if accounts < growth.ACCOUNTS_MIN:
+        raise click.UsageError(f"--growth: --accounts must be at least {growth.ACCOUNTS_MIN}, is {accounts}")
+    wanted, pace = _named(growth.axes(accounts), only), Pace(options["seconds"], options["repeats"])
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that what was started is stopped then, too
     try:
         with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
-            rows = peer_run.measure(layout, wanted, pace, options["accounts"], options["peer_acks"], click.echo)
-    except (PeerError, WrongBooksError, ValueError, RuntimeError) as error:
+            rows, curves = growth.measure_growth(layout, wanted, pace, click.echo)
+    except (ValueError, RuntimeError) as error:
+        raise click.ClickException(str(error)) from error
+    click.echo("\n".join(line for curve in curves for line in curve.lines()))
+    paths = report.write(rows, options["output"], growth=[curve.as_json() for curve in curves])
+    _report_files([*paths, write_growth_plot(curves, paths[0].with_name(f"{paths[0].stem}-growth.png"))])
+
+
+def _beside_peer(name: str, binary: Path | None, only: tuple[str, ...], options: dict[str, Any]) -> None:
+    from cluster.bench import peer_run, report
+    from cluster.bench.peers import PeerError
+    from cluster.bench.repeats import Pace
+    from cluster.temporary import temporary_cluster
+
+    wanted, accounts, acks = _named(peer_run.SETTINGS[name], only), options["accounts"], options["peer_acks"]
+    if binary is not None and acks != 1:
+        raise click.UsageError("--peer-acks: only for postgresql; TigerBeetle waits for two of its three replicas")
+    pace = Pace(options["seconds"], options["repeats"])
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that what was started is stopped then, too
+    try:
+        start = peer_run.postgresql_peer(acks, click.echo) if binary is None else peer_run.tigerbeetle_peer(binary)
+        with (
+            temporary_cluster(layout_from_environment(), "bench", click.echo) as layout,
+            start(layout.home / "peer", accounts) as peer,
+        ):
+            rows = peer_run.measure(layout, name, peer, wanted, pace, accounts, click.echo)
+    except (PeerError, ValueError, RuntimeError) as error:
         raise click.ClickException(str(error)) from error
     output.wide_result(Report(report.table(rows)), _WIDTH)
-    ratios = peer_run.ratios(rows, options["peer_acks"])
+    ratios = peer_run.ratios(rows, acks)
     for one in ratios:
         click.echo(one.line())
     _report_files(report.write(rows, options["output"], peer=[one.as_json() for one in ratios]))

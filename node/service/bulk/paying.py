@@ -57,7 +57,9 @@ class Paying:
         finally:
             for task in under_way:
                 task.cancel()
-        answer.rows.extend(self._told(stored, one, UnknownOutcomeError(_NOT_TRIED)) for one in numbers[len(answer.rows) :])
+        answer.rows.extend(
+            self._told(stored, one, UnknownOutcomeError(_NOT_TRIED)) for one in numbers[len(answer.rows) :]
+        )
         return answer
 
     async def _has_enough(self, stored: Stored, numbers: Sequence[int]) -> bool:

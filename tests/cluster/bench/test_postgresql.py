@@ -15,7 +15,7 @@ import pytest
 from cluster.bench import postgresql
 from cluster.bench.feed import TransferFeed
 from cluster.bench.meters import CLIENT, FOLLOWERS, LEADER, Meter
-from cluster.bench.peer_run import PEER, ratios
+from cluster.bench.peer_run import POSTGRESQL, ratios
 from cluster.bench.postgresql_load import PeerLoad, arguments
 from cluster.bench.repeats import run_once
 from cluster.bench.settings import Setting
@@ -86,7 +86,7 @@ def test_the_rules_are_the_ledgers(peer: postgresql.Peer, function: str) -> None
 async def test_the_load_is_measured_and_the_books_agree_with_what_was_told(peer: postgresql.Peer) -> None:
     load = await PeerLoad.connect(peer, Setting("transfers", 10, 3), ACCOUNTS)
     try:
-        await load.take_quicker_function(0.05)
+        await load.take_quickest_way(0.05)
         run = await run_once(load, Meter(peer.watched()), 0.3)
     finally:
         await load.close()
@@ -125,7 +125,7 @@ def test_the_peer_gets_the_same_transfers(peer: postgresql.Peer) -> None:
 
 def test_ratios_are_ours_by_theirs(measured: Make) -> None:
     setting = Setting("transfers", 1, 64)
-    rows = [measured(setting, 400, 400, 400, latency_ms=1.0), measured(Setting(PEER, 1, 64), 200, 200, 200)]
+    rows = [measured(setting, 400, 400, 400, latency_ms=1.0), measured(Setting(POSTGRESQL, 1, 64), 200, 200, 200)]
     (ratio,) = ratios(rows, 1)
     assert (ratio.per_second, ratio.cpu_us_each) == pytest.approx((2.0, 0.5))
     assert ratio.p50_ms == pytest.approx(0.5, rel=0.01)

@@ -7,23 +7,29 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from cluster.bench import unary
+from cluster.bench import peer_run, unary
 from cluster.bench.fraud_cost import ROWS, measure_fraud_cost
+from cluster.bench.growth import axes, measure_growth
 from cluster.bench.measured import Measured
 from cluster.bench.meters import CLIENT, FOLLOWERS, LEADER
 from cluster.bench.people import Size
 from cluster.bench.repeats import Pace
 from cluster.bench.run import Results, WrongBooksError, check_books, measure
 from cluster.bench.settings import Setting
+from cluster.bench.tigerbeetle.peer import Books, TigerBeetle
+from cluster.bench.tigerbeetle.replicas import Replicas
 from cluster.calls import operator_caller
 from cluster.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
 from cluster.operations import lifecycle, processes
 from cluster.operations.health import find_leader, node_status
 from cluster.setup import config_files
+from cluster.setup.first_accounts import look_up
+from tests.cluster.bench.stand_in import StandIn
 from tests.cluster.phone import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(240)]
@@ -37,6 +43,7 @@ WANTED = [
     Setting("payments", 1, 8, fraud_in_path=True, rate_share=0.7),
     Setting("unary", 1, 8),
 ]
+SHORT = Pace(0.3, 1, warm_up_s=0.3)
 PHONES = Setting("ussd", 1, 4, fraud_in_path=True)
 
 
@@ -78,6 +85,37 @@ def test_phones_are_measured_over_whole_journeys(layout: Layout) -> None:
     found = measure(layout, [PHONES], Pace(3, 1, warm_up_s=0.3), lambda _: None, size=Size(200, (0,), customers=60))
     (row,) = found.rows
     _check(row)
+
+
+def test_salaries_and_the_town_are_measured(layout: Layout) -> None:
+    town = [replace(one, of_town=True) for one in WANTED[3:5]]
+    found = measure(layout, [Setting("bulk", 300, 8), *town], SHORT, lambda _: None, size=Size(200, customers=60))
+    salaries, *scored = found.rows
+    assert salaries.beside is not None
+    assert list(salaries.beside.steps_s) == ["submitting", "approving", "paying"]
+    assert salaries.per_second.median == pytest.approx(300 / sum(salaries.beside.steps_s.values()))
+    assert min(salaries.calls, salaries.beside.calm_calls) > 0
+    assert [row.stopped_share is not None for row in scored] == [True, True]
+
+
+def test_growth_is_measured_on_a_ledger_that_grows(layout: Layout) -> None:
+    said: list[str] = []
+    _, (curve,) = measure_growth(layout, axes(300)[:1], SHORT, said.append)
+    assert [point.size for point in curve.points] == [3, 30, 300]
+    assert any("nodes have the same hash" in line for line in said)
+    with operator_caller(layout) as caller:
+        assert look_up(caller, [("walletid", "bench-299")])[0].account_number
+
+
+def test_a_peer_is_measured_in_turn_and_both_books_are_checked(layout: Layout) -> None:
+    ledger, said = StandIn(), list[str]()
+    books = Books(lambda: ledger, 20)
+    books.open()
+    peer = TigerBeetle("stand-in", Replicas(layout.home, range(0)), books)
+    rows = peer_run.measure(layout, "stand-in", peer, WANTED[:1], replace(SHORT, warm_up_s=0.05), 20, said.append)
+    assert [row.setting.what for row in rows] == ["transfers", "stand-in"]
+    assert any("nodes have the same hash" in line for line in said)
+    assert f"{len(ledger.transfers) - 20:,} transfers" in said[-1]
 
 
 def test_the_cost_of_the_fraud_check_is_measured_with_it_and_without(layout: Layout, monkeypatch) -> None:

@@ -19,7 +19,11 @@ from tests.service.bulk.test_servicer import PAYEES, approved, batch, books, cor
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 
 
-@given(st.text('a "\\/\n\x7fë\u2028\N{BANKNOTE WITH DOLLAR SIGN}'), st.integers(1, 10**14), st.sampled_from(["", "a/row-1"]))
+@given(
+    st.text('a "\\/\n\x7fë\u2028\N{BANKNOTE WITH DOLLAR SIGN}'),
+    st.integers(1, 10**14),
+    st.sampled_from(["", "a/row-1"]),
+)
 def test_a_row_is_stored_as_it_always_was(reference: str, amount_minor: int, corrects: str) -> None:
     row = bulk_pb2.Row(payee="0712 000 001", amount_minor=amount_minor, reference=reference, corrects=corrects)
     values = [PAYEES[0], amount_minor, reference, *([corrects] if corrects else [])]
