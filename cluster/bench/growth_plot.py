@@ -45,5 +45,6 @@ def _draw(panel: Any, curve: Curve) -> None:
     panel.set(xscale="log", yscale="log", xlabel=curve.name)
     panel.set_xticks([one.size for one in curve.points], [f"{one.size:,}" for one in curve.points])
     panel.tick_params(axis="x", which="minor", bottom=False, labelbottom=False)
+    panel.yaxis.set_major_formatter("{x:,g}")
     panel.margins(0.1)
     panel.grid(visible=True, alpha=0.3)

@@ -33,6 +33,7 @@ def curves(rows: list[Measured], axis: str) -> dict[str, Curve]:
         at = held.pop(axis)
         what = f"{setting.what} by timetable" if setting.rate_share else setting.what
         what += " of the town" if setting.of_town else ""
+        what += f", accounts {setting.accounts:,}" if setting.accounts else ""
         name = ", ".join([what, *(f"{part} {value:,}" for part, value in held.items() if part != "stored" or value)])
         found[name].append((at, row))
     return {name: sorted(curve, key=lambda point: point[0]) for name, curve in found.items() if len(curve) > 1}

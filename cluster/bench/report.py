@@ -89,7 +89,7 @@ def _clients_text(setting: Setting) -> str:
 def _fraud_text(row: Measured) -> str:
     if not row.setting.fraud_in_path:
         return "-"
-    return "in the path" if row.stopped_share is None else f"stops {row.stopped_share:.1%}"
+    return "in the path" if row.stopped_share is None else f"stops {row.stopped_share:.2%}"
 
 
 def _ranged(value: Spread, form: str) -> str:

@@ -1,8 +1,8 @@
 """What the honest people of the simulated town send each other: who, to whom and how much, in their order.
 
-The other scored rows send little, so that the model stops nothing and gives no reasons, which is its quickest way.
-These send a month within seconds from accounts that are minutes old, so it stops far more than it would in life. The
-truth lies between. The town has accounts of its own, since what is held or learned of them must not meet other rows.
+The other scored rows send little, which never alarms the model. These send real amounts, though a month of them within
+seconds, from accounts that are minutes old and rich, and without thieves: the share that is stopped is not that of
+life. The town has accounts of its own, since what is held or learned of them must not meet other rows.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from kibubu_client import Client, id_bytes, new_id
 from kibubu_client.records import Records
 
 DAYS, SEED = 30, 11
-FIRST_PHONE = 254_721_000_000
+FIRST_PHONE = 254_748_000_000
 OPENING_MINOR = 10**11  # their deposits and wages are left out
 _IN_CALL = 500
 _DONE = frozenset({"ok", "held_for_review"})

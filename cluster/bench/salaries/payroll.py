@@ -11,7 +11,7 @@ from cluster.calls import Caller
 from cluster.setup.first_accounts import FirstAccount, create_accounts, look_up
 from cluster.vocabulary import AccountKind
 
-FIRST_PHONE = 254_720_000_000
+FIRST_PHONE = 254_746_000_000
 FIRST_PAYBILL = 920_001
 SHILLINGS = (8_000, 40_000)  # the least and the most; they lie in two bands of the tariff
 _FEE_MINOR_MAX = 10_000

@@ -9,14 +9,16 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from cluster.bench.salaries.payroll import hire, new_employer, write_payroll
 from cluster.calls import Caller
 from cluster.layout import PROJECT_ROOT, Layout
-from cluster.operations import lifecycle, processes
+from cluster.operations import bulk, lifecycle, processes
 from cluster.operations.accounts import find_account
 from cluster.operations.health import find_leader
 from cluster.setup import demo
@@ -81,6 +83,30 @@ def test_killed_runners_and_leaders_pay_nothing_twice(
     again = kibubu(cluster, "bulk", "resume", "tea-11")
     assert f"{ROWS:,} of {ROWS:,} rows paid: KES 60,000.00 and fees of 15,000.00" in again
     assert paid() == ROWS * 2_000
+
+
+def test_a_leader_that_is_killed_within_a_large_page_pays_each_row_once(
+    cluster: Layout, operator: Caller, tmp_path: Path
+) -> None:
+    """Each row has a payee of its own, so the pages grow, and several slices are under way."""
+    hire(operator, ROWS)
+    payroll = write_payroll(tmp_path / "salaries.csv", ROWS)
+    payer, before_minor = f"paybill:{new_employer(operator, payroll)}", payroll.balances_minor(operator)
+    kibubu(cluster, "bulk", "submit", payroll.file, "--from", payer, "--id", "large-1")
+    kibubu(cluster, "bulk", "approve", "large-1", "--as", "baraka", "--no-run")
+    leader, phones = cluster.pid_file(find_leader(operator, cluster)), list(payroll.amounts_minor)
+
+    def kill_within_the_first_large_page() -> None:
+        wait_for(lambda: balance_minor(operator, phones[1_500]) > before_minor[1_500], timeout_s=60)
+        processes.kill(leader)
+
+    with ThreadPoolExecutor(1) as pool:
+        killed = pool.submit(kill_within_the_first_large_page)
+        batch = bulk.batch_of(operator, "large-1")
+        tally = bulk.run(operator, batch, lambda so_far: killed.result() if so_far.rows >= 2_500 else None)
+    lifecycle.up(cluster, lambda _: None, seed=False)
+    assert tally.paid == ROWS
+    payroll.check_paid_once(before_minor, payroll.balances_minor(operator))
 
 
 def test_the_commands_of_a_batch(cluster: Layout, operator: Caller, customer: Customer, tmp_path: Path) -> None:
