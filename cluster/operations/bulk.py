@@ -15,6 +15,7 @@ from kibubu_client.references import reference_key
 
 PAGE_ROWS = 100  # that the runner begins with, and goes back to after any trouble
 PAGE_ROWS_MAX = 1_000  # it doubles them up to this
+PAGE_S_MAX = 1.0  # ... but halves them after a page that took longer: an attempt is given up after three
 SHOWN_ROWS_MAX = 500  # in one call
 PATIENCE_S = 60.0  # without any progress; then the runner says how to go on
 STATES = {
@@ -161,6 +162,7 @@ def run(
             continue
         count, size = next((n for n in range(1, size) if first + n in left_out), size), PAGE_ROWS
         request = bulk_pb2.PayRowsRequest(batch_id=batch.batch_id, first_row=first, count=count)
+        asked_s = time.monotonic()
         try:
             answer = caller.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).PayRows, request)
         except (NotAppliedError, UnknownOutcomeError) as error:
@@ -184,7 +186,7 @@ def run(
             last_progress_s = time.monotonic()
         else:
             say(tally)
-            size = min(max(2 * count, PAGE_ROWS), size_max)
+            size = min(max(2 * count if last_progress_s - asked_s <= PAGE_S_MAX else count // 2, PAGE_ROWS), size_max)
             continue
         _give_up_late(last_progress_s, one.error_message)
     return tally

@@ -29,7 +29,10 @@ def test_the_leader_is_lost_in_a_submission(
 
 @pytest.mark.parametrize("later", [NotAppliedError(), FOUND])
 def test_a_run_breaks_off_after_the_approval(monkeypatch: pytest.MonkeyPatch, later: object) -> None:
-    caller = ScriptedCaller(GetBatch=iter([FOUND, later, later]), DecideBatch=DECIDED, PayRows=KeyboardInterrupt())
+    caller = ScriptedCaller(
+        GetBatch=iter([FOUND, later]), ListBatches=bulk_pb2.ListBatchesResponse(), DecideBatch=DECIDED,
+        PayRows=KeyboardInterrupt(),
+    )  # fmt: skip
     answer_commands(monkeypatch, caller)
     error = error_of("-ojson", "bulk", "approve", "may")
     assert (error["exit_code"], "bulk resume may" in error["message"]) == (4, True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from cluster.operations.bulk import (
     LEFT_OUT,
     PAGE_ROWS,
     PAGE_ROWS_MAX,
+    PAGE_S_MAX,
     SHOWN_ROWS_MAX,
     StoppedError,
     run,
@@ -81,7 +83,8 @@ class Office:
 
 
 @pytest.fixture
-def office() -> Any:
+def office(monkeypatch: pytest.MonkeyPatch) -> Any:
+    monkeypatch.setattr("cluster.operations.bulk.time", SimpleNamespace(monotonic=lambda: 0.0))  # no page is slow
     return Office()
 
 
@@ -115,6 +118,14 @@ def test_pages_grow_to_what_a_node_takes(office: Any) -> None:
     run(office, office.submit("m", [("1", 100, "")] * 3_501), lambda _: None)
     assert office.pages == [100, 200, 400, 800, 1_000, 1_000, 1]
     assert (PAGE_ROWS_MAX, SHOWN_ROWS_MAX) == (BULK_PAY_ROWS_MAX, BULK_SHOW_ROWS_MAX)
+
+
+def test_a_slow_page_is_followed_by_a_smaller_one(office: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """400 rows take just as long as a page may."""
+    clock = SimpleNamespace(monotonic=lambda: len(office.asked) / 400 * PAGE_S_MAX)
+    monkeypatch.setattr("cluster.operations.bulk.time", clock)
+    run(office, office.submit("m", [("1", 100, "")] * 1_900), lambda _: None)
+    assert office.pages == [100, 200, 400, 800, 400]
 
 
 def test_an_older_leader_gets_small_pages_and_another_refusal_ends_the_run(office: Any) -> None:
