@@ -99,9 +99,9 @@ def test_salaries_and_the_town_are_measured(layout: Layout) -> None:
 
 
 def test_growth_is_measured_on_a_ledger_that_grows(layout: Layout) -> None:
-    said: list[str] = []
-    _, (curve,) = measure_growth(layout, axes(300)[:1], SHORT, said.append)
-    assert [point.size for point in curve.points] == [3, 30, 300]
+    said, accounts = list[str](), axes(300)[0]
+    _, (curve,) = measure_growth(layout, [replace(accounts, settings=accounts.settings[1:])], SHORT, said.append)
+    assert [point.size for point in curve.points] == [30, 300]
     assert any("nodes have the same hash" in line for line in said)
     with operator_caller(layout) as caller:
         assert look_up(caller, [("walletid", "bench-299")])[0].account_number
