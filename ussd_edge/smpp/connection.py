@@ -10,10 +10,10 @@ import contextlib
 import logging
 import struct
 import time
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable
 from typing import Any
 
+from msgspec import Struct
 from smpplib import command, consts, exceptions, smpp
 
 ENQUIRE_S = 30.0
@@ -24,7 +24,7 @@ UNSENT_BYTES_MAX = 1 << 20  # beyond it the centre has stopped reading
 _SEQUENCE_MAX = 0x7FFF_FFFF
 _HEADER = struct.Struct(">IIII")  # length, command, status, sequence
 _GENERIC_NACK, _DELIVER_SM, _UNBIND, _ENQUIRE_LINK, _ALERT_NOTIFICATION = 0x00, 0x05, 0x06, 0x15, 0x102
-_RESPONSE = 0x8000_0000
+_SUBMIT_SM, _RESPONSE = 0x04, 0x8000_0000
 _UNREADABLE = (exceptions.UnknownCommandError, struct.error, LookupError, ValueError, TypeError)
 # deliver_sm may carry it as well as submit_sm (SMPP 3.4, 4.6.1); the library's own table has left it out.
 command.DeliverSM.params.setdefault("ussd_service_op", command.Param(type=int, size=1))
@@ -35,8 +35,7 @@ class LinkError(Exception):
     """No answer came: nobody knows whether the centre has taken the request."""
 
 
-@dataclass(frozen=True, slots=True)
-class Response:
+class Response(Struct, frozen=True, gc=False):
     status: int
     message_id: str
 
@@ -46,7 +45,11 @@ class Connection:
         """`take` is given each deliver_sm."""
         self._reader, self._writer, self._take = reader, writer, take
         self._sequence = self._pdus_read = 0
-        self._awaited: dict[int, asyncio.Future[Response | None]] = {}  # by sequence; None = the connection ended
+        # By sequence, with the time at which each is given up; None = the connection ended.
+        self._awaited: dict[int, tuple[asyncio.Future[Response | None], float]] = {}
+        self._loop = asyncio.get_running_loop()
+        self._timer: asyncio.TimerHandle | None = None
+        self._gathered: list[bytes] = []
         self.last_contact_s = 0.0  # Unix time
         self._reading = asyncio.create_task(self._read())
 
@@ -56,9 +59,9 @@ class Connection:
 
     def post(self, name: str, **fields: object) -> int:
         """Sends a request without waiting for its answer, and returns its sequence number. Raises LinkError."""
-        self._sequence = self._sequence % _SEQUENCE_MAX + 1
+        self._flush()
         pdu = smpp.make_pdu(name, need_sequence=False, **fields)
-        pdu.sequence = self._sequence
+        pdu.sequence = self._next_sequence()
         self._write(pdu.generate())
         if not self.is_open:
             raise LinkError("the connection has ended")
@@ -66,12 +69,32 @@ class Connection:
 
     async def ask(self, name: str, **fields: object) -> Response:
         """Many may wait at once, and the centre may answer in any order. Raises LinkError."""
-        pdus_read, sequence = self._pdus_read, self.post(name, **fields)
-        awaited: asyncio.Future[Response | None] = asyncio.get_running_loop().create_future()
-        self._awaited[sequence] = awaited
+        return await self._answer(name, self.post(name, **fields))
+
+    def submit(self, body: bytes) -> Awaitable[Response]:
+        """As `ask`, of a submit_sm that is packed already. All of one turn of the loop leave in one write."""
+        if not self._gathered:
+            self._loop.call_soon(self._flush)
+        sequence = self._next_sequence()
+        self._gathered.append(_HEADER.pack(_HEADER.size + len(body), _SUBMIT_SM, 0, sequence) + body)
+        return self._answer("submit_sm", sequence)
+
+    def _next_sequence(self) -> int:
+        self._sequence = self._sequence % _SEQUENCE_MAX + 1
+        return self._sequence
+
+    def _flush(self) -> None:
+        if self._gathered:
+            self._write(b"".join(self._gathered))
+            self._gathered.clear()
+
+    async def _answer(self, name: str, sequence: int) -> Response:
+        awaited: asyncio.Future[Response | None] = self._loop.create_future()
+        self._awaited[sequence], pdus_read = (awaited, self._loop.time() + TIMEOUT_S), self._pdus_read
+        if self._timer is None:
+            self._timer = self._loop.call_later(TIMEOUT_S, self._time_out)
         try:
-            async with asyncio.timeout(TIMEOUT_S):
-                response: Response | None = await awaited
+            response = await awaited
         except TimeoutError as error:
             if self._pdus_read == pdus_read:  # to end a connection that lives would lose the others' answers too
                 self._writer.transport.abort()
@@ -81,6 +104,16 @@ class Connection:
         if response is None:
             raise LinkError("the connection has ended")
         return response
+
+    def _time_out(self) -> None:
+        """One timer serves all requests, since they fall due in the order in which they were made."""
+        self._timer = None
+        for awaited, due_s in self._awaited.values():
+            if due_s > self._loop.time():
+                self._timer = self._loop.call_at(due_s, self._time_out)
+                return
+            if not awaited.done():
+                awaited.set_exception(TimeoutError())
 
     async def keep_alive(self) -> None:
         """Returns when the connection has ended or the centre has fallen silent."""
@@ -120,14 +153,14 @@ class Connection:
             pass  # the link binds anew
         finally:
             self._writer.close()
-            for awaited in self._awaited.values():
+            for awaited, _ in self._awaited.values():
                 if not awaited.done():
                     awaited.set_result(None)
 
     def _on_response(self, code: int, status: int, sequence: int, body: bytes) -> None:
         if code == _GENERIC_NACK and status == consts.SMPP_ESME_ROK:
             status = consts.SMPP_ESME_RUNKNOWNERR  # a refusal, even without a reason
-        awaited = self._awaited.get(sequence)
+        awaited, _ = self._awaited.get(sequence, (None, 0))
         if awaited is not None and not awaited.done():
             awaited.set_result(Response(status, body.partition(b"\0")[0].decode("ascii", "replace")))
         if status == consts.SMPP_ESME_RINVBNDSTS:  # the centre has forgotten our bind

@@ -61,10 +61,14 @@ class SmppLink:
     async def submit(self, **fields: object) -> Response:
         """Without a connection it waits for the next bind and does not hasten it, for centres lock out who binds too
         often. Raises LinkError."""
+        return await (await self.bound()).ask("submit_sm", **fields)
+
+    async def bound(self) -> Connection:
+        """As `submit` waits for it. Raises NotBoundError."""
         if not self.is_bound:
             self.start()
             await self._tried.wait()
-        return await self._connection().ask("submit_sm", **fields)
+        return self._connection()
 
     async def close(self) -> None:
         if self._binding is not None:

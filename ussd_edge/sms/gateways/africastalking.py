@@ -6,9 +6,14 @@ wrong key. The recipient's statusCode, in an answer of 200 to 299, is about this
 
 from __future__ import annotations
 
-from typing import Any
+import json
+from http import HTTPStatus
+from urllib.parse import quote_plus, urlencode
+from urllib.request import getproxies, proxy_bypass
 
+import aiohttp
 import httpx
+from yarl import URL
 
 from ussd_edge.sms.limits import GATEWAY_TIMEOUT_S, REFUSED_IN_A_ROW_MAX, SENDERS_DEFAULT
 from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError, ignore
@@ -18,32 +23,40 @@ _NEVER = frozenset({403, 404, 406, 409})  # invalid, unsupported, on the blackli
 _GIVEN_UP = frozenset({401, 500, 501, 502})  # held for risk, internal error, gateway's error, rejected by the gateway
 _NO_CREDIT = 405
 _HTTP_OUTAGES = frozenset({401, 502, 503, 504})  # any other status may be one text's doing, and holds up no other
+_FORM = "application/x-www-form-urlencoded"
+_IDLE_S = 5.0  # then a connection is closed, before the provider does so under a text
 
 
 class AfricasTalkingSms:
     def __init__(
         self, url: str, username: str, api_key: str, sender: str = "", *, connections: int = SENDERS_DEFAULT
     ) -> None:
-        self._url = url
-        self._form = {"username": username, "bulkSMSMode": "1"} | ({"from": sender} if sender else {})
+        self._url = URL(url)
+        self._form = urlencode({"username": username, "bulkSMSMode": "1"} | ({"from": sender} if sender else {}))
         self._given_up_on: set[str] = set()  # phones, since a text was last taken
-        self._http = httpx.AsyncClient(
-            headers={"apiKey": api_key, "Accept": "application/json"},
-            timeout=GATEWAY_TIMEOUT_S,
-            limits=httpx.Limits(max_connections=connections),
+        self._http = aiohttp.ClientSession(
+            headers={"apiKey": api_key, "Accept": "application/json", "Content-Type": _FORM},
+            timeout=aiohttp.ClientTimeout(sock_connect=GATEWAY_TIMEOUT_S, sock_read=GATEWAY_TIMEOUT_S),
+            # The authorities that httpx trusts: those of SSL_CERT_FILE or SSL_CERT_DIR, else Mozilla's.
+            connector=aiohttp.TCPConnector(
+                limit=connections, keepalive_timeout=_IDLE_S, ssl=httpx.create_ssl_context()
+            ),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            proxy=_proxy_for(self._url),
         )
 
     async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
-        form = self._form | {"to": f"+{sms.msisdn}", "message": sms.text}
+        form = f"{self._form}&to=%2B{quote_plus(sms.msisdn)}&message={quote_plus(sms.text)}"
         try:
-            answer = await self._http.post(self._url, data=form)
-        except (httpx.ConnectError, httpx.ConnectTimeout) as error:
+            async with self._http.post(self._url, data=form.encode(), allow_redirects=False) as answer:
+                content = await answer.read()
+        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
             raise SmsOutageError(f"no connection: {type(error).__name__}") from error
-        except httpx.HTTPError as error:
+        except aiohttp.ClientError as error:
             raise SmsFailedError(f"no answer: {type(error).__name__}") from error
-        if not answer.is_success:
+        if not HTTPStatus.OK <= answer.status < HTTPStatus.MULTIPLE_CHOICES:
             raise _http_error(answer)
-        code = _status_code(answer)
+        code = _status_code(content)
         if code in _NEVER or (code in _GIVEN_UP and self._is_one_of_few(sms.msisdn)):
             raise SmsRefusedError(f"status code {code}")
         if code not in _TAKEN:
@@ -51,7 +64,7 @@ class AfricasTalkingSms:
         self._given_up_on.clear()
 
     async def close(self) -> None:
-        await self._http.aclose()
+        await self._http.close()
 
     def _is_one_of_few(self, msisdn: str) -> bool:
         """A provider that gives up on phone after phone is out of order, and the receipts must outlast that."""
@@ -61,19 +74,25 @@ class AfricasTalkingSms:
         return True
 
 
-def _http_error(answer: httpx.Response) -> SmsFailedError:
-    reason = f"HTTP {answer.status_code}"
-    if answer.status_code == httpx.codes.TOO_MANY_REQUESTS:
+def _proxy_for(url: URL) -> str | None:
+    """The environment's, looked up once: aiohttp would do so for each text, in another thread."""
+    proxies = {} if proxy_bypass(url.host or "") else getproxies()
+    proxy = proxies.get(url.scheme) or proxies.get("all")
+    return f"http://{proxy}" if proxy and "://" not in proxy else proxy
+
+
+def _http_error(answer: aiohttp.ClientResponse) -> SmsFailedError:
+    reason = f"HTTP {answer.status}"
+    if answer.status == HTTPStatus.TOO_MANY_REQUESTS:
         seconds = answer.headers.get("Retry-After", "")
         return SmsTooFastError(reason, float(seconds) if seconds.isdecimal() else 0.0)
-    return SmsOutageError(reason) if answer.status_code in _HTTP_OUTAGES else SmsFailedError(reason)
+    return SmsOutageError(reason) if answer.status in _HTTP_OUTAGES else SmsFailedError(reason)
 
 
-def _status_code(answer: httpx.Response) -> int:
+def _status_code(content: bytes) -> int:
     """Of the only recipient; 0 = the answer has none, which is how a wrong sender or an empty account is told."""
     try:
-        content: Any = answer.json()
-        recipients = content["SMSMessageData"]["Recipients"]
+        recipients = json.loads(content)["SMSMessageData"]["Recipients"]
         return int(recipients[0]["statusCode"]) if recipients else 0
     except (ValueError, KeyError, TypeError, IndexError) as error:
         raise SmsFailedError("the answer is not in the form that was agreed") from error

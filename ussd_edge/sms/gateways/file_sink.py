@@ -1,8 +1,9 @@
 """A file instead of a network, for development: a line of JSON for each text. Since the file remembers the ids, a text
-that is sent again after a crash is in it once."""
+that is sent again after a crash is in it once. Several shards may write to one file."""
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 from collections import OrderedDict
@@ -26,8 +27,10 @@ class FileSink:
     def _open(self) -> Any:
         file = os.fdopen(os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "ab")
         os.fchmod(file.fileno(), 0o600)  # of a file that was there before
+        fcntl.flock(file, fcntl.LOCK_EX)
         kept = self._path.read_bytes()
         file.truncate(kept.rfind(b"\n") + 1)  # a line that a crash cut short was never acknowledged
+        fcntl.flock(file, fcntl.LOCK_UN)
         return file
 
     def _remember(self, sms_id: str) -> None:
@@ -40,16 +43,26 @@ class FileSink:
             return
         line = {"id": sms.id, "msisdn": sms.msisdn, "text": sms.text, "made_ns": sms.made_ns}
         try:
-            if self._file.tell() >= FILE_BYTES_MAX:
-                self._file.close()
-                self._path.replace(_aside(self._path))
-                self._file = self._open()
-            self._file.write(json.dumps(line).encode() + b"\n")
-            self._file.flush()
+            if os.fstat(self._file.fileno()).st_size >= FILE_BYTES_MAX:
+                self._set_aside()
+            fcntl.flock(self._file, fcntl.LOCK_EX)
+            try:
+                self._file.write(json.dumps(line).encode() + b"\n")
+                self._file.flush()
+            finally:
+                fcntl.flock(self._file, fcntl.LOCK_UN)
             os.fsync(self._file.fileno())
         except OSError as error:
             raise SmsFailedError(f"the file cannot be written: {error.strerror}") from error
         self._remember(sms.id)
+
+    def _set_aside(self) -> None:
+        """Unless another shard has done so."""
+        with self._file as full:
+            fcntl.flock(full, fcntl.LOCK_EX)
+            if self._path.exists() and os.path.samestat(os.fstat(full.fileno()), self._path.stat()):
+                self._path.replace(_aside(self._path))
+        self._file = self._open()
 
     async def close(self) -> None:
         self._file.close()

@@ -11,10 +11,11 @@ from dataclasses import dataclass
 
 from smpplib import consts
 
-from ussd_edge.smpp.connection import LinkError, Response
+from ussd_edge.smpp.connection import LinkError
 from ussd_edge.smpp.link import Login, NotBoundError, SmppLink
 from ussd_edge.sms.gateways.parts import parts_of
 from ussd_edge.sms.gateways.reports import Reports
+from ussd_edge.sms.gateways.submit_sm import SubmitSm
 from ussd_edge.sms.limits import WINDOW_DEFAULT
 from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, SmsOutageError, SmsRefusedError, SmsTooFastError, ignore
 
@@ -49,6 +50,7 @@ class SmppPool:
 
     def __init__(self, settings: SmppSettings, count_report: Callable[[str], None] = ignore) -> None:
         self._settings = settings
+        self._submit_sm = SubmitSm(settings.sender, delivery_reports=settings.delivery_reports)
         self._reports = Reports(count_report)  # of all links: a report may come on another one than its text went
         self._binds = [
             _Bind(SmppLink(settings.login, self._reports.take), asyncio.Semaphore(settings.window))
@@ -56,7 +58,7 @@ class SmppPool:
         ]
 
     async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
-        bind = min(self._binds, key=lambda one: (one.link.is_down, one.texts // self._settings.window))
+        bind = self._next_bind()
         bind.texts += 1
         try:
             async with bind.window:
@@ -75,23 +77,16 @@ class SmppPool:
         parts, coding = parts_of(sms)
         esm_class = consts.SMPP_GSMFEAT_UDHI if len(parts) > 1 else consts.SMPP_MSGTYPE_DEFAULT
         for number, part in enumerate(parts[sms.parts_taken :], sms.parts_taken + 1):
-            response = await self._submit(link, sms.msisdn, part, coding, esm_class)
+            response = await (await link.bound()).submit(self._submit_sm.body(sms.msisdn, part, coding, esm_class))
             if response.status != consts.SMPP_ESME_ROK:
                 raise _ERRORS.get(response.status, SmsFailedError)(f"command status {response.status:#x}")
             self._reports.expect(response.message_id, sms.id)
             if number < len(parts):
                 on_part(number)
 
-    async def _submit(self, link: SmppLink, msisdn: str, part: bytes, coding: int, esm_class: int) -> Response:
-        sender = self._settings.sender
-        return await link.submit(
-            source_addr_ton=consts.SMPP_TON_NWSPEC if sender.isdecimal() else consts.SMPP_TON_ALNUM,
-            source_addr=sender,
-            dest_addr_ton=consts.SMPP_TON_INTL,
-            dest_addr_npi=consts.SMPP_NPI_ISDN,
-            destination_addr=msisdn,
-            short_message=part,
-            data_coding=coding,
-            esm_class=esm_class,
-            registered_delivery=self._settings.delivery_reports,
-        )
+    def _next_bind(self) -> _Bind:
+        window = self._settings.window
+        for bind in self._binds:
+            if bind.texts < window and not bind.link.is_down:
+                return bind
+        return min(self._binds, key=lambda one: (one.link.is_down, one.texts // window))

@@ -141,3 +141,17 @@ async def test_how_long_the_provider_wants_to_be_left_alone(
     with pytest.raises(SmsTooFastError) as caught:
         await http.send(SMS)
     assert caught.value.retry_after_s == seconds
+
+
+@pytest.mark.parametrize("is_excepted", [False, True])
+async def test_the_environment_s_proxy(
+    provider: Provider, deaf_port: int, monkeypatch: pytest.MonkeyPatch, is_excepted: bool
+) -> None:
+    proxy, target = (deaf_port, provider.port) if is_excepted else (provider.port, deaf_port)
+    monkeypatch.setenv("http_proxy", f"127.0.0.1:{proxy}")
+    monkeypatch.setenv("no_proxy", "127.0.0.1" if is_excepted else "")
+    gateway = AfricasTalkingSms(f"http://127.0.0.1:{target}/", "kibubu", "k3y")
+    provider.answers.append(taken())
+    await gateway.send(SMS)
+    await gateway.close()
+    assert provider.requests[0][0].startswith("POST / " if is_excepted else f"POST http://127.0.0.1:{target}/ ")

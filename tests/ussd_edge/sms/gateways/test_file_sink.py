@@ -73,3 +73,14 @@ async def test_ids_that_are_remembered(tmp_path: Path, monkeypatch: pytest.Monke
     await sink.close()
     written = [line["id"] for line in reversed(newest_for(tmp_path / "texts.jsonl", "254712000001"))]
     assert written == (["0", "1", "2", "0"] if above else ["0", "1"])
+
+
+async def test_of_two_shards_only_one_sets_a_full_file_aside(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ussd_edge.sms.gateways.file_sink.FILE_BYTES_MAX", 3 * len(TEXT))
+    sinks = [FileSink(tmp_path / "texts.jsonl") for _ in range(2)]
+    for number in range(4):
+        await sinks[number % 2].send(Sms(str(number), "254712000001", TEXT + TEXT[:20], 1))
+    for sink in sinks:
+        await sink.close()
+    files = [[json.loads(line)["id"] for line in file.read_text().splitlines()] for file in sorted(tmp_path.iterdir())]
+    assert files == [["2", "3"], ["0", "1"]]

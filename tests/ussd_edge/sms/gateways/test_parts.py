@@ -29,3 +29,10 @@ def test_the_reference_belongs_to_the_text() -> None:
     first, again, other = (parts_of(replace(SMS, id=f"{n}.0.payer", text="a" * 200))[0] for n in (7, 7, 8))
     assert first == again
     assert first[0][3] == first[1][3] != other[0][3]
+
+
+def test_each_character_of_ascii_is_in_a_short_text_what_it_is_in_a_long_one() -> None:
+    for character in map(chr, range(128)):
+        (short,), coding = parts_of(replace(SMS, text=character))
+        (first, *_), long_coding = parts_of(replace(SMS, text=character + "a" * 200))
+        assert (short, coding) == (first[6 : 6 + len(short)], long_coding), repr(character)
