@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from typing import Any
 
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 
@@ -47,7 +48,7 @@ class Client(
 
     # --- the change feed --------------------------------------------------------------------------------------------
 
-    def pages(self, position: int = 1, offset: int = 0, **wanted: bool) -> Feed:
+    def pages(self, position: int = 1, offset: int = 0, **wanted: Any) -> Feed:
         """The feed as its pages, which say how far they go and how far the node is; `wanted` as Feed takes it."""
         return Feed(self._leader.channels, position, offset, **wanted)
 
@@ -57,6 +58,11 @@ class Client(
         stub = feed_pb2_grpc.OutboxServiceStub
         response: feed_pb2.HoldLeaseResponse = await self._leader.call(stub, "HoldLease", request, deadline_s)
         return response
+
+    async def outbox_progress(self, shard: feed_pb2.Shard) -> feed_pb2.OutboxProgress:
+        stub, request = feed_pb2_grpc.OutboxServiceStub, feed_pb2.GetProgressRequest(shard=shard)
+        response: feed_pb2.GetProgressResponse = await self._leader.call(stub, "GetProgress", request, self._deadline_s)
+        return response.progress
 
     async def feed(self, from_position: int = 1, from_offset: int = 0, **wanted: bool) -> AsyncIterator[feed_pb2.Event]:
         """Every event from there on, once, in order, and for ever: resume behind the last one that was taken in."""

@@ -43,6 +43,8 @@ class Feed:
         only_stored: bool = False,
         first_node: int = 0,
         brief: bool = False,
+        shard: feed_pb2.Shard | None = None,
+        in_columns: bool = False,
     ) -> None:
         self._channels = channels
         # Each turn takes a channel that is in force then: a certificate may be replaced meanwhile.
@@ -51,6 +53,7 @@ class Feed:
         self.position, self.offset = max(position, 1), offset
         self._payments, self._transfers = payments, transfers
         self._notices, self._brief = notices, brief
+        self._shard, self._in_columns = shard, in_columns
         self._only_stored = only_stored
         self._reload_at_s = 0.0
 
@@ -92,7 +95,8 @@ class Feed:
     async def _follow(self, stub: Any) -> AsyncGenerator[feed_pb2.FollowResponse, None]:
         request = feed_pb2.FollowRequest(
             from_position=self.position, from_offset=self.offset, payments=self._payments, transfers=self._transfers,
-            notices=self._notices, only_stored=self._only_stored, brief=self._brief,
+            notices=self._notices, only_stored=self._only_stored, brief=self._brief, shard=self._shard,
+            in_columns=self._in_columns,
         )  # fmt: skip
         call = stub.Follow(request)
         try:

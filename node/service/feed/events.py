@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import repeat
 
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
@@ -18,9 +17,10 @@ from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS
 from node.service.calls.codec import stored_message
-from node.service.feed import plain
+from node.service.feed import plain, whole
 from node.service.feed.allowance import can_send_minor
 from node.service.feed.notices import notices_in
+from node.service.feed.shards import WHOLE, Shard
 from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
 from node.service.payments.kinds.reversals import decide_by_ns
 from node.service.payments.past import id_of
@@ -43,10 +43,15 @@ class Page:
     position: int
     offset: int
     events: list[feed_pb2.Event] = field(default_factory=list)
+    rows: list[whole.Row] = field(default_factory=list)
+
+    @property
+    def room(self) -> int:
+        return FEED_EVENTS_IN_PAGE_MAX - len(self.events) - len(self.rows)
 
     @property
     def is_full(self) -> bool:
-        return len(self.events) >= FEED_EVENTS_IN_PAGE_MAX
+        return self.room <= 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,19 +73,21 @@ class FeedReader:
 
     def read(
         self, position: int, offset: int, last: int, *, payments: bool, transfers: bool, notices: bool = False,
-        brief: bool = False,
+        brief: bool = False, in_columns: bool = False, shard: Shard = WHOLE,
     ) -> Page:  # fmt: skip
         """From event `offset` of `position` up to the end of `last`, as far as a page goes."""
         page = Page(position, offset)
         for batch in self._store.export(position, last, EXPORT_PAGE_BYTES_MAX):
             if batch.entry:
                 opened = open_batch(batch)
-                if payments:
-                    self._add(page, self._payments(opened, page.offset, brief=brief))
+                if payments and in_columns:
+                    self._add_rows(page, opened, shard)
+                elif payments:
+                    self._add(page, self._payments(opened, page.offset, shard, brief=brief))
                 if transfers and not page.is_full:
                     self._add(page, self._transfers(opened, page.offset))
                 if payments and not page.is_full:
-                    self._add(page, self._endings(opened, page.offset))
+                    self._add(page, self._endings(opened, page.offset, shard, allowance=not in_columns))
                 if notices and not page.is_full:
                     self._add(page, self._notices(opened, page.offset))
             if page.is_full:
@@ -108,26 +115,42 @@ class FeedReader:
             if page.is_full:
                 return
 
-    def _payments(self, opened: OpenBatch, first: int, *, brief: bool = False) -> Iterator[feed_pb2.Event]:
-        batch = opened.batch
-        kinds = opened.entry.payments["kind"].tolist()
-        briefs = plain.brief_payments(self._store, opened, first) if brief else repeat(None)
-        for offset, made in zip(range(first, len(kinds)), briefs, strict=False):
-            if made is not None:
-                yield made
-                continue
-            if kinds[offset] not in KINDS:
-                continue  # the verdict on a PIN that was to show a balance, or to change the account: nobody paid
-            stored = stored_payment(opened, offset)
-            number = int(stored.record["id_hi"]) << 64 | int(stored.record["id_lo"])
-            event = self._payment(stored)
-            if self._store.payment_reference(number) != reference_of(batch.position, offset):
-                event.outcome.duplicate = True
-            event.state = _state_of(event.outcome, stored)
-            for transfer, leg in zip(stored.transfers, stored.legs, strict=True):
-                _note_balances(event, transfer, leg)
-            self._add_allowance(event, batch)
-            yield _event(batch, offset, payment=event)
+    def _payments(
+        self, opened: OpenBatch, first: int, shard: Shard = WHOLE, *, brief: bool = False
+    ) -> Iterator[feed_pb2.Event]:
+        offsets = shard.payments_in(opened.entry.payments, first)[:FEED_EVENTS_IN_PAGE_MAX]
+        if not offsets:
+            return
+        quick = (
+            plain.brief_payments(self._store, opened, offsets) if brief else whole.payments(self._view, opened, offsets)
+        )
+        for offset, made in zip(offsets, quick, strict=True):
+            event = made if made is not None else self._special_payment(opened, offset)
+            if made is None or not brief:
+                self._add_allowance(event.payment, opened.batch)
+            yield event
+
+    def _add_rows(self, page: Page, opened: OpenBatch, shard: Shard) -> None:
+        offsets = shard.payments_in(opened.entry.payments, page.offset)[: page.room]
+        if not offsets:
+            return
+        for offset, row in zip(offsets, whole.rows(self._view, opened, offsets), strict=True):
+            if row is None:
+                page.events.append(self._special_payment(opened, offset))
+            else:
+                page.rows.append(row)
+        page.offset = offsets[-1] + 1
+
+    def _special_payment(self, opened: OpenBatch, offset: int) -> feed_pb2.Event:
+        stored = stored_payment(opened, offset)
+        event = self._payment(stored)
+        number = int(stored.record["id_hi"]) << 64 | int(stored.record["id_lo"])
+        if self._store.payment_reference(number) != reference_of(stored.position, offset):
+            event.outcome.duplicate = True
+        event.state = _state_of(event.outcome, stored)
+        for transfer, leg in zip(stored.transfers, stored.legs, strict=True):
+            _note_balances(event, transfer, leg)
+        return _event(opened.batch, offset, payment=event)
 
     def _transfers(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
         base, kinds = len(opened.entry.payments), _kinds_of_legs(opened)
@@ -149,7 +172,9 @@ class FeedReader:
                 kind = int(reserver.record["kind"]) if reserver is not None else 0
         return stored_message(stored), kind
 
-    def _endings(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
+    def _endings(
+        self, opened: OpenBatch, first: int, shard: Shard = WHOLE, *, allowance: bool = True
+    ) -> Iterator[feed_pb2.Event]:
         """Of what was only reserved, once for each payment: by its first leg."""
         base = len(opened.entry.payments) + len(opened.batch.outcomes)
         for number, ended in enumerate(_ended_in(opened)):
@@ -157,13 +182,14 @@ class FeedReader:
                 continue
             pending = self._store.transfer_at(ended.pending)
             stored = self._held_payment(pending)
-            if stored is None:
+            if stored is None or not shard.may_concern(stored.record):
                 continue
             event = self._payment(stored)
             event.state = ended.state
             if ended.offset >= 0:
                 self._add_balances(event, opened, ended)
-            self._add_allowance(event, opened.batch)
+            if allowance:
+                self._add_allowance(event, opened.batch)
             yield _event(opened.batch, base + number, payment=event)
 
     def _notices(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:

@@ -49,8 +49,10 @@ def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> N
         return disputed
     if (request := _request_in(command.put_document)) is not None:
         request.merchant_name = PayRequests(view).merchant_name(request)
-        language = view.parties.language_of(PayRequests(view).account_of(request))
-        return feed_pb2.PayRequestEvent(request=request, payer_language=language)
+        payer = PayRequests(view).account_of(request)
+        return feed_pb2.PayRequestEvent(
+            request=request, payer_language=view.parties.language_of(payer), payer_account=payer
+        )
     if command.put_document.kind == Answer.KIND:
         return customer_notice(command.put_document, view)
     if command.put_document.kind == CONSENT:

@@ -1,4 +1,4 @@
-"""How far the SMS outbox is, as versions of one document. It names texts, and holds neither a phone nor a word of them.
+"""How far a shard of the texts is, as versions of one document. It names texts, and holds no phone and no word of them.
 
 A version says only what has changed, so a text that waits for a day is not written down every second. Once the changes
 outweigh what still waits, all of that is written anew, and a reader need go back no further."""
@@ -8,6 +8,7 @@ from __future__ import annotations
 import msgspec
 from kibubu.feed.v1.feed_pb2 import OutboxProgress
 
+from node.service.feed.shards import WHOLE, Shard
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "outbox", "progress-1"  # the key names the version of the format
@@ -25,8 +26,8 @@ class _Change(msgspec.Struct, frozen=True, array_like=True):
 
 
 class StoredProgress:
-    def __init__(self, store: LedgerStore) -> None:
-        self._store = store
+    def __init__(self, store: LedgerStore, shard: Shard = WHOLE) -> None:
+        self._store, self.key = store, shard.key(KEY)
         self._version = self._weight = 0
         self._place = (0, 0)
         self._waiting: set[str] = set()
@@ -65,7 +66,7 @@ class StoredProgress:
     def _unread(self) -> list[tuple[int, _Change]]:
         """The newest first."""
         unread: list[tuple[int, _Change]] = []
-        while page := self._store.document_versions(KIND, KEY, unread[-1][0] if unread else 0, _VERSIONS_IN_READ):
+        while page := self._store.document_versions(KIND, self.key, unread[-1][0] if unread else 0, _VERSIONS_IN_READ):
             for document in page:
                 if document.version <= self._version or (unread and unread[-1][1].begins_anew):
                     return unread

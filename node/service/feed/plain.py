@@ -4,6 +4,7 @@ refused, reserved, repeated or is otherwise special is None here, and events.py 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
@@ -12,7 +13,7 @@ from kibubu.payments.v1 import payments_pb2
 from numpy.typing import NDArray
 
 from node.ledger.currencies import BY_NUMBER
-from node.ledger.records import Records, TransferFlag, reference_of
+from node.ledger.records import PAYMENT, PAYMENT_WORDS, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS
 from node.payments.receipts import receipt_of
@@ -28,8 +29,9 @@ _PLAIN_KINDS = [
     for kind, terms in KINDS.items()
     if not (terms.reference_is_payment or terms.ends_abroad or kind == PaymentKind.PAY_REQUEST)
 ]
+_IS_PLAIN_KIND = np.isin(np.arange(1 << 16), _PLAIN_KINDS)
 _NO_ID = bytes(16)
-_PAYMENT_FIELDS = ("kind", "payer_account", "payee_account", "amount_minor", "ledger", "reference")
+_PAYMENT_FIELDS = ("kind", "payer_account", "payee_account", "amount_minor", "ledger")
 _TRANSFER_FIELDS = (
     "debit_account", "credit_account", "amount_minor", "reference", "timeout_s", "ledger", "code", "flags", "narrative",
 )  # fmt: skip
@@ -48,25 +50,39 @@ def _ids(records: Records, name: str = "id") -> list[bytes]:
     return ids
 
 
-def brief_payments(store: LedgerStore, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event | None]:
-    """One for each payment from `first` on, with the fields that FollowRequest.brief names."""
-    records, position, timestamp_ns = opened.entry.payments[first:], opened.batch.position, opened.batch.timestamp_ns
+def payment_rows(
+    store: LedgerStore, opened: OpenBatch, offsets: list[int], fields: tuple[str, ...]
+) -> Iterator[tuple[Any, ...] | None]:
+    """For each of these payments its offset, id and reference, then these fields of its record."""
+    # As words: numpy's own copy of records goes field by field.
+    words = opened.entry.payments.view(np.uint64).reshape(-1, PAYMENT_WORDS)[offsets]
+    records, position = words.view(PAYMENT)[:, 0], opened.batch.position
     special_before = np.concatenate([[0], np.cumsum(~_are_plain(opened))])
     begin = np.where(records["legs"] > 0, records["first_transfer"], 0)
     are_plain = special_before[begin + records["legs"]] == special_before[begin]
-    are_plain &= (records["legs"] > 0) & (records["amount_minor"] > 0) & np.isin(records["kind"], _PLAIN_KINDS)
-    are_plain &= (records["status"] == 0) & (records["answer"] == 0)
+    are_plain &= (records["legs"] > 0) & (records["amount_minor"] > 0) & _IS_PLAIN_KIND[records["kind"]]
+    are_plain &= (records["status"] == 0) & (records["answer"] == 0) & (records["stop_s"] == 0)
     ids = _ids(records)
     firsts = store.payment_references([int.from_bytes(one, "big") for one in ids])
-    rows = zip(are_plain.tolist(), ids, firsts, *(records[name].tolist() for name in _PAYMENT_FIELDS), strict=True)
-    for offset, (is_plain, payment_id, known, kind, payer, payee, amount_minor, ledger, kept) in enumerate(rows, first):
-        reference = kept.rstrip(b"\0")
-        if not is_plain or known != reference_of(position, offset) or len(reference) >= CUT_BYTES_MIN:
+    kept = [one.rstrip(b"\0") for one in records["reference"].tolist()]
+    references = [one.decode("utf-8", "replace") for one in kept]
+    rows = zip(offsets, ids, references, *(records[name].tolist() for name in fields), strict=True)
+    base = reference_of(position, 0)
+    for is_plain, known, octets, row in zip(are_plain.tolist(), firsts, kept, rows, strict=True):
+        yield row if is_plain and known == base + row[0] and len(octets) < CUT_BYTES_MIN else None
+
+
+def brief_payments(store: LedgerStore, opened: OpenBatch, offsets: list[int]) -> Iterator[feed_pb2.Event | None]:
+    """One for each of these payments, with the fields that FollowRequest.brief names."""
+    position, timestamp_ns = opened.batch.position, opened.batch.timestamp_ns
+    for row in payment_rows(store, opened, offsets, _PAYMENT_FIELDS):
+        if row is None:
             yield None
             continue
+        offset, payment_id, reference, kind, payer, payee, amount_minor, ledger = row
         payment = payments_pb2.Payment(
             payment_id=payment_id, kind=kind, amount_minor=amount_minor, currency=BY_NUMBER[ledger].letters,
-            reference="" if KINDS[kind].reference_is_payee else reference.decode("utf-8", "replace"),
+            reference="" if KINDS[kind].reference_is_payee else reference,
         )  # fmt: skip
         outcome = payments_pb2.Outcome(position=position, receipt=receipt_of(position, offset, timestamp_ns, ledger))
         event = feed_pb2.PaymentEvent(

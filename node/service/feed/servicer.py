@@ -20,7 +20,9 @@ from node.service.calls.auth import role_of
 from node.service.calls.errors import AheadOfLogError, NotAppliedError
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
-from node.service.feed.events import FeedReader
+from node.service.feed.events import FeedReader, Page
+from node.service.feed.shards import shard_of
+from node.service.feed.whole import as_columns
 from node.service.limits import FEED_FOLLOWERS_MAX, FEED_HEARTBEAT_S, FEED_LEADERLESS_S, FEED_THREADS
 from node.storage.books.ledger_store import LedgerStore
 
@@ -69,6 +71,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
 
     async def _pages(self, request: feed_pb2.FollowRequest) -> AsyncIterator[feed_pb2.FollowResponse]:
         position, offset = max(request.from_position, 1), request.from_offset
+        shard = shard_of(request.shard)
         await self._check_place(position, offset)
         both = request.payments == request.transfers
         payments, transfers = request.payments or both, request.transfers or both
@@ -79,21 +82,20 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
             if position <= last:
                 read = partial(
                     self._reader.read, position, offset, last, payments=payments, transfers=transfers,
-                    notices=request.notices, brief=request.brief,
+                    notices=request.notices, brief=request.brief, in_columns=request.in_columns, shard=shard,
                 )  # fmt: skip
                 page = await asyncio.get_running_loop().run_in_executor(self._threads, read)
                 position, offset = page.position, page.offset
-                events = page.events
             elif request.only_stored:
                 return
             else:
                 led_at = self._check_leader(led_at)
                 if time.monotonic() - sent_at < FEED_HEARTBEAT_S:
                     await self._signal.wait(position, FEED_HEARTBEAT_S / 2)
-                events = []
-            if events or time.monotonic() - sent_at >= FEED_HEARTBEAT_S:
+                page = Page(position, offset)
+            if page.events or page.rows or time.monotonic() - sent_at >= FEED_HEARTBEAT_S:
                 sent_at = time.monotonic()
-                yield self._response(events, position, offset)
+                yield self._response(page)
         raise NotAppliedError("this node stops; follow another")
 
     async def _check_place(self, position: int, offset: int) -> None:
@@ -122,11 +124,12 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
             raise NotAppliedError("this node knows no leader; follow another")
         return led_at
 
-    def _response(self, events: list[feed_pb2.Event], position: int, offset: int) -> feed_pb2.FollowResponse:
+    def _response(self, page: Page) -> feed_pb2.FollowResponse:
         return feed_pb2.FollowResponse(
-            events=events,
-            next_position=position,
-            next_offset=offset,
+            events=page.events,
+            plain=as_columns(page.rows) if page.rows else None,
+            next_position=page.position,
+            next_offset=page.offset,
             applied_position=self._store.applied_position,
             applied_timestamp_ns=self._store.last_timestamp_ns,
         )

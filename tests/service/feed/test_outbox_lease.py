@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxProgress
+from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxProgress, Shard
 
 from kibubu_client import InvalidRequestError, KibubuError
 from node.service.feed.outbox_progress import KEY, KIND, StoredProgress
@@ -92,3 +92,15 @@ async def test_the_most_texts_fit_and_bad_requests_change_nothing(books: Books, 
         with pytest.raises(InvalidRequestError, match="may not call"):
             await edge.hold_outbox_lease(HoldLeaseRequest(holder_id=A, gives_up=True), 30)
     assert set((await ask(A, takes=True)).progress.waiting_ids) == set(ids[1:])
+
+
+async def test_whose_lease_has_passed_to_another_count_renews_it_no_more(books: Books, ask: Ask) -> None:
+    await ask(A, progress=OutboxProgress(next_position=50))
+    second = Shard(index=1, count=2)
+    assert not (await ask(B, takes=True, shard=second)).lease_ms
+    books.monotonic_s += OUTBOX_LEASE_S
+    assert list((await ask(B, takes=True, shard=second)).of_other_counts) == [Shard(count=1)]
+    assert not (await ask(A, progress=OutboxProgress(next_position=70))).lease_ms
+    for waiting, others in ((["50.0.payer"], 1), (["51.0.payer"], 0)):
+        await ask(B, shard=second, progress=OutboxProgress(next_position=60, waiting_ids=waiting))
+        assert len((await ask(B, takes=True, shard=second)).of_other_counts) == others

@@ -17,4 +17,5 @@ def consent_notice(body: bytes, view: LedgerView) -> ConsentEvent | None:
         return None
     account, parties = stored.consent.account.account_number, view.parties
     msisdn = parties.handle_of(account, "msisdn")  # as of now: a number that has left its account is somebody else's
-    return ConsentEvent(consent=stored.notice, msisdn=msisdn, language=parties.language_of(account))
+    language = parties.language_of(account)
+    return ConsentEvent(consent=stored.notice, msisdn=msisdn, language=language, account_number=account)

@@ -95,6 +95,30 @@ PAYMENT_STATE_CHALLENGED: PaymentState.ValueType  # 60
 Global___PaymentState: _TypeAlias = PaymentState  # noqa: Y015
 
 @_typing.final
+class Shard(_message.Message):
+    """The accounts whose number leaves `index` when it is divided by `count`. Unset = all of them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    INDEX_FIELD_NUMBER: _builtins.int
+    COUNT_FIELD_NUMBER: _builtins.int
+    index: _builtins.int
+    count: _builtins.int
+    def __init__(
+        self,
+        *,
+        index: _builtins.int = ...,
+        count: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "index", b"index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Shard: _TypeAlias = Shard  # noqa: Y015
+
+@_typing.final
 class HoldLeaseRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -104,6 +128,7 @@ class HoldLeaseRequest(_message.Message):
     HAS_BEGUN_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
     GIVES_UP_FIELD_NUMBER: _builtins.int
+    SHARD_FIELD_NUMBER: _builtins.int
     holder_id: _builtins.bytes
     """16 random bytes, new with each start of an outbox"""
     sequence: _builtins.int
@@ -117,6 +142,10 @@ class HoldLeaseRequest(_message.Message):
     def progress(self) -> Global___OutboxProgress:
         """of the holder, where there is news"""
 
+    @_builtins.property
+    def shard(self) -> Global___Shard:
+        """each has its own lease and progress; while one is held, none of another count is given"""
+
     def __init__(
         self,
         *,
@@ -126,10 +155,11 @@ class HoldLeaseRequest(_message.Message):
         has_begun: _builtins.bool = ...,
         progress: Global___OutboxProgress | None = ...,
         gives_up: _builtins.bool = ...,
+        shard: Global___Shard | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress", "shard", b"shard"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["gives_up", b"gives_up", "has_begun", b"has_begun", "holder_id", b"holder_id", "progress", b"progress", "sequence", b"sequence", "takes", b"takes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["gives_up", b"gives_up", "has_begun", b"has_begun", "holder_id", b"holder_id", "progress", b"progress", "sequence", b"sequence", "shard", b"shard", "takes", b"takes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -142,13 +172,21 @@ class HoldLeaseResponse(_message.Message):
     LEASE_MS_FIELD_NUMBER: _builtins.int
     HOLDER_NAME_FIELD_NUMBER: _builtins.int
     PROGRESS_FIELD_NUMBER: _builtins.int
+    OF_OTHER_COUNTS_FIELD_NUMBER: _builtins.int
+    IS_WANTED_BY_ANOTHER_FIELD_NUMBER: _builtins.int
     lease_ms: _builtins.int
     """no other outbox gets it for so long after the call began; 0 = the caller does not hold it"""
     holder_name: _builtins.str
     """in the holder's certificate"""
+    is_wanted_by_another: _builtins.bool
+    """the holder has more than its share of the leases, and should give this one up"""
     @_builtins.property
     def progress(self) -> Global___OutboxProgress:
         """for who takes it, unless none was ever reported"""
+
+    @_builtins.property
+    def of_other_counts(self) -> _containers.RepeatedCompositeFieldContainer[Global___Shard]:
+        """for who takes it: those whose progress may know of more texts that have ended"""
 
     def __init__(
         self,
@@ -156,14 +194,58 @@ class HoldLeaseResponse(_message.Message):
         lease_ms: _builtins.int = ...,
         holder_name: _builtins.str = ...,
         progress: Global___OutboxProgress | None = ...,
+        of_other_counts: _abc.Iterable[Global___Shard] | None = ...,
+        is_wanted_by_another: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["holder_name", b"holder_name", "lease_ms", b"lease_ms", "progress", b"progress"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["holder_name", b"holder_name", "is_wanted_by_another", b"is_wanted_by_another", "lease_ms", b"lease_ms", "of_other_counts", b"of_other_counts", "progress", b"progress"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___HoldLeaseResponse: _TypeAlias = HoldLeaseResponse  # noqa: Y015
+
+@_typing.final
+class GetProgressRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SHARD_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def shard(self) -> Global___Shard: ...
+    def __init__(
+        self,
+        *,
+        shard: Global___Shard | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["shard", b"shard"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["shard", b"shard"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetProgressRequest: _TypeAlias = GetProgressRequest  # noqa: Y015
+
+@_typing.final
+class GetProgressResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROGRESS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def progress(self) -> Global___OutboxProgress:
+        """unless none was ever reported"""
+
+    def __init__(
+        self,
+        *,
+        progress: Global___OutboxProgress | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GetProgressResponse: _TypeAlias = GetProgressResponse  # noqa: Y015
 
 @_typing.final
 class OutboxProgress(_message.Message):
@@ -206,6 +288,8 @@ class FollowRequest(_message.Message):
     NOTICES_FIELD_NUMBER: _builtins.int
     ONLY_STORED_FIELD_NUMBER: _builtins.int
     BRIEF_FIELD_NUMBER: _builtins.int
+    SHARD_FIELD_NUMBER: _builtins.int
+    IN_COLUMNS_FIELD_NUMBER: _builtins.int
     from_position: _builtins.int
     """the first position wanted, 0 = 1"""
     from_offset: _builtins.int
@@ -222,6 +306,14 @@ class FollowRequest(_message.Message):
     """Of a payment that simply went through, only state, accounts, id, kind, amount, currency, reference, position and
     receipt: far less work for the node. An older node tells all.
     """
+    in_columns: _builtins.bool
+    """Payments that simply went through come in `plain` and not as events, and no event tells
+    `payer_can_send_today_minor`: far less work for both sides. An older node sends events.
+    """
+    @_builtins.property
+    def shard(self) -> Global___Shard:
+        """Payments of which neither account is in this shard may be left out. An older node tells all."""
+
     def __init__(
         self,
         *,
@@ -232,10 +324,12 @@ class FollowRequest(_message.Message):
         notices: _builtins.bool = ...,
         only_stored: _builtins.bool = ...,
         brief: _builtins.bool = ...,
+        shard: Global___Shard | None = ...,
+        in_columns: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["shard", b"shard"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "from_offset", b"from_offset", "from_position", b"from_position", "notices", b"notices", "only_stored", b"only_stored", "payments", b"payments", "transfers", b"transfers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "from_offset", b"from_offset", "from_position", b"from_position", "in_columns", b"in_columns", "notices", b"notices", "only_stored", b"only_stored", "payments", b"payments", "shard", b"shard", "transfers", b"transfers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -250,6 +344,7 @@ class FollowResponse(_message.Message):
     NEXT_OFFSET_FIELD_NUMBER: _builtins.int
     APPLIED_POSITION_FIELD_NUMBER: _builtins.int
     APPLIED_TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
+    PLAIN_FIELD_NUMBER: _builtins.int
     next_position: _builtins.int
     """with all events before this taken in, go on here ..."""
     next_offset: _builtins.int
@@ -261,6 +356,10 @@ class FollowResponse(_message.Message):
     def events(self) -> _containers.RepeatedCompositeFieldContainer[Global___Event]:
         """may be empty: the node is there and nothing has happened"""
 
+    @_builtins.property
+    def plain(self) -> Global___PlainPayments:
+        """in order, and among `events` by position and offset"""
+
     def __init__(
         self,
         *,
@@ -269,14 +368,123 @@ class FollowResponse(_message.Message):
         next_offset: _builtins.int = ...,
         applied_position: _builtins.int = ...,
         applied_timestamp_ns: _builtins.int = ...,
+        plain: Global___PlainPayments | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["plain", b"plain"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_position", b"applied_position", "applied_timestamp_ns", b"applied_timestamp_ns", "events", b"events", "next_offset", b"next_offset", "next_position", b"next_position"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_position", b"applied_position", "applied_timestamp_ns", b"applied_timestamp_ns", "events", b"events", "next_offset", b"next_offset", "next_position", b"next_position", "plain", b"plain"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FollowResponse: _TypeAlias = FollowResponse  # noqa: Y015
+
+@_typing.final
+class PlainPayments(_message.Message):
+    """What a receipt tells of payments that were done at once, in one currency, and are about no other payment. Each field
+    has a value for each of them, which is what the field of that name would be in its event.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POSITION_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    RECEIPT_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    PAYEE_FIELD_NUMBER: _builtins.int
+    REFERENCE_FIELD_NUMBER: _builtins.int
+    COMMISSION_MINOR_FIELD_NUMBER: _builtins.int
+    PAYER_ACCOUNT_FIELD_NUMBER: _builtins.int
+    PAYER_NAME_FIELD_NUMBER: _builtins.int
+    PAYER_MSISDN_FIELD_NUMBER: _builtins.int
+    PAYER_LANGUAGE_FIELD_NUMBER: _builtins.int
+    PAYER_AVAILABLE_MINOR_FIELD_NUMBER: _builtins.int
+    FEE_MINOR_FIELD_NUMBER: _builtins.int
+    PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
+    PAYEE_NAME_FIELD_NUMBER: _builtins.int
+    PAYEE_MSISDN_FIELD_NUMBER: _builtins.int
+    PAYEE_LANGUAGE_FIELD_NUMBER: _builtins.int
+    PAYEE_AVAILABLE_MINOR_FIELD_NUMBER: _builtins.int
+    PAYEE_FEE_MINOR_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def position(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def offset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def timestamp_ns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def kind(self) -> _containers.RepeatedScalarFieldContainer[_payments_pb2.PaymentKind.ValueType]: ...
+    @_builtins.property
+    def currency(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def receipt(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def amount_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def payee(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def reference(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def commission_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def payer_account(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def payer_name(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def payer_msisdn(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def payer_language(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def payer_available_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def fee_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def payee_account(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def payee_name(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def payee_msisdn(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def payee_language(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def payee_available_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def payee_fee_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        position: _abc.Iterable[_builtins.int] | None = ...,
+        offset: _abc.Iterable[_builtins.int] | None = ...,
+        timestamp_ns: _abc.Iterable[_builtins.int] | None = ...,
+        kind: _abc.Iterable[_payments_pb2.PaymentKind.ValueType] | None = ...,
+        currency: _abc.Iterable[_builtins.str] | None = ...,
+        receipt: _abc.Iterable[_builtins.str] | None = ...,
+        amount_minor: _abc.Iterable[_builtins.int] | None = ...,
+        payee: _abc.Iterable[_builtins.str] | None = ...,
+        reference: _abc.Iterable[_builtins.str] | None = ...,
+        commission_minor: _abc.Iterable[_builtins.int] | None = ...,
+        payer_account: _abc.Iterable[_builtins.int] | None = ...,
+        payer_name: _abc.Iterable[_builtins.str] | None = ...,
+        payer_msisdn: _abc.Iterable[_builtins.str] | None = ...,
+        payer_language: _abc.Iterable[_builtins.str] | None = ...,
+        payer_available_minor: _abc.Iterable[_builtins.int] | None = ...,
+        fee_minor: _abc.Iterable[_builtins.int] | None = ...,
+        payee_account: _abc.Iterable[_builtins.int] | None = ...,
+        payee_name: _abc.Iterable[_builtins.str] | None = ...,
+        payee_msisdn: _abc.Iterable[_builtins.str] | None = ...,
+        payee_language: _abc.Iterable[_builtins.str] | None = ...,
+        payee_available_minor: _abc.Iterable[_builtins.int] | None = ...,
+        payee_fee_minor: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "commission_minor", b"commission_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "offset", b"offset", "payee", b"payee", "payee_account", b"payee_account", "payee_available_minor", b"payee_available_minor", "payee_fee_minor", b"payee_fee_minor", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payee_name", b"payee_name", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_language", b"payer_language", "payer_msisdn", b"payer_msisdn", "payer_name", b"payer_name", "position", b"position", "receipt", b"receipt", "reference", b"reference", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PlainPayments: _TypeAlias = PlainPayments  # noqa: Y015
 
 @_typing.final
 class Event(_message.Message):
@@ -430,9 +638,12 @@ class ConsentEvent(_message.Message):
     CONSENT_FIELD_NUMBER: _builtins.int
     MSISDN_FIELD_NUMBER: _builtins.int
     LANGUAGE_FIELD_NUMBER: _builtins.int
+    ACCOUNT_NUMBER_FIELD_NUMBER: _builtins.int
     msisdn: _builtins.str
     """that its account has now; empty = none"""
     language: _builtins.str
+    account_number: _builtins.int
+    """0 from an older node"""
     @_builtins.property
     def consent(self) -> _consents_pb2.PhoneConsent: ...
     def __init__(
@@ -441,10 +652,11 @@ class ConsentEvent(_message.Message):
         consent: _consents_pb2.PhoneConsent | None = ...,
         msisdn: _builtins.str = ...,
         language: _builtins.str = ...,
+        account_number: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent", "language", b"language", "msisdn", b"msisdn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account_number", b"account_number", "consent", b"consent", "language", b"language", "msisdn", b"msisdn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -456,8 +668,11 @@ class PayRequestEvent(_message.Message):
 
     REQUEST_FIELD_NUMBER: _builtins.int
     PAYER_LANGUAGE_FIELD_NUMBER: _builtins.int
+    PAYER_ACCOUNT_FIELD_NUMBER: _builtins.int
     payer_language: _builtins.str
     """empty = none chosen"""
+    payer_account: _builtins.int
+    """0 = the number has none any more; unset from an older node"""
     @_builtins.property
     def request(self) -> _payments_pb2.PayRequest: ...
     def __init__(
@@ -465,12 +680,15 @@ class PayRequestEvent(_message.Message):
         *,
         request: _payments_pb2.PayRequest | None = ...,
         payer_language: _builtins.str = ...,
+        payer_account: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["request", b"request"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_account", b"_payer_account", "payer_account", b"payer_account", "request", b"request"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["payer_language", b"payer_language", "request", b"request"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_account", b"_payer_account", "payer_account", b"payer_account", "payer_language", b"payer_language", "request", b"request"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__payer_account: _TypeAlias = _typing.Literal["payer_account"]  # noqa: Y015
+    _WhichOneofArgType__payer_account: _TypeAlias = _typing.Literal["_payer_account", b"_payer_account"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__payer_account) -> _WhichOneofReturnType__payer_account | None: ...
 
 Global___PayRequestEvent: _TypeAlias = PayRequestEvent  # noqa: Y015
 

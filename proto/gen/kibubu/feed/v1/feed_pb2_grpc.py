@@ -108,7 +108,7 @@ class FeedService:
 
 
 class OutboxServiceStub:
-    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader.
+    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader.
     """
 
     def __init__(self, channel):
@@ -122,14 +122,26 @@ class OutboxServiceStub:
                 request_serializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseRequest.SerializeToString,
                 response_deserializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseResponse.FromString,
                 _registered_method=True)
+        self.GetProgress = channel.unary_unary(
+                '/kibubu.feed.v1.OutboxService/GetProgress',
+                request_serializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.GetProgressRequest.SerializeToString,
+                response_deserializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.GetProgressResponse.FromString,
+                _registered_method=True)
 
 
 class OutboxServiceServicer:
-    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader.
+    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader.
     """
 
     def HoldLease(self, request, context):
         """Takes, renews or gives up the lease. Asking again is always safe.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetProgress(self, request, context):
+        """Of a shard of another count, one at a time, since all of them may not fit a message.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -143,6 +155,11 @@ def add_OutboxServiceServicer_to_server(servicer, server):
                     request_deserializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseRequest.FromString,
                     response_serializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseResponse.SerializeToString,
             ),
+            'GetProgress': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetProgress,
+                    request_deserializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.GetProgressRequest.FromString,
+                    response_serializer=kibubu_dot_feed_dot_v1_dot_feed__pb2.GetProgressResponse.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'kibubu.feed.v1.OutboxService', rpc_method_handlers)
@@ -152,7 +169,7 @@ def add_OutboxServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class OutboxService:
-    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader.
+    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader.
     """
 
     @staticmethod
@@ -172,6 +189,33 @@ class OutboxService:
             '/kibubu.feed.v1.OutboxService/HoldLease',
             kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseRequest.SerializeToString,
             kibubu_dot_feed_dot_v1_dot_feed__pb2.HoldLeaseResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetProgress(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.feed.v1.OutboxService/GetProgress',
+            kibubu_dot_feed_dot_v1_dot_feed__pb2.GetProgressRequest.SerializeToString,
+            kibubu_dot_feed_dot_v1_dot_feed__pb2.GetProgressResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -76,7 +76,7 @@ class FeedServiceServicer(metaclass=_abc_1.ABCMeta):
 def add_FeedServiceServicer_to_server(servicer: FeedServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class OutboxServiceStub:
-    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader."""
+    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -84,17 +84,21 @@ class OutboxServiceStub:
     def __new__(cls, channel: _aio.Channel) -> OutboxServiceAsyncStub: ...
     HoldLease: _grpc.UnaryUnaryMultiCallable[_feed_pb2.HoldLeaseRequest, _feed_pb2.HoldLeaseResponse]
     """Takes, renews or gives up the lease. Asking again is always safe."""
+    GetProgress: _grpc.UnaryUnaryMultiCallable[_feed_pb2.GetProgressRequest, _feed_pb2.GetProgressResponse]
+    """Of a shard of another count, one at a time, since all of them may not fit a message."""
 
 @_typing.type_check_only
 class OutboxServiceAsyncStub(OutboxServiceStub):
-    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader."""
+    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     HoldLease: _aio.UnaryUnaryMultiCallable[_feed_pb2.HoldLeaseRequest, _feed_pb2.HoldLeaseResponse]  # type: ignore[assignment]
     """Takes, renews or gives up the lease. Asking again is always safe."""
+    GetProgress: _aio.UnaryUnaryMultiCallable[_feed_pb2.GetProgressRequest, _feed_pb2.GetProgressResponse]  # type: ignore[assignment]
+    """Of a shard of another count, one at a time, since all of them may not fit a message."""
 
 class OutboxServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Which of several SMS outboxes sends, and how far it is. Outboxes only, at the leader."""
+    """Which of several SMS outboxes sends each shard of the texts, and how far it is. Outboxes only, at the leader."""
 
     @_abc_1.abstractmethod
     def HoldLease(
@@ -103,5 +107,13 @@ class OutboxServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_feed_pb2.HoldLeaseResponse, _abc.Awaitable[_feed_pb2.HoldLeaseResponse]]:
         """Takes, renews or gives up the lease. Asking again is always safe."""
+
+    @_abc_1.abstractmethod
+    def GetProgress(
+        self,
+        request: _feed_pb2.GetProgressRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_feed_pb2.GetProgressResponse, _abc.Awaitable[_feed_pb2.GetProgressResponse]]:
+        """Of a shard of another count, one at a time, since all of them may not fit a message."""
 
 def add_OutboxServiceServicer_to_server(servicer: OutboxServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
