@@ -211,7 +211,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Texts wait: look at the SMS gateway"
-          runbook: "`journalctl -u kibubu-sms` has the gateway's answers: check credit and key. If all are taken, raise senders. Keep book_file"
+          runbook: "`journalctl -u kibubu-sms` has the gateway's answers: check credit and key. If all are taken, raise senders or shards. Keep book_file"
       - alert: KibubuSmsFails
         expr: sum(rate(kibubu_sms_texts_total{outcome!="sent"}[5m])) > 0.5 * sum(rate(kibubu_sms_texts_total[5m]))
         for: 2m
@@ -320,12 +320,12 @@ groups:
             log, its certificate and the network
           runbook: "If `kibubu status` is well, read `journalctl -u kibubu-sms`, and check that its host reaches the nodes' port"
       - alert: KibubuSmsNotOneSender
-        expr: sum(kibubu_sms_sending_info) != 1
+        expr: round(sum(kibubu_sms_sending_info), 0.01) != 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} outboxes send instead of one: customers get no texts, or each of them twice"
-          runbook: "More than one: set standby = true on all of them. None: `journalctl -u kibubu-sms` says what each waits for"
+          runbook: "More than one: set standby = true on all of them. Less: `journalctl -u kibubu-sms` says what each waits for"
       - alert: KibubuSmsTooOld
         expr: sum(increase(kibubu_sms_texts_total{outcome="too_old"}[10m])) > 0
         labels: {severity: warning}

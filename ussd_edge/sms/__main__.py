@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
+import gc
+import resource
 import sqlite3
 import sys
 from functools import partial
+
+import uvloop
 
 from kibubu_client import Client, InvalidRequestError
 from kibubu_client.tls_source import source_of
@@ -15,9 +19,12 @@ from ussd_edge.sms.config import SmsConfig, load_config
 from ussd_edge.sms.lease import Lease
 from ussd_edge.sms.metrics import Metrics
 from ussd_edge.sms.outbox import Outbox
+from ussd_edge.sms.shards import run_shards
 from ussd_edge.sms.standby import Standby
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
 from ussd_edge.sms.text_log import TextLog
+
+_OBJECTS_BETWEEN_COLLECTIONS = 100_000
 
 
 async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
@@ -33,8 +40,20 @@ async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None
 async def serve_in_turn(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
     make_gateway = partial(config.make_gateway, metrics.count_report)
     async with Client(config.nodes, config.tls) as client:
-        standby = Standby(client, Lease(client), store, make_gateway, load_sentences(), config.settings, metrics)
-        await until_stopped(standby.run())
+        standby = partial(
+            Standby, client, make_gateway=make_gateway, words_of=load_sentences(), settings=config.settings,
+            metrics=metrics,
+        )  # fmt: skip
+        await until_stopped(run_shards(config.shards, config.book_file, store, partial(Lease, client), standby))
+
+
+def _make_room() -> None:
+    """For thousands of texts on their way: each may have a connection, and each is objects that die young."""
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with contextlib.suppress(ValueError, OSError):  # macOS names a maximum that it does not grant
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    gc.freeze()
+    gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
 
 
 def main() -> int:
@@ -50,9 +69,11 @@ def main() -> int:
         refuse("sms", error)
     text_log.open(config.book_file.with_suffix(".texts"))
     failed: BaseException | None = None
+    _make_room()
     try:
-        asyncio.run((serve_in_turn if config.standby else serve)(config, store, Metrics(registry, text_log)))
-    except* (InvalidRequestError, sqlite3.Error, OSError) as errors:
+        metrics = Metrics(registry, text_log, config.shards)
+        uvloop.run((serve_in_turn if config.standby else serve)(config, store, metrics))
+    except* (InvalidRequestError, OutboxStoreError, sqlite3.Error, OSError) as errors:
         failed = errors
         while isinstance(failed, BaseExceptionGroup):
             failed = failed.exceptions[0]

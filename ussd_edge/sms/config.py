@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
@@ -35,9 +36,18 @@ from ussd_edge.smpp.link import Login
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
-from ussd_edge.sms.limits import AGE_S_DEFAULT, BINDS_MAX, SENDERS_DEFAULT, SENDERS_MAX, WINDOW_DEFAULT, WINDOW_MAX
-from ussd_edge.sms.outbox import OutboxSettings
+from ussd_edge.sms.limits import (
+    AGE_S_DEFAULT,
+    BINDS_MAX,
+    SENDERS_DEFAULT,
+    SENDERS_MAX,
+    SHARDS_MAX,
+    TEXTS_PER_SECOND_MAX,
+    WINDOW_DEFAULT,
+    WINDOW_MAX,
+)
 from ussd_edge.sms.seam import SmsGateway
+from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.writing import GRAMMARS, SHORT, Style
 
 _MakeGateway = Callable[[Callable[[str], None]], SmsGateway]  # is given what counts delivery reports
@@ -63,7 +73,7 @@ class SmppGateway(Table, frozen=True, tag="smpp"):
     password_file: Annotated[FilePath, "holds its password"]
     sender: Annotated[Text, "whom phones show as the sender"]
     system_type: Annotated[Text, "where the centre asks for one, such as SMS"] = ""
-    binds: Annotated[int, between(1, BINDS_MAX), "connections to the centre"] = 1
+    binds: Annotated[int, between(1, BINDS_MAX), "connections to the centre, of each shard"] = 1
     window: Annotated[int, between(1, WINDOW_MAX), "unanswered texts on each connection"] = WINDOW_DEFAULT
     delivery_reports: Annotated[bool, "asks the centre to report what became of each text"] = False
 
@@ -75,8 +85,12 @@ class SmsFile(Table, frozen=True):
     tls: TlsPaths
     gateway: Annotated[FileGateway | AfricasTalkingGateway | SmppGateway, "how texts are sent"]
     start: Annotated[Any, Meta(title=_START_RULE), "where in the feed a new `book_file` begins"] = "now"
-    standby: Annotated[bool, "one of several outboxes, of which one sends at a time; set it on all of them"] = False
-    senders: Annotated[int, between(1, SENDERS_MAX), "texts on their way at once"] = SENDERS_DEFAULT
+    standby: Annotated[bool, "one of several outboxes, which take turns or share the work; set it on all"] = False
+    shards: Annotated[int, between(1, SHARDS_MAX), "parts of the work that outboxes share; the same on all of them"] = 1
+    senders: Annotated[int, between(1, SENDERS_MAX), "texts on their way at once, of each shard"] = SENDERS_DEFAULT
+    texts_per_second_max: Annotated[
+        int, between(0, TEXTS_PER_SECOND_MAX), "what the gateway allows all outboxes together; 0 = until it complains"
+    ] = 0
     age_s_max: Annotated[
         int, between(60, 30 * 86_400), "older texts are not sent but kept a week; raise it and restart to send them"
     ] = AGE_S_DEFAULT
@@ -103,11 +117,14 @@ class SmsConfig:
     settings: OutboxSettings
     make_gateway: _MakeGateway
     standby: bool = False
+    shards: int = 1
 
 
 def load_config(path: Path, start: str = "") -> SmsConfig:
     """Raises ConfigError. `start` overrides the file's own."""
     with reading(path, SmsFile) as file:
+        if file.shards > 1 and not file.standby:
+            raise ConfigError("shards: more than one needs standby = true")
         config = SmsConfig(
             metrics_address=host_and_port(file.listen.metrics),
             tls=TlsFiles(file.tls.ca, file.tls.cert, file.tls.key),
@@ -116,6 +133,7 @@ def load_config(path: Path, start: str = "") -> SmsConfig:
             settings=_settings(file, start or file.start),
             make_gateway=_gateway(file),
             standby=file.standby,
+            shards=file.shards,
         )
     if not file.customer_care:
         _log.warning("%s: customer_care is not set: texts send people to an agent and name no number to call", path)
@@ -137,6 +155,7 @@ def _settings(file: SmsFile, start: object) -> OutboxSettings:
         from_ns=_time_ns(start, style.clock or HOME) if start not in ("now", "beginning") else 0,
         age_s_max=file.age_s_max,
         senders=_senders(file),
+        texts_per_second_max=file.texts_per_second_max or math.inf,
     )
 
 

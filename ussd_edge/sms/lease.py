@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 
 import grpc
-from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse
+from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, Shard
 
 from kibubu_client import Client, NotAppliedError, UnknownOutcomeError
 from ussd_edge.sms.limits import LEASE_CALL_S, LEASE_USED_SHARE, WITHOUT_LEASES_S
@@ -21,10 +21,19 @@ def uptime_s() -> float:
 
 
 class Lease:
-    def __init__(self, client: Client, clock_s: Callable[[], float] = uptime_s) -> None:
+    """Of one shard. All leases of an outbox have the same `holder_id`, by which the leader shares them out."""
+
+    def __init__(
+        self,
+        client: Client,
+        clock_s: Callable[[], float] = uptime_s,
+        shard: Shard | None = None,
+        holder_id: bytes = b"",
+    ) -> None:
         client.skip_older_nodes()
         self._client, self._clock_s = client, clock_s
-        self._holder_id, self._sequence = os.urandom(16), itertools.count(1)
+        self._holder_id, self._sequence = holder_id or os.urandom(16), itertools.count(1)
+        self.shard = shard or Shard(index=0, count=1)
         self._ends_s = -math.inf
         self.is_unknown_to_nodes = False  # by the last call: the leader runs release 0.1.0
 
@@ -39,6 +48,7 @@ class Lease:
 
         A leader that knows no leases gives none to anybody else, so under it an outbox that was sending goes on."""
         request.holder_id, request.sequence = self._holder_id, next(self._sequence)
+        request.shard.CopyFrom(self.shard)
         began_s, self.is_unknown_to_nodes = self._clock_s(), False
         try:
             response = await self._client.hold_outbox_lease(request, LEASE_CALL_S)

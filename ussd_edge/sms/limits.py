@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-WAITING_MAX = 20_000  # texts that are not sent yet; beyond it the feed is not read further
-SENDERS_DEFAULT, SENDERS_MAX = 32, 1_000  # texts that are on their way at once
+WAITING_MAX = 20_000  # texts of a shard that are not sent yet; beyond it the feed is not read further
+SENDERS_DEFAULT, SENDERS_MAX = 32, 10_000  # texts of a shard that are on their way at once
+SHARDS_MAX = 16
+TEXTS_PER_SECOND_MAX = 1_000_000  # the most that an account's limit may be said to be
 BINDS_MAX = 100  # connections to a message centre
 WINDOW_DEFAULT, WINDOW_MAX = 10, 1_000  # unanswered texts on one of them; SMPP 3.4 advises 10
 REPORTS_AWAITED_MAX = 50_000  # parts by which a delivery report can still name its text

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import repeat
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
@@ -12,46 +14,72 @@ from ussd_edge.sms.limits import WAITING_MAX
 from ussd_edge.sms.text_log import TextLog
 
 
+@dataclass(frozen=True, slots=True)
+class Followed:
+    """Of one shard. All are called in another thread."""
+
+    waiting: Callable[[], int]
+    oldest_s: Callable[[], float]
+    lag: Callable[[], int]
+    is_sending: Callable[[], bool]
+
+
 class Metrics:
     """A gauge that events set goes stale when events stop, so each has the event's time beside it or is computed at the
     scrape."""
 
-    def __init__(self, registry: CollectorRegistry, text_log: TextLog | None = None) -> None:
-        self.text_log = text_log or TextLog()
-        self.texts = Counter("kibubu_sms_texts", "Texts by what became of an attempt", ["outcome"], registry=registry)
+    def __init__(self, registry: CollectorRegistry, text_log: TextLog | None = None, shards: int = 1) -> None:
+        self._text_log = text_log or TextLog()
+        self._texts = Counter("kibubu_sms_texts", "Texts by what became of an attempt", ["outcome"], registry=registry)
         self._reports = Counter(
             "kibubu_sms_delivery_reports", "Parts of texts by what the message centre reports", ["state"],
             registry=registry,
         )  # fmt: skip
-        self._waiting = Gauge("kibubu_sms_queue_length", "Texts that wait to be sent", registry=registry)
-        self._oldest_s = Gauge("kibubu_sms_oldest_seconds", "How long the oldest of them has waited", registry=registry)
-        self.lag = Gauge("kibubu_sms_feed_lag_entries", "Log entries that the feed was not read yet", registry=registry)
+        self._shards: dict[int, Followed] = {}  # those that this outbox has, by index
         self._last_contact = Gauge(
             "kibubu_sms_feed_heard_timestamp_seconds", "When a node last said how far it is, or we began",
             registry=registry,
         )  # fmt: skip
-        Gauge(
+
+        def gauge(name: str, meaning: str, of_shards: Callable[[Collection[Followed]], float]) -> None:
+            Gauge(name, meaning, registry=registry).set_function(lambda: of_shards(self._shards.values()))
+
+        gauge("kibubu_sms_queue_length", "Texts that wait to be sent", lambda own: sum(one.waiting() for one in own))
+        gauge(
+            "kibubu_sms_oldest_seconds", "How long the oldest of them has waited",
+            lambda own: max((one.oldest_s() for one in own), default=0),
+        )  # fmt: skip
+        gauge(
+            "kibubu_sms_feed_lag_entries", "Log entries that the feed was not read yet",
+            lambda own: max((one.lag() for one in own), default=0),
+        )  # fmt: skip
+        gauge(
             "kibubu_sms_queue_limit_entries", "With so many texts waiting the feed is not read further",
-            registry=registry,
-        ).set(WAITING_MAX)  # fmt: skip
-        self._sending = Gauge("kibubu_sms_sending_info", "1 = it sends, 0 = it stands by", registry=registry)
+            lambda own: WAITING_MAX * max(len(own), 1),
+        )  # fmt: skip
+        gauge(
+            "kibubu_sms_sending_info", "The part of the shards that it sends: 1 = all, 0 = it stands by",
+            lambda own: sum(one.is_sending() for one in own) / shards,
+        )  # fmt: skip
         for outcome in Outcome:  # Prometheus sees no increase in a counter's first value
-            self.texts.labels(outcome.label)
+            self._texts.labels(outcome.label)
         self.note_contact()
 
     def note_contact(self) -> None:
         self._last_contact.set(time.time())
 
+    def note(self, ended: Mapping[Outcome, Sequence[str]]) -> None:
+        """The ids of texts, by what became of an attempt."""
+        for outcome, ids in ended.items():
+            self._texts.labels(outcome.label).inc(len(ids))
+            self._text_log.note(zip(ids, repeat(outcome.label)))
+
     def count_report(self, state: str) -> None:
         self._reports.labels(state).inc()
 
-    def follow(self, waiting: Callable[[], int], oldest_s: Callable[[], float], is_sending: Callable[[], bool]) -> None:
-        """All are called in another thread."""
-        self._waiting.set_function(waiting)
-        self._oldest_s.set_function(oldest_s)
-        self._sending.set_function(is_sending)
+    def follow(self, shard: int, followed: Followed) -> None:
+        self._shards = self._shards | {shard: followed}  # never changed in place, for scrapes run in other threads
 
-    def stand_by(self) -> None:
+    def stand_by(self, shard: int) -> None:
         """What waits is another outbox's to report."""
-        self.follow(lambda: 0, lambda: 0.0, lambda: False)
-        self.lag.set(0)
+        self._shards = {index: one for index, one in self._shards.items() if index != shard}

@@ -74,7 +74,7 @@ def changed(account: feed_pb2.AccountEvent, timestamp_ns: int, writer: Writer) -
         return ""
     return writer.say(
         _CHANGES[account.change],
-        help=writer.where_to_get_help(),
+        help=writer.where_to_get_help,
         cancel=writer.dial(_TO_CANCEL, path_to(PIN_FORGOTTEN)),
         **writer.moment(account.due_time_ns or timestamp_ns),
     )

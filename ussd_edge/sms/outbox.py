@@ -8,51 +8,34 @@ import logging
 import random
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.sms.attempts import Outcome, attempt
 from ussd_edge.sms.limits import (
-    AGE_S_DEFAULT,
     IDLE_S_MAX,
     IN_ORDER_ATTEMPTS,
     RETRY_S_MAX,
     RETRY_S_MIN,
-    SENDERS_DEFAULT,
     SETTLE_S,
     TOO_OLD_KEPT_S,
     WAITING_MAX,
 )
-from ussd_edge.sms.metrics import Metrics
+from ussd_edge.sms.metrics import Followed, Metrics
 from ussd_edge.sms.nodes_time import NodesTime
 from ussd_edge.sms.pace import Pace
-from ussd_edge.sms.places import end_of_the_log, place_at
+from ussd_edge.sms.places import first_position
 from ussd_edge.sms.queue import Queue, Waiting
 from ussd_edge.sms.seam import SmsGateway
+from ussd_edge.sms.settings import OutboxSettings
+from ussd_edge.sms.share import EVERYTHING, Share
+from ussd_edge.sms.source import Source
 from ussd_edge.sms.store import OutboxStore
-from ussd_edge.sms.texts import position_of, texts_of
-from ussd_edge.sms.writing import Style
+from ussd_edge.sms.texts import position_of
 
 _log = logging.getLogger("kibubu.sms")
 _SECOND_NS = 1_000_000_000
-
-
-@dataclass(frozen=True, slots=True)
-class OutboxSettings:
-    """The starting point applies only while the store has no cursor."""
-
-    style: Style
-    from_beginning: bool = False  # of the log; else from the first start on
-    from_ns: int = 0  # or from this time on
-    age_s_max: int = AGE_S_DEFAULT
-    senders: int = SENDERS_DEFAULT
-
-
-async def first_position(client: Client, settings: OutboxSettings) -> int:
-    if settings.from_ns:
-        return await place_at(client, settings.from_ns)
-    return 1 if settings.from_beginning else await end_of_the_log(client)
 
 
 class Outbox:
@@ -68,24 +51,26 @@ class Outbox:
         clock_ns: Callable[[], int] = time.time_ns,
         monotonic: Callable[[], float] = time.monotonic,
         may_send: Callable[[], bool] = lambda: True,
+        share: Share = EVERYTHING,
     ) -> None:
         """`clock_ns`: the machine's own clock, by which no text is judged. `may_send` is asked before each text."""
         self._may_send = may_send
         self._client, self._store, self._gateway = client, store, gateway
-        self._words_of, self._settings, self._metrics = words_of, settings, metrics
+        self._source = Source(client, words_of, settings.style, share)
+        self._settings, self._metrics = settings, metrics
         self._clock_ns, self._monotonic, self._nodes = clock_ns, monotonic, NodesTime(monotonic)
         self._age_ns_max = settings.age_s_max * _SECOND_NS
-        self._changed = asyncio.Event()
+        self._changed, self._settled = asyncio.Event(), asyncio.Event()
         self._is_in_place = asyncio.Event()  # nothing is sent until the cursor is known to fit the nodes' log
         self._gone: list[range] = []  # positions of a log that a restore has ended
-        self._queue, self._pace = Queue(), Pace()
-        self._on_their_way = 0
+        self._queue, self._pace = Queue(), Pace(settings.texts_per_second_max / share.count)
+        self._on_their_way = self._lag = 0
         self._ended: list[tuple[Waiting, Outcome]] = []  # with what became of the attempt, not noted yet
         self._parts_taken: dict[str, int] = {}  # by id, not noted yet
         self._oldest_ns = 0
         self._brings_back = True  # as long as there may be texts that are not too old any more
         self._load()
-        metrics.follow(lambda: len(self._queue), self._oldest_s, may_send)
+        metrics.follow(share.index, Followed(lambda: len(self._queue), self._oldest_s, lambda: self._lag, may_send))
 
     def _load(self) -> None:
         now_s, now_ms = self._monotonic(), self._clock_ns() // 1_000_000
@@ -129,18 +114,24 @@ class Outbox:
                 self._is_in_place.set()
 
     async def _follow(self) -> None:
-        position, offset = self._store.cursor or await self._first_place()
-        async for page in self._client.pages(position, offset, transfers=False, notices=True):
-            self._is_in_place.set()
-            self._metrics.note_contact()
-            self._nodes.advance_to(page.applied_timestamp_ns)
-            self._bring_back()
-            texts = [sms for event in page.events for sms in texts_of(event, self._words_of, self._settings.style)]
-            while len(self._queue) >= WAITING_MAX:  # backpressure: the feed waits until there is room
-                await asyncio.sleep(IDLE_S_MAX)
-            self._store.take_in(page.next_position, page.next_offset, texts)
-            self._metrics.lag.set(max(page.applied_position + 1 - page.next_position, 0))
-            self._add([Waiting(sms) for sms in texts])
+        """Returns where the feed is to be read from a later place on."""
+        place = self._store.cursor or await self._first_place()
+        async with self._source.pages(place) as pages:
+            async for page in pages:
+                self._is_in_place.set()
+                self._metrics.note_contact()
+                self._nodes.advance_to(page.applied_timestamp_ns)
+                self._bring_back()
+                texts = self._source.texts_of(page)
+                while len(self._queue) >= WAITING_MAX:  # backpressure: the feed waits until there is room
+                    self._settled.clear()
+                    await self._settled.wait()
+                place = self._source.share.next_place((page.next_position, page.next_offset))
+                self._store.take_in(*place, texts)
+                self._lag = max(page.applied_position + 1 - place[0], 0)
+                self._add([Waiting(sms) for sms in texts])
+                if place != (page.next_position, page.next_offset):
+                    return
 
     async def _first_place(self) -> tuple[int, int]:
         place = await first_position(self._client, self._settings)
@@ -155,8 +146,9 @@ class Outbox:
             self._add(found)
 
     def _add(self, texts: list[Waiting]) -> None:
+        now_s = self._monotonic()
         for one in texts:
-            self._queue.add(one, self._monotonic())
+            self._queue.add(one, now_s)
         self._oldest_ns = self._queue.oldest_ns
         self._changed.set()  # also where the nodes' time alone is new
 
@@ -179,15 +171,16 @@ class Outbox:
 
     def _begin_what_is_due(self, tasks: asyncio.TaskGroup) -> float:
         """Returns the seconds until more may be due."""
-        while self._may_send() and self._can_judge() and self._on_their_way < self._settings.senders:
+        oldest_sent_ns = self._nodes.now_ns - self._age_ns_max
+        while self._on_their_way < self._settings.senders and self._may_send() and self._can_judge():
             now_s = self._monotonic()
             one = self._queue.take(now_s) if now_s >= self._pace.next_s else None
             if one is None:
                 return max(self._queue.next_due_s, self._pace.next_s) - now_s
             self._on_their_way += 1
-            if any(position_of(one.sms) in gone for gone in self._gone):
+            if self._gone and any(position_of(one.sms) in gone for gone in self._gone):
                 self._end(one, Outcome.GONE)
-            elif self._nodes.now_ns - one.sms.made_ns > self._age_ns_max:
+            elif one.sms.made_ns < oldest_sent_ns:
                 self._end(one, Outcome.TOO_OLD)
             else:
                 self._pace.begin(now_s)
@@ -220,23 +213,25 @@ class Outbox:
         ids: dict[Outcome, list[str]] = {outcome: [] for outcome in Outcome}
         again: list[tuple[str, int]] = []
         for one, outcome in ended:
-            self._metrics.texts.labels(outcome.label).inc()
-            if outcome in (Outcome.OUTAGE, Outcome.THROTTLED):
+            ids[outcome].append(one.sms.id)
+            if outcome is Outcome.SENT:
+                self._queue.done(one)
+            elif outcome in (Outcome.OUTAGE, Outcome.THROTTLED):
                 self._queue.put_back(one, now_s)
             elif outcome is Outcome.FAILED:
                 pause = pause_s(one.attempts)
                 again.append((one.sms.id, now_ms + int(pause * 1_000)))
                 self._queue.again(one, now_s + pause)
             else:
-                ids[outcome].append(one.sms.id)
                 self._queue.done(one)
         done = [*ids[Outcome.SENT], *ids[Outcome.REFUSED], *ids[Outcome.GONE]]
         self._store.settle(done, again, ids[Outcome.TOO_OLD], self._parts_taken.items())
         self._parts_taken.clear()
-        self._metrics.text_log.note((one.sms.id, outcome.label) for one, outcome in ended)
+        self._metrics.note({outcome: own for outcome, own in ids.items() if own})
         if ids[Outcome.TOO_OLD]:
             self._store.forget_too_old(self._nodes.now_ns - self._age_ns_max - TOO_OLD_KEPT_S * _SECOND_NS)
         self._on_their_way -= len(ended)
+        self._settled.set()
         self._oldest_ns = self._queue.oldest_ns
 
 

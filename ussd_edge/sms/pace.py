@@ -1,5 +1,5 @@
-"""How fast the account may send: freely until the gateway complains, then not at all for a while, then slower than
-before and faster with every text that is taken. Pure: time comes in as an argument."""
+"""How fast the account may send: up to its limit until the gateway complains, then not at all for a while, then slower
+than before and faster with every text that is taken. Pure: time comes in as an argument."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ _CATCH_UP_S = 0.05  # a timer that wakes late must not cost speed
 
 
 class Pace:
-    def __init__(self) -> None:
+    def __init__(self, per_second_max: float = math.inf) -> None:
+        """`per_second_max` holds for any one second, also for one in which a late timer is caught up with."""
+        self._per_second_max = per_second_max / (1 + _CATCH_UP_S)
         self.next_s = -math.inf  # no text begins before
         self._per_second = math.inf
         self._pause_s = ACCOUNT_PAUSE_S_MIN
@@ -22,7 +24,7 @@ class Pace:
         self._last_second: deque[float] = deque()  # when texts began
 
     def begin(self, now_s: float) -> None:
-        self.next_s = max(self.next_s, now_s - _CATCH_UP_S) + 1 / self._per_second
+        self.next_s = max(self.next_s, now_s - _CATCH_UP_S) + 1 / min(self._per_second, self._per_second_max)
         self._last_second.append(now_s)
         while self._last_second[0] <= now_s - 1:
             self._last_second.popleft()

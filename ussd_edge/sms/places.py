@@ -7,8 +7,15 @@ import contextlib
 from kibubu.feed.v1 import feed_pb2
 
 from kibubu_client import AheadOfLogError, Client
+from ussd_edge.sms.settings import OutboxSettings
 
 _END_OF_THE_LOG = 1 << 62  # a position that is never reached: the node only says how far it is
+
+
+async def first_position(client: Client, settings: OutboxSettings) -> int:
+    if settings.from_ns:
+        return await place_at(client, settings.from_ns)
+    return 1 if settings.from_beginning else await end_of_the_log(client)
 
 
 async def end_of_the_log(client: Client) -> int:

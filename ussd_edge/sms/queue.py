@@ -23,7 +23,8 @@ class Waiting:
 class Queue:
     def __init__(self) -> None:
         self._waiting: dict[str, Waiting] = {}  # by id, in the order in which they came
-        self._due: list[_Place] = []
+        self._line: deque[_Place] = deque()  # of what came in the order in which it is due: nearly all
+        self._due: list[_Place] = []  # a heap of the rest
         self._numbers = itertools.count()
         self._served: dict[str, str] = {}  # phone -> id of the text whose turn it is there
         self._behind: dict[str, deque[_Place]] = {}  # by phone: what was due meanwhile
@@ -39,17 +40,19 @@ class Queue:
 
     @property
     def next_due_s(self) -> float:
-        return self._due[0][0] if self._due else float("inf")
+        return min((places[0][0] for places in (self._line, self._due) if places), default=float("inf"))
 
     def add(self, one: Waiting, due_s: float) -> None:
         if one.sms.id not in self._waiting:
             self._waiting[one.sms.id] = one
-            self._put(one, due_s)
+            if self._line and due_s < self._line[-1][0]:
+                self._put(one, due_s)
+            else:
+                self._line.append((due_s, next(self._numbers), one.sms.id))
 
     def take(self, now_s: float) -> Waiting | None:
         """One to be sent now; `done`, `again` or `put_back` must follow."""
-        while self._due and self._due[0][0] <= now_s:
-            place = heapq.heappop(self._due)
+        while (place := self._pop(now_s)) is not None:
             one = self._waiting[place[2]]
             if self._served.setdefault(one.sms.msisdn, one.sms.id) == one.sms.id:
                 return one
@@ -71,6 +74,12 @@ class Queue:
     def put_back(self, one: Waiting, now_s: float) -> None:
         """The gateway takes nothing at present. That counts as no try, and no later text to the phone overtakes it."""
         self._put(one, now_s)
+
+    def _pop(self, now_s: float) -> _Place | None:
+        line, due = self._line, self._due
+        if line and not (due and due[0] < line[0]):
+            return line.popleft() if line[0][0] <= now_s else None
+        return heapq.heappop(due) if due and due[0][0] <= now_s else None
 
     def _put(self, one: Waiting, due_s: float) -> None:
         heapq.heappush(self._due, (due_s, next(self._numbers), one.sms.id))

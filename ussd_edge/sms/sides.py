@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 
 from kibubu.feed.v1 import feed_pb2
+from msgspec import Struct
 
 from ussd_edge.sms import sentences
 
@@ -31,7 +31,7 @@ SENTENCES: Mapping[int, tuple[str, str]] = {
 _OTHERWISE = (sentences.SENT, sentences.RECEIVED)
 _VOUCHER_KIND = 6
 _AIRTIME_KIND, _REDEEMED_KIND, _REVERSAL_KIND = 4, 11, 12
-_AGENT_IS_PAYER, _AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
+AGENT_IS_PAYER, AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
 # Refusals that a person should hear of even when the screen was gone; a wrong PIN or number is told by the screen.
 _NOTIFIED_REFUSALS = {
     "insufficient_funds": sentences.FAILED,
@@ -47,8 +47,7 @@ _NOTIFIED_REFUSALS = {
 _DONE, _RELEASED = feed_pb2.PAYMENT_STATE_DONE, feed_pb2.PAYMENT_STATE_RELEASED
 
 
-@dataclass(frozen=True, slots=True)
-class Side:
+class Side(Struct, frozen=True, gc=False):
     name: str
     msisdn: str
     language: str
@@ -68,21 +67,27 @@ def sides_of_a_dispute(details: feed_pb2.PaymentEvent) -> Iterator[Side]:
     yield Side("payee", details.payee_msisdn, details.payee_language, sentences.DISPUTED, None)
 
 
+def when_done(kind: int, payee: str, payer_msisdn: str) -> tuple[str, str]:
+    """What the payer reads and what the payee reads."""
+    payers, payees = SENTENCES.get(kind, _OTHERWISE)
+    if kind == _AIRTIME_KIND and payee == payer_msisdn:
+        payers = sentences.AIRTIME
+    if kind == _REDEEMED_KIND and payee:  # at an agent; else the number has an account by now
+        payees = sentences.VOUCHER_PAID
+    return payers, payees
+
+
 def sides_of(details: feed_pb2.PaymentEvent) -> Iterator[Side]:
     outcome, payment = details.outcome, details.payment
-    payers, payees = SENTENCES.get(payment.kind, _OTHERWISE)
-    if payment.kind == _AIRTIME_KIND and payment.payee == payment.payer_msisdn:
-        payers = sentences.AIRTIME
-    if payment.kind == _REDEEMED_KIND and payment.payee:  # at an agent; else the number has an account by now
-        payees = sentences.VOUCHER_PAID
+    payers, payees = when_done(payment.kind, payment.payee, payment.payer_msisdn)
     if details.state in (_DONE, _RELEASED):
         yield Side(
             "payer", payment.payer_msisdn, details.payer_language, payers, details.payer_available_minor,
-            outcome.fee_minor, outcome.commission_minor if payment.kind in _AGENT_IS_PAYER else 0,
+            outcome.fee_minor, outcome.commission_minor if payment.kind in AGENT_IS_PAYER else 0,
         )  # fmt: skip
         yield Side(
             "payee", details.payee_msisdn, details.payee_language, payees, details.payee_available_minor,
-            outcome.payee_fee_minor, outcome.commission_minor if payment.kind in _AGENT_IS_PAYEE else 0,
+            outcome.payee_fee_minor, outcome.commission_minor if payment.kind in AGENT_IS_PAYEE else 0,
         )  # fmt: skip
         return
     payers, payees, balance = _of_another_end(details)

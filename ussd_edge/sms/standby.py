@@ -1,4 +1,4 @@
-"""One of several outboxes: it stands by until it gets the lease, sends while it holds it, and hands it over."""
+"""One shard in one of several outboxes: it stands by until it gets the lease, sends, and hands the lease over."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping
-from functools import partial
 
 from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxProgress
 
@@ -15,12 +14,16 @@ from ussd_edge.menu.texts import Sentences
 from ussd_edge.sms.lease import Lease
 from ussd_edge.sms.limits import DRAIN_S_MAX, RENEW_EVERY_S, UNREPORTED_ENTRIES_MAX
 from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.outbox import Outbox, OutboxSettings, first_position
+from ussd_edge.sms.outbox import Outbox
+from ussd_edge.sms.places import first_position
 from ussd_edge.sms.seam import SmsGateway
+from ussd_edge.sms.settings import OutboxSettings
+from ussd_edge.sms.share import Share
+from ussd_edge.sms.source import Source
 from ussd_edge.sms.store import OutboxStore
-from ussd_edge.sms.takeover import take_over
-from ussd_edge.sms.texts import texts_of
+from ussd_edge.sms.takeover import share_of, take_over
 
+_NO_LEASES = "stands by: the leader's release knows no leases. If no outbox sends, finish the upgrade"
 _log = logging.getLogger("kibubu.sms")
 
 
@@ -32,24 +35,40 @@ class Standby:
         self._client, self._lease, self._store, self._make_gateway = client, lease, store, make_gateway
         self._words_of, self._settings, self._metrics = words_of, settings, metrics
         self._outbox: Outbox | None = None  # set once the store is up to date
-        self._state = ""
+        self._start, self._state = 0, ""
 
     async def run(self) -> None:
         """Until it is cancelled."""
         # "now" is the moment of the start, however much later the first lease comes.
-        start = 0 if self._store.cursor else await first_position(self._client, self._settings)
+        self._start = 0 if self._store.cursor else await first_position(self._client, self._settings)
         while True:
             response = await self._take()
             if response is None and self._lease.is_valid():
                 response = await self._send_alone()
             if response is not None and response.lease_ms:
-                if self._store.cursor is None and not response.HasField("progress"):
-                    self._store.take_in(start, 0, [])
-                await self._hold(response.progress)
+                await self._hold(response)
             elif response is not None:
                 self._enter(f"stands by: {response.holder_name or 'nobody yet'} has the lease")
             elif self._lease.is_unknown_to_nodes:
-                self._enter("stands by: the leader's release knows no leases. If no outbox sends, finish the upgrade")
+                self._enter(_NO_LEASES)
+            await asyncio.sleep(RENEW_EVERY_S)
+
+    async def hand_on(self) -> None:
+        """Puts the progress of a file that has only run alone into the log, where the shards find it."""
+        while self._store.cursor is not None and not self._store.is_one_of_several:
+            response = await self._lease.ask(HoldLeaseRequest(takes=True, has_begun=True))
+            if response is not None and response.lease_ms:
+                await self._catch_up(response)
+                reported = await self._lease.ask(HoldLeaseRequest(progress=self._stored_progress()))
+                if reported is not None and reported.lease_ms:
+                    self._store.become_one_of_several()
+                    await self._lease.ask(HoldLeaseRequest(gives_up=True))
+                    return
+            elif response is not None and not response.holder_name:
+                _log.warning("other outboxes began before this one: what its file had left to send may not be sent")
+                self._store.become_one_of_several()
+            elif self._lease.is_unknown_to_nodes:
+                self._enter(_NO_LEASES)
             await asyncio.sleep(RENEW_EVERY_S)
 
     async def _take(self) -> HoldLeaseResponse | None:
@@ -64,64 +83,79 @@ class Standby:
     async def _send_alone(self) -> HoldLeaseResponse:
         """Until a leader knows leases; returns its answer."""
         self._enter("goes on alone: the leader's release knows no leases")
-        async with self._sending(OutboxProgress()):
+        async with self._sending(HoldLeaseResponse()):
             while (response := await self._take()) is None:
                 await asyncio.sleep(RENEW_EVERY_S)
         return response
 
-    async def _hold(self, progress: OutboxProgress) -> None:
+    async def _hold(self, taken: HoldLeaseResponse) -> None:
         try:
-            async with self._sending(progress):
-                await self._renew()
+            async with self._sending(taken):
+                is_wanted = await self._renew()
         except asyncio.CancelledError:
-            await self._lease.ask(HoldLeaseRequest(gives_up=True, progress=self._progress()))
+            await self._give_up()
             raise
+        if is_wanted:
+            await self._give_up()
 
-    async def _renew(self) -> None:
-        """Until another has the lease. A report is an entry of the log itself, so a new place alone is no news."""
+    async def _give_up(self) -> None:
+        await self._lease.ask(HoldLeaseRequest(gives_up=True, progress=self._progress()))
+
+    async def _renew(self) -> bool:
+        """Until another has the lease, or should have it (True). A report is an entry of the log itself, so a new place
+        alone is no news."""
         reported_changes, reported_position = -1, 0
         while True:
             changes, (position, _) = self._store.changes, self._store.cursor or (0, 0)
             has_news = changes != reported_changes or position - reported_position > UNREPORTED_ENTRIES_MAX
             progress = self._progress() if has_news else None
             response = await self._lease.ask(HoldLeaseRequest(progress=progress))
-            if response is not None and not response.lease_ms:
-                return
+            if response is not None and (not response.lease_ms or response.is_wanted_by_another):
+                return response.is_wanted_by_another
             if response is not None and progress is not None:
                 reported_changes, reported_position = changes, position
             self._enter("has the lease and sends" if self._lease.is_valid() else "pauses: no leader renews its lease")
             await asyncio.sleep(RENEW_EVERY_S)
 
     def _progress(self) -> OutboxProgress | None:
-        if self._outbox is None or (cursor := self._store.cursor) is None:
+        return self._stored_progress() if self._outbox is not None else None
+
+    def _stored_progress(self) -> OutboxProgress | None:
+        if (cursor := self._store.cursor) is None:
             return None
         return OutboxProgress(next_position=cursor[0], next_offset=cursor[1], waiting_ids=self._store.waiting_ids())
 
     @contextlib.asynccontextmanager
-    async def _sending(self, progress: OutboxProgress) -> AsyncIterator[None]:
+    async def _sending(self, taken: HoldLeaseResponse) -> AsyncIterator[None]:
         self._outbox = None
         async with asyncio.TaskGroup() as tasks:
-            sending = tasks.create_task(self._send(progress))
+            sending = tasks.create_task(self._send(taken))
             try:
                 yield
             finally:
                 self._lease.end()
                 await self._drain()
                 sending.cancel()
-                self._metrics.stand_by()
+                self._metrics.stand_by(self._lease.shard.index)
 
-    async def _send(self, progress: OutboxProgress) -> None:
-        write = partial(texts_of, words_of=self._words_of, style=self._settings.style)
-        await take_over(self._client, self._store, progress, write)
+    async def _send(self, taken: HoldLeaseResponse) -> None:
+        share = await self._catch_up(taken)
         gateway = self._make_gateway()  # only now, as a message centre allows few binds
         try:
             self._outbox = Outbox(
                 self._client, self._store, gateway, self._words_of, self._settings, self._metrics,
-                may_send=self._lease.is_valid,
+                may_send=self._lease.is_valid, share=share,
             )  # fmt: skip
             await self._outbox.run()
         finally:
             await gateway.close()
+
+    async def _catch_up(self, taken: HoldLeaseResponse) -> Share:
+        share = await share_of(self._client, self._lease.shard, taken.of_other_counts)
+        if self._store.cursor is None and not taken.HasField("progress"):
+            self._store.take_in(*share.first_place((self._start, 0)), [])
+        await take_over(Source(self._client, self._words_of, self._settings.style, share), self._store, taken.progress)
+        return share
 
     async def _drain(self) -> None:
         if self._outbox is not None:
@@ -130,5 +164,5 @@ class Standby:
 
     def _enter(self, state: str) -> None:
         if state != self._state:
-            self._state = state
-            _log.info("this outbox %s", state)
+            self._state, shard = state, self._lease.shard
+            _log.info("this outbox %s%s", state, f" (shard {shard.index + 1} of {shard.count})" * (shard.count > 1))

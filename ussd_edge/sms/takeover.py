@@ -1,55 +1,66 @@
 """Brings an outbox's own file up to the progress that the nodes have. Either may be ahead, and each is right about the
-texts that it knows to have ended: a text waits only if neither does."""
+texts that it knows to have ended: a text waits only if neither does, nor any shard of another count."""
 
 from __future__ import annotations
 
-import contextlib
+import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Sequence
 
-from kibubu.feed.v1.feed_pb2 import Event, OutboxProgress
+from kibubu.feed.v1.feed_pb2 import OutboxProgress, Shard
 
-from kibubu_client import AheadOfLogError, Client
+from kibubu_client import AheadOfLogError, Client, NotAppliedError, UnknownOutcomeError
+from ussd_edge.sms.limits import RENEW_EVERY_S
 from ussd_edge.sms.seam import Sms
+from ussd_edge.sms.share import Earlier, Place, Share, place_of
+from ussd_edge.sms.source import Source
 from ussd_edge.sms.store import OutboxStore
 
-TextsOf = Callable[[Event], list[Sms]]
+
+async def share_of(client: Client, shard: Shard, of_other_counts: Sequence[Shard]) -> Share:
+    return Share(shard.index, shard.count, [await _earlier(client, other) for other in of_other_counts])
 
 
-async def take_over(client: Client, store: OutboxStore, progress: OutboxProgress, texts_of: TextsOf) -> None:
+async def _earlier(client: Client, shard: Shard) -> Earlier:
+    while True:
+        try:
+            progress = await client.outbox_progress(shard)
+        except (NotAppliedError, UnknownOutcomeError):
+            await asyncio.sleep(RENEW_EVERY_S)  # without a leader no text is sent anyway
+        else:
+            place = (progress.next_position, progress.next_offset)
+            return Earlier(shard.index, shard.count, place, frozenset(progress.waiting_ids))
+
+
+async def take_over(source: Source, store: OutboxStore, progress: OutboxProgress) -> None:
     own_place, their_place = store.cursor or (0, 0), (progress.next_position, progress.next_offset)
     waiting = set(progress.waiting_ids)
-    store.settle([one for one in store.waiting_ids() if _place(one) < their_place and one not in waiting], [])
+    store.settle([one for one in store.waiting_ids() if place_of(one) < their_place and one not in waiting], [])
+    # The file names no accounts, so only the feed can tell which shard of another count such a text belonged to.
+    doubtful = {one for one in store.waiting_ids() if place_of(one) < source.share.earlier_end}
+    store.settle(list(doubtful - {sms.id for sms in await _written_again(source, doubtful)}), [])
     if own_place < their_place:
-        missing = {one for one in waiting if _place(one) >= own_place}
-        store.take_in(*their_place, await _written_again(client, missing, texts_of))
+        missing = {one for one in waiting if place_of(one) >= own_place}
+        store.take_in(*their_place, await _written_again(source, missing))
 
 
-async def _written_again(client: Client, ids: set[str], texts_of: TextsOf) -> list[Sms]:
-    """Reads only those pages of the feed that have one of the texts."""
-    wanted = {_place(one) for one in ids}
-    places, texts = deque(sorted(wanted)), list[Sms]()
+async def _written_again(source: Source, ids: set[str]) -> list[Sms]:
+    """Those that are still owed. Reads only those pages of the feed that have one of the texts."""
+    places, texts = deque(sorted({place_of(one) for one in ids})), list[Sms]()
     while places:
-        events, next_place = await _page_at(client, places[0])
-        for event in events:
-            if (event.position, event.offset) in wanted:
-                texts += [sms for sms in texts_of(event) if sms.id in ids]
+        written, next_place = await _page_at(source, places[0])
+        texts += [sms for sms in written if sms.id in ids]
         while places and places[0] < next_place:
             places.popleft()
     return texts
 
 
-async def _page_at(client: Client, place: tuple[int, int]) -> tuple[list[Event], tuple[int, int]]:
+async def _page_at(source: Source, place: Place) -> tuple[list[Sms], Place]:
     try:
-        async with contextlib.aclosing(aiter(client.pages(*place, transfers=False, notices=True))) as pages:  # type: ignore[type-var]
+        async with source.pages(place) as pages:
             page = await anext(pages)
             while (page.next_position, page.next_offset) <= place:  # this node has yet to apply it
                 page = await anext(pages)
     except AheadOfLogError:
         return [], (place[0] + 1, 0)  # a restore has taken this entry away
-    return list(page.events), (page.next_position, page.next_offset)
-
-
-def _place(text_id: str) -> tuple[int, int]:
-    position, offset, _ = text_id.split(".")
-    return int(position), int(offset)
+    return source.texts_of(page), (page.next_position, page.next_offset)

@@ -2,26 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator
+from functools import partial
 
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from ussd_edge.menu.abroad import language_of
 from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET, path_to
-from ussd_edge.menu.texts import Sentences
 from ussd_edge.septets import length, shortened, to_gsm
 from ussd_edge.sms import mpesa, notices, sentences
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
 from ussd_edge.sms.seam import Sms
+from ussd_edge.sms.share import EVERYTHING, Share
 from ussd_edge.sms.sides import Side, sides_of, sides_of_a_dispute
-from ussd_edge.sms.writing import MPESA, Style, Writer, joined, money, readable
+from ussd_edge.sms.writing import MPESA, Writer, Writers, is_within, joined, money, readable
 
+_Owes = Callable[[str, int | None], bool]  # of party and account
 _ABROAD = payments_pb2.PAYMENT_KIND_REMITTANCE
-_FOR_A_NUMBER = (payments_pb2.PAYMENT_KIND_BUY_AIRTIME, payments_pb2.PAYMENT_KIND_SEND_TO_UNREGISTERED)
-_TO_A_SHORT_NUMBER = (
+FOR_A_NUMBER = (payments_pb2.PAYMENT_KIND_BUY_AIRTIME, payments_pb2.PAYMENT_KIND_SEND_TO_UNREGISTERED)
+AS_TYPED = (  # the payee's number
     payments_pb2.PAYMENT_KIND_PAY_TILL, payments_pb2.PAYMENT_KIND_PAY_BILL, payments_pb2.PAYMENT_KIND_CASH_OUT,
-    payments_pb2.PAYMENT_KIND_AGENT_FLOAT,
+    payments_pb2.PAYMENT_KIND_AGENT_FLOAT, *FOR_A_NUMBER,
 )  # fmt: skip
 _UNDECIDED = (sentences.WANTED_BACK, sentences.SOON_BACK, sentences.YOU_DISPUTE, sentences.DISPUTED)
 
@@ -31,62 +33,72 @@ def position_of(sms: Sms) -> int:
     return int(sms.id.partition(".")[0])
 
 
-def texts_of(event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style) -> list[Sms]:
+def texts_of(event: feed_pb2.Event, writers: Writers, share: Share = EVERYTHING) -> list[Sms]:
     """The texts to the parties of one event, the payer's first; those without a phone get none."""
+    place, made_ns = (event.position, event.offset), event.timestamp_ns
     return [
-        Sms(f"{event.position}.{event.offset}.{party}", msisdn, shortened(text, TEXT_SEPTETS_MAX), event.timestamp_ns)
-        for party, msisdn, text in _addressed(event, words_of, style)
+        Sms(f"{place[0]}.{place[1]}.{party}", msisdn, cut(text), made_ns)
+        for party, msisdn, text in _addressed(event, writers, partial(share.owes, place))
         if msisdn and text
     ]
 
 
-def _addressed(
-    event: feed_pb2.Event, words_of: Mapping[str, Sentences], style: Style
-) -> Iterator[tuple[str, str, str]]:
+def cut(text: str) -> str:
+    return text if is_within(text, TEXT_SEPTETS_MAX) else shortened(text, TEXT_SEPTETS_MAX)
+
+
+def _addressed(event: feed_pb2.Event, writers: Writers, owes: _Owes) -> Iterator[tuple[str, str, str]]:
     """Party, phone and text."""
     what = event.WhichOneof("what")
-    if what == "pay_request":
-        request = event.pay_request.request
-        writer = Writer(words_of, style, event.pay_request.payer_language, request.currency)
-        yield "payer", request.payer_msisdn, notices.requested(request, writer)
-    elif what == "consent":
-        writer = Writer(words_of, style, event.consent.language, event.consent.consent.currency)
-        yield "owner", event.consent.msisdn, notices.of_consent(event.consent.consent, writer)
-    elif what in ("account", "customer"):
-        account = event.account if what == "account" else event.customer
-        writer = Writer(words_of, style, account.language, account.currency)
-        yield "owner", account.msisdn, notices.changed(account, event.timestamp_ns, writer)
+    if what == "dispute" or (what == "payment" and not event.payment.outcome.duplicate):
+        details, sides = (event.dispute, sides_of_a_dispute) if what == "dispute" else (event.payment, sides_of)
+        for side in sides(details):
+            if side.sentence and side.msisdn and owes(side.name, _account_of(details, side)):
+                yield side.name, side.msisdn, _text(details, event.timestamp_ns, side, _writer(details, side, writers))
     elif what == "copy":
         details = event.copy.original.payment
         for side in sides_of(details):
-            if side.name == event.copy.party and side.sentence:
-                writer = _writer(details, side, words_of, style)
+            if side.name == event.copy.party and side.sentence and owes(side.name, _account_of(details, side)):
+                writer = _writer(details, side, writers)
                 text = _text(details, event.copy.original.timestamp_ns, side, writer)
                 yield side.name, side.msisdn, joined(writer.say(sentences.COPY), text)  # nobody takes it for more money
-    elif what == "dispute" or (what == "payment" and not event.payment.outcome.duplicate):
-        details, sides = (event.dispute, sides_of_a_dispute) if what == "dispute" else (event.payment, sides_of)
-        for side in sides(details):
-            if side.sentence and side.msisdn:
-                writer = _writer(details, side, words_of, style)
-                yield side.name, side.msisdn, _text(details, event.timestamp_ns, side, writer)
+    elif what == "pay_request":
+        asked, request = event.pay_request, event.pay_request.request
+        if owes("payer", asked.payer_account if asked.HasField("payer_account") else None):
+            writer = writers[asked.payer_language, request.currency]
+            yield "payer", request.payer_msisdn, notices.requested(request, writer)
+    elif what == "consent" and owes("owner", event.consent.account_number or None):
+        writer = writers[event.consent.language, event.consent.consent.currency]
+        yield "owner", event.consent.msisdn, notices.of_consent(event.consent.consent, writer)
+    elif what in ("account", "customer"):
+        account = event.account if what == "account" else event.customer
+        if owes("owner", account.account_number):
+            writer = writers[account.language, account.currency]
+            yield "owner", account.msisdn, notices.changed(account, event.timestamp_ns, writer)
 
 
-def _writer(details: feed_pb2.PaymentEvent, side: Side, words_of: Mapping[str, Sentences], style: Style) -> Writer:
+def _account_of(details: feed_pb2.PaymentEvent, side: Side) -> int:
+    return details.payer_account if side.is_payer else details.payee_account
+
+
+def _writer(details: feed_pb2.PaymentEvent, side: Side, writers: Writers) -> Writer:
     """A receiver abroad who has chosen no language is written to as that country is."""
-    if side.is_payer or details.payment.kind != _ABROAD:
-        return Writer(words_of, style, side.language, details.payment.currency)
-    language = side.language if side.language in words_of else language_of(side.msisdn)
-    return Writer(words_of, style, language, details.payee_currency)
+    payment = details.payment
+    if side.is_payer or payment.kind != _ABROAD:
+        return writers[side.language, payment.currency]
+    language = side.language if side.language in writers.words_of else language_of(side.msisdn)
+    return writers[language, details.payee_currency]
 
 
 def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Side, writer: Writer) -> str:
-    fields = _fields(details, side, writer) | writer.moment(timestamp_ns)
+    fields = _fields(details, side, writer)
+    fields.update(writer.moment(timestamp_ns))
     is_for_programs = writer.style.grammar == MPESA and writer.language == "en"
     if is_for_programs and mpesa.has_words_for(side):
         return mpesa.receipt(details, side, fields, writer)
     news = joined(writer.say(side.sentence, **fields), *_what_next(details, side, writer))
     full = joined(news, *_ending(sentences.FULL_ENDING, details, side, writer))
-    if is_for_programs or length(to_gsm(full)) <= ONE_SMS_SEPTETS_MAX:
+    if is_for_programs or is_within(full, ONE_SMS_SEPTETS_MAX) or length(to_gsm(full)) <= ONE_SMS_SEPTETS_MAX:
         return full
     return joined(news, *_ending(sentences.SHORT_ENDING, details, side, writer))  # a second part doubles the price
 
@@ -96,7 +108,7 @@ def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[
     name = readable(details.outcome.payee_name if side.is_payer else details.payer_name)
     digits = _payee_number(details) if side.is_payer else payment.payer_msisdn
     number = f"+{digits}" if payment.kind == _ABROAD else writer.number(digits)
-    is_for_a_number = side.is_payer and payment.kind in _FOR_A_NUMBER  # its payee is an account of the operator's
+    is_for_a_number = side.is_payer and payment.kind in FOR_A_NUMBER  # its payee is an account of the operator's
     return {
         "receipt": details.outcome.receipt,
         "amount": writer.money(_amount_minor(details, side)),
@@ -105,7 +117,7 @@ def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[
         "reference": payment.reference,
         "left": writer.money(details.payer_left_today_minor),
         "gets": money(details.payee_amount_minor, details.payee_currency or payment.currency),
-        "help": writer.where_to_get_help(),
+        "help": writer.where_to_get_help,
     }
 
 
@@ -118,7 +130,7 @@ def _amount_minor(details: feed_pb2.PaymentEvent, side: Side) -> int:
 
 
 def _payee_number(details: feed_pb2.PaymentEvent) -> str:
-    as_typed = details.payment.kind in _TO_A_SHORT_NUMBER + _FOR_A_NUMBER
+    as_typed = details.payment.kind in AS_TYPED
     return details.payment.payee if as_typed or not details.payee_msisdn else details.payee_msisdn
 
 
@@ -141,6 +153,10 @@ def _ending(ending: sentences.Ending, details: feed_pb2.PaymentEvent, side: Side
     if side.commission_minor:
         yield writer.say(ending.commission, commission=writer.money(side.commission_minor))
     is_a_deposit = side.is_payer and details.payment.kind == payments_pb2.PAYMENT_KIND_CASH_IN
-    is_short = side.available_minor is not None and side.available_minor < _amount_minor(details, side)
-    if is_a_deposit and (is_short or details.outcome.status_name == "insufficient_funds"):
+    if is_a_deposit and _is_short(details, side):
         yield writer.say(ending.low_float)
+
+
+def _is_short(details: feed_pb2.PaymentEvent, side: Side) -> bool:
+    has_less = side.available_minor is not None and side.available_minor < _amount_minor(details, side)
+    return has_less or details.outcome.status_name == "insufficient_funds"

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 
 from kibubu_client import phones
 from kibubu_client.currencies import currency_of
 from kibubu_process.country_clock import Clock, clock_of
 from ussd_edge.menu.texts import N_, Sentences
-from ussd_edge.septets import shortened, to_gsm
+from ussd_edge.septets import BASIC, shortened, to_gsm
 from ussd_edge.sms.limits import NAME_SEPTETS_MAX
 
 GRAMMARS = SHORT, MPESA = "short", "mpesa"
 _CURRENCY_SIGNS = {"KES": "Ksh", "UGX": "USh", "TZS": "TSh", "ZAR": "R", "USD": "$"}
 _CLOCK_OF_24_HOURS = frozenset({"fr", "pt"})
+_MINUTE_NS = 60 * 1_000_000_000
+_PLAIN = "".join(BASIC).encode("ascii", "ignore")
 _CALL_US, _GO_TO_AN_AGENT = N_("Call us: {number}."), N_("Go to an agent.")
 
 
@@ -31,18 +34,32 @@ class Style:
 
 
 class Writer:
-    """For one reader: in that language, and in the money, numbering and time of that account's country."""
+    """For readers of one language and currency: in the money, numbering and time of that account's country."""
 
     def __init__(self, words_of: Mapping[str, Sentences], style: Style, language: str, currency: str) -> None:
         self.style, self.currency = style, currency
         self.language = language if language in words_of else style.default_language
         self._words = words_of[self.language]
         self._clock = style.clock or clock_of(currency)
+        self._always = {"brand": style.brand, "menu": style.service_code or style.brand}
+        self._forms: dict[tuple[str, ...], str] = {}
+        self._minute, self._moment = -1, dict[str, str]()
+        # Never "call customer care" alone: who has to ask for its number is answered by swindlers.
+        number = style.customer_care
+        self.where_to_get_help = self.say(_CALL_US, number=number) if number else self.say(_GO_TO_AN_AGENT)
 
     def say(self, sentence: str, **fields: str) -> str:
-        style = self.style
-        text = self._words(sentence).format(brand=style.brand, menu=style.service_code or style.brand, **fields)
-        return " ".join(text.split())  # an empty field leaves no gap, and a name begins no new line
+        return self.say_all((sentence,), fields)
+
+    def say_all(self, sentences: tuple[str, ...], fields: dict[str, str]) -> str:
+        form = self._forms.get(sentences)
+        if form is None:
+            form = self._forms[sentences] = " ".join(map(self._words, sentences))
+        fields.update(self._always)
+        text = form.format_map(fields)
+        if "  " in text or not text.isprintable():
+            return " ".join(text.split())  # an empty field leaves no gap, and a name begins no new line
+        return text.strip()
 
     def money(self, minor: int) -> str:
         return money(minor, self.currency)
@@ -50,23 +67,37 @@ class Writer:
     def number(self, msisdn: str) -> str:
         return phones.national(msisdn, self.currency)
 
-    def moment(self, timestamp_ns: int) -> dict[str, str]:
-        local = self._clock.local(timestamp_ns)
-        return {
-            "day": f"{local.day}/{local.month}",
-            "date": f"{local.day}/{local.month}/{local:%y}",
-            "time": f"{local:%H:%M}" if self.language in _CLOCK_OF_24_HOURS else f"{local:%I:%M %p}".lstrip("0"),
-        }
+    def moment(self, timestamp_ns: int) -> Mapping[str, str]:
+        if timestamp_ns // _MINUTE_NS != self._minute:
+            self._minute, local = timestamp_ns // _MINUTE_NS, self._clock.local(timestamp_ns)
+            self._moment = {
+                "day": f"{local.day}/{local.month}",
+                "date": f"{local.day}/{local.month}/{local:%y}",
+                "time": f"{local:%H:%M}" if self.language in _CLOCK_OF_24_HOURS else f"{local:%I:%M %p}".lstrip("0"),
+            }
+        return self._moment
 
     def dial(self, sentence: str, keys: Sequence[str]) -> str:
         """The sentence with a code that leads straight to that place of the menu; nothing without a service code."""
         code = self.style.service_code
         return self.say(sentence, code="*".join((code.rstrip("#"), *keys)) + "#") if code else ""
 
-    def where_to_get_help(self) -> str:
-        """Never "call customer care" alone: who has to ask for its number is answered by swindlers."""
-        number = self.style.customer_care
-        return self.say(_CALL_US, number=number) if number else self.say(_GO_TO_AN_AGENT)
+
+class Writers(dict[tuple[str, str], Writer]):
+    """By language and currency, each made when it is first wanted."""
+
+    def __init__(self, words_of: Mapping[str, Sentences], style: Style) -> None:
+        super().__init__()
+        self.words_of, self._style = words_of, style
+
+    def __missing__(self, key: tuple[str, str]) -> Writer:
+        writer = self[key] = Writer(self.words_of, self._style, *key)
+        return writer
+
+
+def is_within(text: str, septets_max: int) -> bool:
+    """Whether it is so short as it stands, in ASCII that takes a septet a character, as nearly every text is."""
+    return len(text) <= septets_max and text.isascii() and not text.encode().translate(None, _PLAIN)
 
 
 def joined(*sentences: str) -> str:
@@ -75,9 +106,12 @@ def joined(*sentences: str) -> str:
 
 def readable(name: str) -> str:
     """Empty where phones would show question marks for its letters."""
+    if is_within(name, NAME_SEPTETS_MAX):
+        return name
     return shortened(name, NAME_SEPTETS_MAX) if to_gsm(name).count("?") == name.count("?") else ""
 
 
+@lru_cache(maxsize=1_024)  # amounts and fees come again and again
 def money(minor: int, letters: str) -> str:
     sign, mark = "-" if minor < 0 else "", _CURRENCY_SIGNS.get(letters, f"{letters} ")
     return f"{sign}{mark}{currency_of(letters).plain(abs(minor))}"

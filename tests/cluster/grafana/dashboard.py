@@ -137,9 +137,10 @@ def rows() -> dict[str, list[Any]]:
         "Do people hear of their payments?": [
             graph("Texts", "ops", "failed and throttled are tried again; refused and too_old are not.",
                   ("{{outcome}}", rate("kibubu_sms_texts_total", "outcome"))),
-            graph("Which outbox sends", "none", "Exactly one should.", ("{{instance}}", "kibubu_sms_sending_info")),
+            graph("Which outbox sends", "none", "Its part of the shards. Together they are 1.",
+                  ("{{instance}}", "kibubu_sms_sending_info")),
             graph("Waiting", "short", "Texts are tried for a day, callbacks for three.",
-                  ("texts", "max(kibubu_sms_queue_length)"), ("callbacks", "sum(kibubu_callback_queue_length)")),
+                  ("texts", "sum(kibubu_sms_queue_length)"), ("callbacks", "sum(kibubu_callback_queue_length)")),
         ],
         "What runs out?": [
             graph("Free disk", "bytes", "A full disk refuses payments: docs/hosts/growth.md.",

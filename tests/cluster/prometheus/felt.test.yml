@@ -167,3 +167,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations: {summary: "2 outboxes send instead of one: customers get no texts, or each of them twice"}
+  - name: outboxes that share three shards are one sender
+    interval: 10s
+    input_series:
+      - {series: 'kibubu_sms_sending_info{instance="a"}', values: "0.3333333x10"}
+      - {series: 'kibubu_sms_sending_info{instance="b"}', values: "0.6666666x10"}
+    alert_rule_test:
+      - {eval_time: 90s, alertname: KibubuSmsNotOneSender}

@@ -18,7 +18,7 @@ from ussd_edge.sms.config import load_config
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.gateways.smpp import SmppPool
-from ussd_edge.sms.limits import BINDS_MAX, SENDERS_MAX, WINDOW_MAX
+from ussd_edge.sms.limits import BINDS_MAX, SENDERS_MAX, SHARDS_MAX, TEXTS_PER_SECOND_MAX, WINDOW_MAX
 
 GOOD = """nodes = ["127.0.0.1:1"]
 book_file = "outbox.sqlite"
@@ -60,6 +60,12 @@ async def test_each_gateway(tmp_path: Path, gateway: str, kind: type) -> None:
     await made.close()
 
 
+def test_the_most_shards_and_the_highest_limit(tmp_path: Path) -> None:
+    most = f"standby = true\nshards = {SHARDS_MAX}\ntexts_per_second_max = {TEXTS_PER_SECOND_MAX}\n"
+    config = load_config(written(tmp_path, most + GOOD + FILE))
+    assert (config.shards, config.settings.texts_per_second_max) == (SHARDS_MAX, TEXTS_PER_SECOND_MAX)
+
+
 @pytest.mark.parametrize(
     ("text", "key"),
     [
@@ -73,6 +79,9 @@ async def test_each_gateway(tmp_path: Path, gateway: str, kind: type) -> None:
         *((f'customer_care = "{bad}"\n' + GOOD + FILE, "customer_care") for bad in ("ask us", "12", "1" * 14)),
         ('grammar = "latin"\n' + GOOD + FILE, "grammar"),
         ("age_s_max = 1\n" + GOOD + FILE, "age_s_max"),
+        ("shards = 2\n" + GOOD + FILE, "shards: more than one needs standby"),
+        (f"standby = true\nshards = {SHARDS_MAX + 1}\n" + GOOD + FILE, "shards"),
+        (f"texts_per_second_max = {TEXTS_PER_SECOND_MAX + 1}\n" + GOOD + FILE, "texts_per_second_max"),
         ("senders = 0\n" + GOOD + FILE, "senders"),
         (GOOD + SMPP + f"window = {WINDOW_MAX + 1}\n", "gateway.window"),
         (GOOD + SMPP + "binds = 0\n", "gateway.binds"),

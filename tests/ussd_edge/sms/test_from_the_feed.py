@@ -11,7 +11,7 @@ from tests.service.customers.counter import DAY_S, OWN_PIN, PHONE, Counter
 from tests.service.street import Street
 from tests.ussd_edge.sms.events import WITH_NUMBERS, WORDS_OF
 from ussd_edge.sms.texts import texts_of
-from ussd_edge.sms.writing import MPESA, Style
+from ussd_edge.sms.writing import MPESA, Style, Writers
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 
@@ -24,7 +24,9 @@ async def street(tmp_path: Path) -> AsyncIterator[Street]:
 
 
 def inbox(street: Street, phone: str, style: Style = WITH_NUMBERS) -> list[str]:
-    return [sms.text for made in street.events(1) for sms in texts_of(made, WORDS_OF, style) if sms.msisdn == phone]
+    return [
+        sms.text for made in street.events(1) for sms in texts_of(made, Writers(WORDS_OF, style)) if sms.msisdn == phone
+    ]
 
 
 def assert_says(texts: list[str], *news: str) -> None:

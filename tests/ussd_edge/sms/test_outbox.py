@@ -22,7 +22,7 @@ from tests.ussd_edge.sms.smsc import SYSTEM_ERROR, THROTTLED, Smsc, esme
 from ussd_edge.catalogues import load_sentences
 from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
 from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.outbox import Outbox, OutboxSettings, pause_s
+from ussd_edge.sms.outbox import Outbox, pause_s
 from ussd_edge.sms.places import place_at
 from ussd_edge.sms.seam import (
     OnPart,
@@ -34,6 +34,8 @@ from ussd_edge.sms.seam import (
     SmsTooFastError,
     ignore,
 )
+from ussd_edge.sms.settings import OutboxSettings
+from ussd_edge.sms.share import Share
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError
 from ussd_edge.sms.text_log import TextLog
 from ussd_edge.sms.writing import Style
@@ -469,4 +471,24 @@ async def test_too_fast_holds_up_the_account_and_counts_against_no_text(books: B
             await asyncio.sleep(0.005)
     assert gateway.attempts == 1
     assert [one.attempts for one, _ in book.all_waiting()] == [0] * 4
+    book.close()
+
+
+@pytest.mark.parametrize(("count", "sent"), [(1, 10), (2, 5), (5, 2)])
+async def test_a_shard_has_its_part_of_the_account_s_limit(books: Books, tmp_path: Path, count: int, sent: int) -> None:
+    """The clock stands still, so only what a late timer may catch up with is sent: a twentieth of a second's."""
+    gateway, book = Gateway(), OutboxStore(tmp_path / "outbox.sqlite")
+    texts = [Sms(f"1.{number}.payer", str(number), "x", books.now_ns) for number in range(20)]
+    book.take_in(books.node.store.applied_position + 1, 0, texts)
+    settings, metrics = OutboxSettings(Style(), texts_per_second_max=200), Metrics(CollectorRegistry())
+    async with books.client("outbox") as client:
+        outbox = Outbox(
+            client, book, gateway, WORDS_OF, settings, metrics, monotonic=lambda: 0.0, share=Share(0, count)
+        )
+        task = asyncio.create_task(outbox.run())
+        await gateway.until(1)
+        await outbox.until_none_is_on_its_way()
+        task.cancel()
+        await asyncio.wait([task])
+    assert len(gateway.sent) == sent
     book.close()

@@ -45,3 +45,14 @@ def test_a_gateway_may_ask_for_a_longer_pause(asked_s: float, pause_s: float) ->
     pace = Pace()
     pace.too_fast(0, 0, asked_s)
     assert pace.next_s == pause_s
+
+
+@pytest.mark.parametrize("limit", [2, 400])
+def test_no_second_has_more_than_the_limit_whatever_the_timer_does(limit: int) -> None:
+    pace, began_s = Pace(limit), []
+    for now_s in (tick / 50 for tick in range(1_000) if tick % 100 < 80):  # late by 20 ms, and now and then by 400
+        while now_s >= pace.next_s:
+            pace.begin(now_s)
+            pace.taken()
+            began_s.append(now_s)
+    assert 0.9 * limit <= max(sum(0 <= one - first < 1 for one in began_s) for first in set(began_s)) <= limit

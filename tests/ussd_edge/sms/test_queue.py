@@ -46,3 +46,11 @@ def test_a_text_that_fails_again_and_again_lets_the_next_one_pass() -> None:
     assert next_id(queue, IN_ORDER_ATTEMPTS) == ""  # the first is due, behind the second
     queue.done(second)
     assert next_id(queue, IN_ORDER_ATTEMPTS) == "1"
+
+
+def test_one_that_is_due_later_holds_up_none_that_came_after_it() -> None:
+    queue = Queue()
+    for number, due_s in enumerate((1.0, 9.0, 2.0, 9.0, 0.0)):
+        queue.add(text(number, str(number)), due_s)
+    assert queue.next_due_s == 0.0
+    assert [next_id(queue, now_s) for now_s in (2, 2, 2, 2, 9, 9)] == ["4", "0", "2", "", "1", "3"]

@@ -18,8 +18,8 @@ from tests.service.books import Books, open_books
 from tests.ussd_edge.sms.events import WORDS_OF
 from ussd_edge.sms.lease import Lease
 from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.outbox import OutboxSettings
 from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, ignore
+from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.standby import Standby
 from ussd_edge.sms.store import OutboxStore
 from ussd_edge.sms.writing import Style

@@ -1,0 +1,38 @@
+"""Where a shard's texts come from: its part of the feed, and the words for it."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Mapping
+
+from kibubu.feed.v1.feed_pb2 import FollowResponse, Shard
+
+from kibubu_client import Client
+from ussd_edge.menu.texts import Sentences
+from ussd_edge.sms.receipts import receipts_of
+from ussd_edge.sms.seam import Sms
+from ussd_edge.sms.share import Place, Share, place_of
+from ussd_edge.sms.texts import texts_of
+from ussd_edge.sms.writing import SHORT, Style, Writers
+
+
+class Source:
+    def __init__(self, client: Client, words_of: Mapping[str, Sentences], style: Style, share: Share) -> None:
+        self._client, self._writers, self.share = client, Writers(words_of, style), share
+        self._in_columns = style.grammar == SHORT  # the other tells what can still be sent today
+
+    def pages(self, place: Place) -> contextlib.AbstractAsyncContextManager[AsyncIterator[FollowResponse]]:
+        """Each shard begins at another node, so that the nodes share the work too."""
+        feed = self._client.pages(
+            *place, transfers=False, notices=True, shard=Shard(index=self.share.index, count=self.share.count),
+            in_columns=self._in_columns, first_node=self.share.index,
+        )  # fmt: skip
+        return contextlib.aclosing(aiter(feed))  # type: ignore[type-var]
+
+    def texts_of(self, page: FollowResponse) -> list[Sms]:
+        """In the order of the feed."""
+        receipts = receipts_of(page.plain, self._writers, self.share)
+        others = [sms for event in page.events for sms in texts_of(event, self._writers, self.share)]
+        if receipts and others:
+            return sorted(receipts + others, key=lambda sms: place_of(sms.id))
+        return receipts or others
