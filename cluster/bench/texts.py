@@ -1,0 +1,195 @@
+"""`python -m cluster.bench.texts`: how many texts a second real outboxes hand to a gateway that answers in 200 ms.
+
+On a cluster of its own the payments are made first, so a backlog waits. A run fails unless every text came, in each
+phone's order and no more often than docs/sms.md allows, and the books are right afterwards.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from dataclasses import dataclass, replace
+
+import click
+from kibubu.payments.v1 import payments_pb2
+
+from cluster.bench.load import PAID_MINOR, Payers
+from cluster.bench.meters import FOLLOWERS, LEADER, NOISE_CORES, Meter, Reading, cost
+from cluster.bench.people import run_with_client
+from cluster.bench.run import check_books
+from cluster.bench.texts_check import Owed, judged, most_within, per_second
+from cluster.bench.texts_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Gateway, mock_gateway
+from cluster.bench.texts_outboxes import Outboxes, begin_book
+from cluster.calls import Caller, operator_caller
+from cluster.layout import NODE_IDS, Layout, layout_from_environment
+from cluster.setup.demo import DEMO_PIN, TIER_OF_KENYA, DemoAccount, create_accounts
+from cluster.temporary import temporary_cluster
+from cluster.vocabulary import AccountKind
+from kibubu_client import Client, id_bytes, new_id
+from ussd_edge.sms.limits import SENDERS_MAX, SHARDS_MAX
+from ussd_edge.sms.writing import GRAMMARS, SHORT
+
+STEADY, SLOW = "steady", "slow"
+KILL, RESHARD = "kill", "reshard"
+SILENCE_S_MAX = 30.0  # without a new text; a lease passes in a third of it
+UNREPORTED_S = 2.0  # between two reports of a busy outbox: a second, and the call
+_PAYMENTS_IN_FLIGHT = 256
+_POLL_S = 0.1
+_OPENING_MINOR = 10_000_000
+_ACCOUNTS_IN_CALL = 500
+
+
+@dataclass(frozen=True, slots=True)
+class Work:
+    payments: int
+    outboxes: int
+    shards: int
+    senders: int
+    grammar: str
+    fault: str | None
+
+
+def make_customers(caller: Caller, count: int) -> list[str]:
+    """With a tier, as real ones have: the feed tells what it still allows."""
+    people = [
+        DemoAccount(
+            f"Customer {number}", "msisdn", f"254711{number:06d}", AccountKind.CUSTOMER, pin=DEMO_PIN,
+            opening_minor=_OPENING_MINOR, tier=TIER_OF_KENYA,
+        )
+        for number in range(count)
+    ]  # fmt: skip
+    for at in range(0, count, _ACCOUNTS_IN_CALL):
+        create_accounts(caller, people[at : at + _ACCOUNTS_IN_CALL])
+    return [f"254711{number:06d}" for number in range(count)]
+
+
+async def pay(client: Client, payers: Payers, count: int) -> Owed:
+    owed, turns = dict[tuple[bytes, bytes], int](), iter(range(count))
+
+    async def caller() -> None:
+        for _ in turns:
+            payer, payee = payers.take()
+            payment = payments_pb2.Payment(
+                payment_id=id_bytes(new_id()), kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer,
+                payee=payee, amount_minor=PAID_MINOR, currency="KES",
+            )  # fmt: skip
+            outcome = await client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=DEMO_PIN))
+            if outcome.status_name not in ("ok", "held_for_review"):
+                raise click.ClickException(f"a payment was not made: {outcome.status_name}")
+            for phone in (payer, payee) if outcome.status_name == "ok" else (payer,):
+                owed[phone.encode(), outcome.receipt.encode()] = outcome.position
+
+    await asyncio.gather(*(caller() for _ in range(_PAYMENTS_IN_FLIGHT)))
+    return owed
+
+
+def wait_for(count: int, gateway: Gateway, outboxes: Outboxes) -> None:
+    """Until so many texts have come, or none comes any more."""
+    came, came_s = 0, time.monotonic()
+    while came < count and time.monotonic() - came_s < SILENCE_S_MAX:
+        time.sleep(_POLL_S)
+        outboxes.check()
+        if (now := gateway.distinct()) > came:
+            came, came_s = now, time.monotonic()
+
+
+def strike(work: Work, outboxes: Outboxes) -> None:
+    if work.fault == KILL:
+        outboxes.kill(0)
+        if work.outboxes == 1:
+            outboxes.start(0, work.shards)
+    elif work.fault == RESHARD:
+        for number in range(work.outboxes):
+            outboxes.kill(number)
+            outboxes.start(number, work.shards % SHARDS_MAX + 1)
+
+
+def cpu_meter(layout: Layout, gateway: Gateway, outboxes: Outboxes) -> Callable[[], Reading]:
+    """The nodes count as one, since any of them serves the feed."""
+    meter = Meter.of_cluster(layout, NODE_IDS[0])
+
+    def read() -> Reading:
+        reading = meter.read()
+        cpu_s = {
+            "outboxes": outboxes.cpu_s(),
+            "nodes": reading.cpu_s[LEADER] + reading.cpu_s[FOLLOWERS],
+            "gateway": sum(gateway.process.cpu_times()[:2]),
+        }
+        return replace(reading, cpu_s=cpu_s)
+
+    return read
+
+
+def measure(layout: Layout, owed: Owed, work: Work, kind: str, answers: str) -> Iterator[str]:
+    """Says its line, and yields what was wrong."""
+    with (
+        mock_gateway(kind, is_slow=answers == SLOW) as gateway,
+        closing(Outboxes(layout, gateway, work.outboxes, work.senders, work.grammar)) as outboxes,
+    ):
+        for number in range(work.outboxes):
+            outboxes.start(number, work.shards)
+        while not outboxes.are_up():
+            time.sleep(_POLL_S)
+        read = cpu_meter(layout, gateway, outboxes)
+        before = read()
+        if work.fault:
+            wait_for(len(owed) // 3, gateway, outboxes)
+            strike(work, outboxes)
+        wait_for(len(owed), gateway, outboxes)
+        spent = cost(before, read())
+        time.sleep(SLOW_ANSWER_S + ANSWER_S)  # or the next row would get the last texts again
+        outboxes.close()
+        arrivals = gateway.arrivals()
+    verdict, rate = judged(owed, arrivals), per_second(arrivals) if arrivals else 0.0
+    cpu_us = {role: cpu_s * 1e6 / len(owed) for role, cpu_s in spent.cpu_s.items()}
+    noise = f"; other programs took {spent.foreign_cores:.2f} cores" if spent.foreign_cores > NOISE_CORES else ""
+    parts = ", ".join(f"{role} {us:.1f}" for role, us in cpu_us.items())
+    click.echo(
+        f"{kind}, {answers}: {rate:,.0f} texts/s, {sum(cpu_us.values()):.1f} us CPU each ({parts}); "
+        f"of {len(owed):,} texts {verdict.lost:,} lost, {verdict.twice:,} twice, {verdict.out_of_order:,} out of order"
+        f"{noise}"
+    )
+    yield from verdict.problems(work.shards * work.senders + most_within(arrivals, UNREPORTED_S) if work.fault else 0)
+
+
+@click.command()
+@click.option("--gateway", "kinds", type=click.Choice([SMPP, HTTP]), multiple=True, help="Default: both.")
+@click.option(
+    "--answers", type=click.Choice([STEADY, SLOW]), multiple=True,
+    help="slow: one answer in a hundred takes 3 s. Default: both.",
+)  # fmt: skip
+@click.option("--payments", type=click.IntRange(10), default=50_000, show_default=True, help="For each row.")
+@click.option("--customers", type=click.IntRange(8, 1_000_000), default=20_000, show_default=True)
+@click.option("--outboxes", type=click.IntRange(1, SHARDS_MAX), default=2, show_default=True, help="Processes.")
+@click.option("--shards", type=click.IntRange(1, SHARDS_MAX), help="Default: one for each outbox.")
+@click.option("--senders", type=click.IntRange(1, SENDERS_MAX), default=4_000, show_default=True, help="Of a shard.")
+@click.option("--grammar", type=click.Choice(GRAMMARS), default=SHORT, show_default=True)
+@click.option(
+    "--fault", type=click.Choice([KILL, RESHARD]),
+    help="After a third of the texts: kill -9 of one outbox, or of all, which come back with one more shard.",
+)  # fmt: skip
+def main(
+    *, kinds: tuple[str, ...], answers: tuple[str, ...], payments: int, customers: int, outboxes: int,
+    shards: int | None, senders: int, grammar: str, fault: str | None,
+) -> None:  # fmt: skip
+    """Texts a second, and the CPU of each."""
+    work, problems = Work(payments, outboxes, shards or outboxes, senders, grammar, fault), list[str]()
+    with (
+        temporary_cluster(layout_from_environment(), "texts", click.echo) as layout,
+        operator_caller(layout, deadline_s=60) as caller,
+    ):
+        payers = Payers(make_customers(caller, customers))
+        for kind, how in itertools.product(kinds or (SMPP, HTTP), answers or (STEADY, SLOW)):
+            owed = run_with_client(layout, lambda client: pay(client, payers, payments))
+            begin_book(layout, min(owed.values()))
+            problems += measure(layout, owed, work, kind, how)
+        check_books(layout, caller, click.echo)
+    if problems:
+        raise click.ClickException("; ".join(problems))
+
+
+if __name__ == "__main__":
+    main()
