@@ -14,10 +14,12 @@ from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, Shard
 from kibubu_client import Client, NotAppliedError, UnknownOutcomeError
 from ussd_edge.sms.limits import LEASE_CALL_S, LEASE_USED_SHARE, WITHOUT_LEASES_S
 
+_UPTIME = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+
 
 def uptime_s() -> float:
     """Unlike Linux's monotonic clock, this one goes on while the machine is suspended."""
-    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+    return time.clock_gettime(_UPTIME)
 
 
 class Lease:

@@ -65,6 +65,7 @@ class Outbox:
         self._gone: list[range] = []  # positions of a log that a restore has ended
         self._queue, self._pace = Queue(), Pace(settings.texts_per_second_max / share.count)
         self._on_their_way = self._lag = 0
+        self._attempts: dict[str, asyncio.Task[None]] = {}  # by id; none raises, so they need no task group
         self._ended: list[tuple[Waiting, Outcome]] = []  # with what became of the attempt, not noted yet
         self._parts_taken: dict[str, int] = {}  # by id, not noted yet
         self._oldest_ns = 0
@@ -90,8 +91,10 @@ class Outbox:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._read())
-                tasks.create_task(self._send_all(tasks))
+                tasks.create_task(self._send_all())
         finally:
+            for task in self._attempts.values():
+                task.cancel()
             self._settle()  # what was sent in the last moment
 
     async def until_none_is_on_its_way(self) -> None:
@@ -154,7 +157,7 @@ class Outbox:
 
     # --- out ------------------------------------------------------------------------------------------------------
 
-    async def _send_all(self, tasks: asyncio.TaskGroup) -> None:
+    async def _send_all(self) -> None:
         """Each sender is free for the next text as soon as its own has ended, however slow the others are."""
         await self._is_in_place.wait()
         while True:
@@ -163,16 +166,17 @@ class Outbox:
                 if len(self._ended) < self._on_their_way:
                     await asyncio.sleep(SETTLE_S)  # others may end, and are noted with it
                 self._settle()
-            next_due_s = self._begin_what_is_due(tasks)
+            next_due_s = self._begin_what_is_due()
             await asyncio.sleep(0)  # texts that are too old end without waiting, and the feed must get its turn
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(max(next_due_s, 0.0), IDLE_S_MAX)):
                     await self._changed.wait()
 
-    def _begin_what_is_due(self, tasks: asyncio.TaskGroup) -> float:
+    def _begin_what_is_due(self) -> float:
         """Returns the seconds until more may be due."""
-        oldest_sent_ns = self._nodes.now_ns - self._age_ns_max
-        while self._on_their_way < self._settings.senders and self._may_send() and self._can_judge():
+        oldest_sent_ns, can_judge = self._nodes.now_ns - self._age_ns_max, self._can_judge()
+        begin = asyncio.get_running_loop().create_task
+        while can_judge and self._on_their_way < self._settings.senders and self._may_send():
             now_s = self._monotonic()
             one = self._queue.take(now_s) if now_s >= self._pace.next_s else None
             if one is None:
@@ -184,7 +188,7 @@ class Outbox:
                 self._end(one, Outcome.TOO_OLD)
             else:
                 self._pace.begin(now_s)
-                tasks.create_task(self._send_one(one))
+                self._attempts[one.sms.id] = begin(self._send_one(one))
         return IDLE_S_MAX
 
     def _can_judge(self) -> bool:
@@ -200,6 +204,7 @@ class Outbox:
             self._changed.set()
 
         self._end(one, await attempt(self._gateway, one, on_part, self._pace, self._monotonic))
+        del self._attempts[one.sms.id]
 
     def _end(self, one: Waiting, outcome: Outcome) -> None:
         self._ended.append((one, outcome))
