@@ -28,12 +28,13 @@ from node.payments import by_column, pin_columns
 from node.payments.limits import limit_broken
 from node.service.calls.packing import packed_items
 from node.service.payments.usage import usage_of
-from node.storage.books import id_kernels
+from node.storage.books import id_kernels, row_shelf
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 
 _LEDGER = 404
 _START_NS = 1_000_000_000_000_000_000
 _DAY_NS = 86_400 * 1_000_000_000
+_CONFIG = StoreConfig("warm-up", "n", map_bytes=16 << 20, rows_written_min=0)
 _log = logging.getLogger("kibubu.kernels")
 
 
@@ -58,7 +59,7 @@ def _spare_folder() -> Path | None:
 
 def _use_all(folder: Path) -> None:
     """Runs a ledger of two accounts through every kernel once."""
-    store = LedgerStore(folder, StoreConfig("warm-up", "n", map_bytes=16 << 20))
+    store = LedgerStore(folder, _CONFIG)
     entries = [_accounts(), _transfers(1, TransferFlag(0)), _transfers(3, TransferFlag.PENDING)]
     for data in (*entries, _ends(5, 3)):  # the other reservation expires with the day
         store.apply([LogEntry(store.applied_position + 1, 1, data)])
@@ -69,8 +70,10 @@ def _use_all(folder: Path) -> None:
     _limit(store)
     _by_column(store)
     _grow()
+    row_shelf.use_kernels()
     store.state_hash()
     store.close()
+    LedgerStore(folder, _CONFIG).close()  # stored rows are read, and brought up to date
 
 
 def _accounts() -> bytes:
@@ -115,7 +118,7 @@ def _limit(store: LedgerStore) -> None:
     data = encode_entry(_START_NS, commands=raft_pb2.Commands(commands=commands).SerializeToString())
     store.apply([LogEntry(store.applied_position + 1, 1, data)])
     limit_broken(store.columns, store.tiers, 1, 2, 1, TransferCode.PRINCIPAL, _START_NS)
-    usage_of(store.columns[1].copy(), store.tiers, _START_NS)
+    usage_of(store.columns[1], store.tiers, _START_NS)
 
 
 def _by_column(store: LedgerStore) -> None:
@@ -132,11 +135,11 @@ def _extract(store: LedgerStore) -> None:
     """The features of one payment, as the payment desk asks for them, and a raw transfer's way past the fraud check."""
     payment = np.array([[1, 2, 1, 1, 2]], dtype=np.int64)
     packed = bytearray(TRANSFER.itemsize)
-    payments, _ = payments_of(store.columns, words_of(bytes(packed)), np.array([1], dtype=np.int64))
+    payments, _ = payments_of(store.columns, words_of(bytes(packed)), np.array([0], dtype=np.int64))
     found, scores_ppm = np.ones(1, dtype=np.uint8), np.zeros(1, dtype=np.int64)
     write_decisions(words_of(packed), payments, found, scores_ppm, found, 1)
     sight.look(store.columns, 0, np.zeros((0, FIELDS), dtype=np.int64), 0, payment, b"\0", _START_NS)
-    _doubt(store.columns[:2].copy())
+    _doubt(store.columns[:2])
 
 
 def _grow() -> None:

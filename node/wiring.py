@@ -138,6 +138,7 @@ class Node:
             node_id=config.node_id,
             map_bytes=map_bytes_for(config.data_dir, config.map_gib),
             checkpoint_interval_s=config.checkpoint_interval_s,
+            rows_held_percent=config.rows_in_memory_percent,
         )
         data = open_data_folder(config.data_dir, store_config, alone=not config.peers)
         self._store, self._journal, self._snapshots = data.store, data.log, data.snapshots

@@ -30,11 +30,11 @@ class Column(IntEnum):
     USED_2 = 47
 
 
-COLUMN_COUNT = 48  # 384 bytes an account: six cache lines, the first of them all that a plain transfer is judged by
+COLUMN_COUNT = 48  # 384 bytes a row: six cache lines, the first of them all that a plain transfer is judged by
 
 
 class RowMark(IntFlag):
-    """One byte beside each row: what has not seen its last change yet."""
+    """One byte beside each row in memory: what has not seen its last change yet."""
 
     NOT_STORED = 1
     NOT_HASHED = 2

@@ -39,9 +39,12 @@ _SETTABLE_FLAGS = int(
 class Accounts(Protocol):
     """The part of the state that commands change."""
 
-    columns: Any
-    accounts_total: int
     tiers: Tiers
+
+    @property
+    def accounts_total(self) -> int: ...
+
+    def row(self, account_number: int) -> Any: ...
 
     def new_row(self) -> int: ...
 
@@ -94,7 +97,7 @@ def _apply(
     number = action.account_number
     if not 0 < number <= accounts.accounts_total:
         return C.ACCOUNT_NOT_FOUND, 0
-    if kind != "remove_handle" and int(accounts.columns[number, Column.FLAGS]) & AccountFlag.CLOSED:
+    if kind != "remove_handle" and int(accounts.row(number)[Column.FLAGS]) & AccountFlag.CLOSED:
         return C.ACCOUNT_CLOSED, number
     status = CHANGES[kind](accounts, history, facts, action, timestamp_ns)
     if status is C.OK:
@@ -134,7 +137,7 @@ def _create(
         taken.add((handle.key, handle.value))
     # After this point the account must come into being.
     number = accounts.new_row()
-    row = accounts.columns[number]
+    row = accounts.row(number)
     row[Column.LEDGER], row[Column.KIND], row[Column.FLAGS] = new.ledger, new.kind, new.flags
     row[Column.OVERDRAFT_LIMIT], row[Column.CREATED_NS] = new.overdraft_limit_minor, timestamp_ns
     row[Column.TIER] = new.tier
@@ -158,7 +161,7 @@ def _tier_problem(accounts: Accounts, number: int, ledger: int) -> C:
 
 def _set_tier(accounts: Accounts, _h: History, _f: Facts, action: raft_pb2.SetTier, _: int) -> C:
     """What was used of the old tier's limits counts against the new one's."""
-    row = accounts.columns[action.account_number]
+    row = accounts.row(action.account_number)
     problem = _tier_problem(accounts, action.tier, int(row[Column.LEDGER]))
     if problem is C.OK:
         row[Column.TIER] = int(row[Column.TIER]) & ~TIER_MASK | action.tier
@@ -177,7 +180,7 @@ def _handle_problem(history: History, ledger: int, handle: raft_pb2.AccountHandl
 
 def _add_handle(accounts: Accounts, history: History, facts: Facts, action: raft_pb2.AddHandle, _: int) -> C:
     number, handle = action.account_number, action.handle
-    ledger = int(accounts.columns[number, Column.LEDGER])
+    ledger = int(accounts.row(number)[Column.LEDGER])
     profile = history.profile(number) or Profile("", ())
     if sum(not key.startswith(FORMER) for key, _ in profile.handles) >= HANDLES_MAX:
         return C.HANDLES_TOO_MANY
@@ -203,7 +206,7 @@ def _drop_handles(
     accounts: Accounts, facts: Facts, number: int, profile: Profile, dropped: Sequence[tuple[str, str]]
 ) -> None:
     """The profile keeps them as what they were, for whoever asks later whose number it had been."""
-    ledger = int(accounts.columns[number, Column.LEDGER])
+    ledger = int(accounts.row(number)[Column.LEDGER])
     kept = tuple((FORMER + key, value) if (key, value) in dropped else (key, value) for key, value in profile.handles)
     for key, value in dropped:
         facts.drop_handle(ledger, key, value)
@@ -218,7 +221,7 @@ def _set_flags(accounts: Accounts, history: History, facts: Facts, action: raft_
 
 
 def _change_flags(accounts: Accounts, history: History, facts: Facts, action: raft_pb2.ChangeFlags, _: int) -> C:
-    before = int(accounts.columns[action.account_number, Column.FLAGS])
+    before = int(accounts.row(action.account_number)[Column.FLAGS])
     if (action.add | action.remove) & ~_SETTABLE_FLAGS or action.add & action.remove:
         return C.FLAGS_UNKNOWN
     return _write_flags(accounts, history, facts, action.account_number, before & ~action.remove | action.add)
@@ -226,7 +229,7 @@ def _change_flags(accounts: Accounts, history: History, facts: Facts, action: ra
 
 def _write_flags(accounts: Accounts, history: History, facts: Facts, number: int, flags: int) -> C:
     """Wrong PINs are forgotten only where the account is unlocked by this."""
-    row = accounts.columns[number]
+    row = accounts.row(number)
     before, has_new_rules = int(row[Column.FLAGS]), accounts.tiers.rules >= RETURNS_AND_NUMBERS
     if flags & AccountFlag.CLOSED:
         sums = (Column.DEBITS_PENDING, Column.CREDITS_PENDING)
@@ -245,7 +248,7 @@ def _write_flags(accounts: Accounts, history: History, facts: Facts, number: int
 def _set_overdraft_limit(accounts: Accounts, _h: History, _f: Facts, action: raft_pb2.SetOverdraftLimit, _: int) -> C:
     if action.overdraft_limit_minor < 0:
         return C.OVERDRAFT_LIMIT_MUST_NOT_BE_NEGATIVE
-    accounts.columns[action.account_number, Column.OVERDRAFT_LIMIT] = action.overdraft_limit_minor
+    accounts.row(action.account_number)[Column.OVERDRAFT_LIMIT] = action.overdraft_limit_minor
     return C.OK
 
 
@@ -254,7 +257,7 @@ def _set_pin_verifier(
 ) -> C:
     if len(action.pin_verifier) != PIN_VERIFIER_BYTES:
         return C.PIN_VERIFIER_MALFORMED
-    row = accounts.columns[action.account_number]
+    row = accounts.row(action.account_number)
     _write_verifier(row, action.pin_verifier, timestamp_ns)
     if action.temporary:
         row[Column.FLAGS] |= int(AccountFlag.PIN_TEMPORARY)
@@ -266,13 +269,13 @@ def _set_sim_swap_time(
 ) -> C:
     if not 0 <= action.swapped_s <= timestamp_ns // 1_000_000_000:
         return C.SIM_SWAP_TIME_MALFORMED
-    row = accounts.columns[action.account_number]
+    row = accounts.row(action.account_number)
     row[Column.TIER] = int(row[Column.TIER]) & BELOW_SIM | action.swapped_s << SIM_SHIFT
     return C.OK
 
 
 def _block_account(accounts: Accounts, _h: History, _f: Facts, action: raft_pb2.BlockAccount, _: int) -> C:
-    accounts.columns[action.account_number, Column.FLAGS] |= int(AccountFlag.PIN_LOCKED)
+    accounts.row(action.account_number)[Column.FLAGS] |= int(AccountFlag.PIN_LOCKED)
     return C.OK
 
 

@@ -62,10 +62,14 @@ def standing(row: Any, now_ns: int) -> int:
     return _OPEN if found == _FAILED and now_ns >= changed_ns(row) + FAILED_S * _NS else found
 
 
-@njit
 def standings(columns: Any, accounts: Any, now_ns: int, out: Any) -> None:
-    for i in range(len(accounts)):
-        out[i] = standing(columns[accounts[i]], now_ns)
+    _standings(columns[accounts], now_ns, out)
+
+
+@njit
+def _standings(rows: Any, now_ns: int, out: Any) -> None:
+    for i in range(len(rows)):
+        out[i] = standing(rows[i], now_ns)
 
 
 @njit

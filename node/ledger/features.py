@@ -213,18 +213,18 @@ def is_bookkeeping(code: int) -> bool:
 @njit
 def update(columns: Any, debit_row: int, credit_row: int, amount_minor: int, code: int, timestamp_ns: int) -> None:
     """Note one transfer that moves money, by the newest rules."""
-    note_transfer(columns, debit_row, credit_row, amount_minor, code, timestamp_ns, True, False)
+    payer, payee = columns[debit_row], columns[credit_row]
+    note_transfer(payer, payee, debit_row, credit_row, amount_minor, code, timestamp_ns, True, False)
 
 
 @njit
 def note_transfer(
-    columns: Any, debit_row: int, credit_row: int, amount_minor: int, code: int, timestamp_ns: int,
+    payer: Any, payee: Any, debit_row: int, credit_row: int, amount_minor: int, code: int, timestamp_ns: int,
     has_relations: bool, may_expire: bool,
 ) -> None:  # fmt: skip
     """Fees, duties, commissions and what takes a payment back are not what a person did."""
     if is_bookkeeping(code):
         return
-    payer, payee = columns[debit_row], columns[credit_row]
     if has_relations:
         relate_payer(payer, credit_row, amount_minor, code, timestamp_ns, may_expire)
         relate_payee(payee, debit_row, amount_minor, code, timestamp_ns, may_expire)

@@ -1,9 +1,12 @@
 """The transition kernel: a batch of transfers against the account rows. Integers only; no clock, no I/O, no chance.
 
-All arrays are int64 and C-contiguous: `words` is the batch viewed as (n, 16), `outcomes` (n, 8), `columns`
-(rows, COLUMN_COUNT). Ids are compared as two words. What a batch needs to know of ids comes in: `known_refs` (where
-each was seen before, also earlier in the batch; 0 = never) and `known_same` (1 = in an earlier batch with the very
-same content). `scored` says whose the words' scoring halves are: 1 = the leader's (records.py), 0 = the clients'.
+Arrays are C-contiguous and hold int64: `words` is the batch viewed as (n, 16), `outcomes` (n, 8). `columns` is the pool
+of rows.py and `dirty` its marks; `places` says where in them an account is, and has all that `accounts_named` lists.
+Records, pending transfers and fraud features hold account numbers, never places.
+
+Ids are compared as two words. What a batch needs to know of ids comes in: `known_refs` (where each was seen before,
+also earlier in the batch; 0 = never) and `known_same` (1 = in an earlier batch with the very same content). `scored`
+says whose the words' scoring halves are: 1 = the leader's (records.py), 0 = the clients'.
 
 Order in a chain: ids first (retries and reuse), then each member is checked and applied on top of the ones before it;
 the first broken rule undoes them all. After the last member "the chain must succeed": links of the accounts' history
@@ -74,6 +77,7 @@ from node.ledger.layout import (
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_item, prefetch_row
 from node.ledger.records import OFFSET_BITS
 from node.ledger.retries import check_ids, copy_first_outcomes
+from node.ledger.row_kernels import place_of
 from node.ledger.rules import FRAUD_REFUSED, check_absent_pending, check_accounts, check_form, check_pending
 from node.ledger.ruleset import RELATIONS
 from node.ledger.tables import find_id, find_pending, insert_pending
@@ -89,9 +93,9 @@ def _write_balances(columns: Any, outcomes: Any, i: int, debit: int, credit: int
 
 
 @njit
-def _end_pending(columns: Any, row: Any, posted_minor: int, state: int, before: Any) -> None:
+def _end_pending(columns: Any, debit: int, credit: int, row: Any, posted_minor: int, state: int, before: Any) -> None:
     """Release the reservation and move `posted_minor` of it."""
-    debit, credit, reserved = row[P_DEBIT], row[P_CREDIT], row[P_AMOUNT]
+    reserved = row[P_AMOUNT]
     columns[debit, D_PENDING] -= reserved
     columns[credit, C_PENDING] -= reserved
     columns[debit, D_POSTED] += posted_minor
@@ -116,7 +120,7 @@ def _move(columns: Any, debit: int, credit: int, amount: int, pending: bool) -> 
 
 @inlined
 def _apply_one(
-    columns: Any, words: Any, scored: int, outcomes: Any, i: int, position: int, timestamp_ns: int,
+    columns: Any, places: Any, words: Any, scored: int, outcomes: Any, i: int, position: int, timestamp_ns: int,
     ids: Any, pending_keys: Any, pending_rows: Any, pending_at: Any, tiers: Any, usage: Any,
 ) -> int:  # fmt: skip
     """Check one transfer and apply it; leaves `pending_at[i]` and `usage[i]` for the undo."""
@@ -136,18 +140,19 @@ def _apply_one(
         posted = i64(0)
         if flags & POST:
             posted = amount if amount != 0 else row[P_AMOUNT]
-        _end_pending(columns, row, posted, POSTED if flags & POST else VOIDED, usage[i])
+        debit, credit = place_of(places, row[P_DEBIT]), place_of(places, row[P_CREDIT])
+        _end_pending(columns, debit, credit, row, posted, POSTED if flags & POST else VOIDED, usage[i])
         pending_at[i] = at
         outcomes[i, O_ORIGINAL] = row[P_REF]
-        _write_balances(columns, outcomes, i, row[P_DEBIT], row[P_CREDIT])
+        _write_balances(columns, outcomes, i, debit, credit)
         return OK
-    status = check_accounts(columns, words, i, timestamp_ns, tiers)
+    debit, credit = place_of(places, words[i, DEBIT]), place_of(places, words[i, CREDIT])
+    status = check_accounts(columns, debit, credit, words, i, timestamp_ns, tiers)
     if status != OK:
         return status
     decision = decision_of(words, i, scored)
     if decision == REFUSE:
         return FRAUD_REFUSED
-    debit, credit = words[i, DEBIT], words[i, CREDIT]
     _move(columns, debit, credit, amount, (flags & PENDING) != 0)
     code = words[i, W_CODE_FLAGS] & 0xFFFF
     counted_day = i64(-1)
@@ -164,7 +169,7 @@ def _apply_one(
         timeout_s = words[i, W_TIMEOUT_LEDGER] & 0xFFFFFFFF
         row = pending_rows[at]
         row[P_STATE], row[P_REF] = ACTIVE, (position << OFFSET_BITS) | i
-        row[P_DEBIT], row[P_CREDIT], row[P_AMOUNT] = debit, credit, amount
+        row[P_DEBIT], row[P_CREDIT], row[P_AMOUNT] = words[i, DEBIT], words[i, CREDIT], amount
         row[P_EXPIRES_NS] = timestamp_ns + timeout_s * 1_000_000_000 if timeout_s != 0 else 0
         row[P_LEDGER], row[P_CODE] = columns[debit, LEDGER], code
         row[P_LEDGER] |= (counted_day + 1) << 32
@@ -176,21 +181,24 @@ def _apply_one(
 
 
 @njit
-def _undo_one(columns: Any, words: Any, outcomes: Any, i: int, pending_rows: Any, pending_at: Any, usage: Any) -> None:
+def _undo_one(
+    columns: Any, places: Any, words: Any, outcomes: Any, i: int, pending_rows: Any, pending_at: Any, usage: Any
+) -> None:
     flags, amount = flags_of(words, i), words[i, AMOUNT]
     if flags & (POST | VOID):
         row = pending_rows[pending_at[i]]
         posted = i64(0)
         if flags & POST:
             posted = amount if amount != 0 else row[P_AMOUNT]
-        debit, credit, reserved = row[P_DEBIT], row[P_CREDIT], row[P_AMOUNT]
+        debit, credit, reserved = place_of(places, row[P_DEBIT]), place_of(places, row[P_CREDIT]), row[P_AMOUNT]
         columns[debit, D_PENDING] += reserved
         columns[credit, C_PENDING] += reserved
         columns[debit, D_POSTED] -= posted
         columns[credit, C_POSTED] -= posted
         row[P_STATE] = ACTIVE
     else:
-        _move(columns, words[i, DEBIT], words[i, CREDIT], -amount, (flags & PENDING) != 0)
+        debit, credit = place_of(places, words[i, DEBIT]), place_of(places, words[i, CREDIT])
+        _move(columns, debit, credit, -amount, (flags & PENDING) != 0)
         if flags & PENDING:
             pending_rows[pending_at[i], P_STATE] = REFUSED
     if usage[i, B_ACCOUNT] != 0:
@@ -202,17 +210,18 @@ def _undo_one(columns: Any, words: Any, outcomes: Any, i: int, pending_rows: Any
 
 @inlined
 def _finish_one(
-    columns: Any, words: Any, scored: int, outcomes: Any, i: int, position: int, timestamp_ns: int,
+    columns: Any, places: Any, words: Any, scored: int, outcomes: Any, i: int, position: int, timestamp_ns: int,
     pending_rows: Any, pending_at: Any, dirty: Any, tiers: Any,
 ) -> None:  # fmt: skip
     """The chain has succeeded: link the accounts' history and let the fraud features see it."""
     if is_held(decision_of(words, i, scored)):
         outcomes[i, O_STATUS] = HELD
-    debit, credit = words[i, DEBIT], words[i, CREDIT]
+    payer, payee = words[i, DEBIT], words[i, CREDIT]
     ends = flags_of(words, i) & (POST | VOID)
     if ends:
         row = pending_rows[pending_at[i]]
-        debit, credit = row[P_DEBIT], row[P_CREDIT]
+        payer, payee = row[P_DEBIT], row[P_CREDIT]
+    debit, credit = place_of(places, payer), place_of(places, payee)
     ref = (position << OFFSET_BITS) | i
     outcomes[i, O_DEBIT_PREVIOUS] = columns[debit, LAST]
     outcomes[i, O_CREDIT_PREVIOUS] = columns[credit, LAST]
@@ -222,7 +231,10 @@ def _finish_one(
     dirty[credit] = CHANGED
     code, has_relations = words[i, W_CODE_FLAGS] & 0xFFFF, has_rules(tiers, RELATIONS)
     if not ends:
-        note_transfer(columns, debit, credit, words[i, AMOUNT], code, timestamp_ns, has_relations, may_expire(words, i))
+        note_transfer(
+            columns[debit], columns[credit], payer, payee, words[i, AMOUNT], code, timestamp_ns, has_relations,
+            may_expire(words, i),
+        )  # fmt: skip
     elif has_relations:
         note_end(columns[debit], code, ends)
 
@@ -234,16 +246,28 @@ def _fail_chain(outcomes: Any, start: int, end: int, culprit: int, status: int) 
 
 
 @inlined
-def _fetch(columns: Any, dirty: Any, words: Any, i: int) -> None:
+def _fetch(columns: Any, places: Any, dirty: Any, words: Any, i: int) -> None:
     for number in (words[i, DEBIT], words[i, CREDIT]):
-        if 0 < number < columns.shape[0]:
-            prefetch_row(columns, number)
-            prefetch_item(dirty, number)
+        at = place_of(places, number)
+        prefetch_row(columns, at)
+        prefetch_item(dirty, at)
+
+
+@njit
+def accounts_named(words: Any, pending_keys: Any, pending_rows: Any, out: Any) -> None:
+    """Two numbers for each transfer: every account that the batch may look at is among them. A post or void of a
+    pending transfer of this very batch finds its accounts named by that one."""
+    for i in range(words.shape[0]):
+        out[2 * i], out[2 * i + 1] = words[i, DEBIT], words[i, CREDIT]
+        if flags_of(words, i) & (POST | VOID):
+            at = find_pending(pending_keys, pending_rows, words[i, PENDING_LO], words[i, PENDING_HI])
+            if at >= 0:
+                out[2 * i], out[2 * i + 1] = pending_rows[at, P_DEBIT], pending_rows[at, P_CREDIT]
 
 
 @njit
 def apply_batch(
-    columns: Any, words: Any, scored: int, outcomes: Any, position: int, timestamp_ns: int,
+    columns: Any, places: Any, words: Any, scored: int, outcomes: Any, position: int, timestamp_ns: int,
     ids: Any, known_refs: Any, known_same: Any,
     pending_keys: Any, pending_rows: Any, pending_at: Any, dirty: Any, seen: Any, counts: Any, tiers: Any, usage: Any,
 ) -> None:  # fmt: skip
@@ -256,7 +280,7 @@ def apply_batch(
     start = fetched = 0
     while start < n:
         while fetched < n and fetched < start + FETCHED_AHEAD:
-            _fetch(columns, dirty, words, fetched)
+            _fetch(columns, places, dirty, words, fetched)
             fetched += 1
         end = start
         while end < n and flags_of(words, end) & LINKED:
@@ -268,7 +292,7 @@ def apply_batch(
                 _fail_chain(outcomes, start, end, end - 1, CHAIN_OPEN)
             else:
                 _apply_chain(
-                    columns, words, scored, outcomes, start, end, position, timestamp_ns, ids,
+                    columns, places, words, scored, outcomes, start, end, position, timestamp_ns, ids,
                     pending_keys, pending_rows, pending_at, dirty, counts, tiers, usage,
                 )  # fmt: skip
         elif outcomes[start, O_STATUS] == DUPLICATE:
@@ -279,40 +303,37 @@ def apply_batch(
 
 @inlined
 def _apply_chain(
-    columns: Any, words: Any, scored: int, outcomes: Any, start: int, end: int, position: int, timestamp_ns: int,
-    ids: Any, pending_keys: Any, pending_rows: Any, pending_at: Any, dirty: Any, counts: Any, tiers: Any, usage: Any,
+    columns: Any, places: Any, words: Any, scored: int, outcomes: Any, start: int, end: int, position: int,
+    timestamp_ns: int, ids: Any, pending_keys: Any, pending_rows: Any, pending_at: Any, dirty: Any, counts: Any,
+    tiers: Any, usage: Any,
 ) -> None:  # fmt: skip
     if end - start > 1:  # a transfer alone is never undone
         for i in range(start, end):
             usage[i, B_ACCOUNT] = 0
     for i in range(start, end):
         status = _apply_one(
-            columns, words, scored, outcomes, i, position, timestamp_ns, ids, pending_keys, pending_rows,
+            columns, places, words, scored, outcomes, i, position, timestamp_ns, ids, pending_keys, pending_rows,
             pending_at, tiers, usage,
         )  # fmt: skip
         if pending_at[i] >= 0 and flags_of(words, i) & PENDING:
             counts[2] += 1
         if status != OK:
             for j in range(i - 1, start - 1, -1):
-                _undo_one(columns, words, outcomes, j, pending_rows, pending_at, usage)
+                _undo_one(columns, places, words, outcomes, j, pending_rows, pending_at, usage)
             _fail_chain(outcomes, start, end, i, status)
             return
     # After this point the chain must succeed.
     for i in range(start, end):
-        _finish_one(columns, words, scored, outcomes, i, position, timestamp_ns, pending_rows, pending_at, dirty, tiers)
+        _finish_one(
+            columns, places, words, scored, outcomes, i, position, timestamp_ns, pending_rows, pending_at, dirty, tiers
+        )
     counts[0] += end - start
 
 
 @njit
-def expire_pending(
-    columns: Any, pending_keys: Any, pending_rows: Any, lo: int, hi: int, dirty: Any, before: Any
-) -> int:
-    """End a pending transfer whose time is up; returns its reference, or 0 when it has ended already."""
-    at = find_pending(pending_keys, pending_rows, lo, hi)
-    if at < 0 or pending_rows[at, P_STATE] != ACTIVE:
-        return 0
-    row = pending_rows[at]
-    _end_pending(columns, row, i64(0), EXPIRED, before)
-    dirty[row[P_DEBIT]] = CHANGED
-    dirty[row[P_CREDIT]] = CHANGED
-    return i64(row[P_REF])
+def expire_pending(columns: Any, places: Any, row: Any, dirty: Any, before: Any) -> None:
+    """End a pending transfer that still waits, and whose time is up."""
+    debit, credit = place_of(places, row[P_DEBIT]), place_of(places, row[P_CREDIT])
+    _end_pending(columns, debit, credit, row, i64(0), EXPIRED, before)
+    dirty[debit] = CHANGED
+    dirty[credit] = CHANGED

@@ -42,17 +42,17 @@ class Overlay:
 
 
 def lay_over(columns: Any, in_flight: Payments, payments: Payments) -> Overlay:
-    """On the thread that may see the ledger's rows, with the interpreter's lock."""
+    """The rows are copied at one moment."""
     every = np.concatenate([in_flight, payments])
     size = TABLE_MIN
     while size < 4 * len(payments):
         size *= 2
     table = np.zeros((size, 2), dtype=np.int64)  # account, its row among the copies
-    rows = np.empty((2 * len(payments) + 1, columns.shape[1]), dtype=np.int64)
-    rows[_NOBODY] = 0
+    accounts = np.zeros(2 * len(payments) + 1, dtype=np.int64)
     places = np.empty((len(every), 2), dtype=np.int64)
-    used = _copy_rows(columns, every, len(in_flight), table, rows, places)
-    return Overlay(rows[:used], every, places, len(in_flight), int(np.count_nonzero(payments[:, KIND])))
+    rows = columns[accounts[: _list_accounts(every, len(in_flight), table, accounts, places)]]
+    rows[_NOBODY] = 0
+    return Overlay(rows, every, places, len(in_flight), int(np.count_nonzero(payments[:, KIND])))
 
 
 def extract_in_order(columns: Any, in_flight: Payments, payments: Payments, now_ns: int) -> npt.NDArray[np.float32]:
@@ -75,7 +75,7 @@ def _slot(table: Any, account: int) -> int:
 
 
 @njit
-def _copy_rows(columns: Any, every: Any, first: int, table: Any, rows: Any, places: Any) -> int:
+def _list_accounts(every: Any, first: int, table: Any, accounts: Any, places: Any) -> int:
     """Only the proposal's own accounts are copied: what is in flight between others changes nothing that is asked."""
     used = 1
     for i in range(first, every.shape[0]):
@@ -87,8 +87,7 @@ def _copy_rows(columns: Any, every: Any, first: int, table: Any, rows: Any, plac
             at = _slot(table, account)
             if table[at, 0] == 0:
                 table[at, 0], table[at, 1] = account, used
-                for column in range(columns.shape[1]):
-                    rows[used, column] = columns[account, column]
+                accounts[used] = account
                 used += 1
             places[i, side] = table[at, 1]
     for i in range(first):

@@ -29,7 +29,7 @@ def prefetch_row(typing_context: Any, rows: Any, number: Any) -> Any:
 
 @intrinsic
 def prefetch_item(typing_context: Any, table: Any, at: Any) -> Any:
-    """The cache line of table[at], of a C-contiguous table of one dimension, to be read."""
+    """The cache line of table[at], of a C-contiguous table, to be read."""
 
     def generate(context: Any, builder: Any, signature: Any, arguments: Any) -> Any:
         _prefetch(builder, _address(context, builder, signature, arguments), to_write=0)

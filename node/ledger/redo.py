@@ -21,6 +21,7 @@ from node.ledger.features import is_bookkeeping, note_payee, note_payer, relate_
 from node.ledger.history import AppliedBatch, Int64s, Profile, Remembered, Reservation
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_row
 from node.ledger.records import OFFSET_BITS
+from node.ledger.rows import Rows
 from node.ledger.ruleset import RELATIONS
 from node.ledger.state import ApplyVerdicts, verdicts_of, words_of
 from node.ledger.statuses import CommandStatus
@@ -50,19 +51,25 @@ class Past(Protocol):
         ...
 
 
+@njit
+def _keep_lagging(numbers: Any, accounts_total: int, known: Any, chunk_rows: int, position: int) -> None:
+    """Those that are no accounts, or whose rows were stored at this position or later, become 0."""
+    for i in range(numbers.shape[0]):
+        if not 0 < numbers[i] <= accounts_total or known[np.uint32(numbers[i]) // np.uint32(chunk_rows)] >= position:
+            numbers[i] = 0
+
+
 @inlined
-def _release(
-    columns: Any, known: Any, chunk_rows: int, end: Any, posted_minor: int, position: int, marks: Any, before: Any
-) -> None:
+def _release(columns: Any, debit: int, credit: int, end: Any, posted_minor: int, marks: Any, before: Any) -> None:
     """A reservation has ended, and `posted_minor` of it moved."""
-    debit, credit, reserved = end[0], end[1], end[_AMOUNT]
-    if known[debit // chunk_rows] < position:
+    reserved = end[_AMOUNT]
+    if debit >= 0:
         columns[debit, _D_PENDING] -= reserved
         columns[debit, _D_POSTED] += posted_minor
         marks[debit] = CHANGED
         if end[_DAY] >= 0 and posted_minor < reserved:
             give_back(columns, debit, reserved - posted_minor, end[_DAY], before)
-    if known[credit // chunk_rows] < position:
+    if credit >= 0:
         columns[credit, _C_PENDING] -= reserved
         columns[credit, _C_POSTED] += posted_minor
         marks[credit] = CHANGED
@@ -71,53 +78,49 @@ def _release(
 
 
 @njit
-def _release_all(columns: Any, known: Any, chunk_rows: int, ends: Any, position: int, marks: Any, before: Any) -> None:
+def _release_all(columns: Any, sides: Any, ends: Any, marks: Any, before: Any) -> None:
     for i in range(ends.shape[0]):
-        _release(columns, known, chunk_rows, ends[i], 0, position, marks, before)
+        _release(columns, sides[i, 0], sides[i, 1], ends[i], 0, marks, before)
 
 
 @njit
 def _transfers_again(
-    columns: Any, known: Any, chunk_rows: int, words: Any, outcomes: Any, ends: Any, position: int, timestamp_ns: int,
-    tiers: Any, marks: Any, before: Any,
+    columns: Any, sides: Any, words: Any, ends: Any, position: int, timestamp_ns: int, tiers: Any, marks: Any,
+    before: Any,
 ) -> None:  # fmt: skip
-    """`known[row // chunk_rows]` is the position as of which a row was stored, few numbers that stay in the processor's
-    caches; `ends[i]` the reservation that a post or void ends."""
+    """`sides[i]` are the places of a transfer's two accounts, -1 where nothing is to be done to one; `ends[i]` is the
+    reservation that a post or void ends."""
     n = words.shape[0]
     fetched, has_relations = 0, has_rules(tiers, RELATIONS)
     for i in range(n):
         while fetched < min(n, i + FETCHED_AHEAD):
-            for number in (words[fetched, _DEBIT], words[fetched, _CREDIT]):
-                if 0 < number < columns.shape[0]:
-                    prefetch_row(columns, number)
+            for at in (sides[fetched, 0], sides[fetched, 1]):
+                prefetch_row(columns, max(at, 0))
             fetched += 1
-        if outcomes[i, _O_STATUS] & 0xFFFF != _OK or outcomes[i, _O_STATUS] & _DUPLICATE:
-            continue
         flags, code, amount = (
             (words[i, _W_CODE_FLAGS] >> 16) & 0xFFFF, words[i, _W_CODE_FLAGS] & 0xFFFF, words[i, _W_AMOUNT]
         )  # fmt: skip
-        debit, credit = words[i, _DEBIT], words[i, _CREDIT]
+        debit, credit, payer, payee = sides[i, 0], sides[i, 1], words[i, _DEBIT], words[i, _CREDIT]
         is_end, may_expire = flags & (_POST | _VOID) != 0, layout.may_expire(words, i)
         if is_end:
-            debit, credit = ends[i, 0], ends[i, 1]
             posted = np.int64(0)
             if flags & _POST:
                 posted = amount if amount != 0 else ends[i, _AMOUNT]
-            _release(columns, known, chunk_rows, ends[i], posted, position, marks, before)
-        if known[debit // chunk_rows] < position:
+            _release(columns, debit, credit, ends[i], posted, marks, before)
+        if debit >= 0:
             if not is_end:
                 columns[debit, _D_PENDING if flags & _PENDING else _D_POSTED] += amount
                 if columns[debit, TIER] & TIER_MASK and is_counted(code, tiers):
                     count(columns, tiers, debit, amount, before)
                 if not is_bookkeeping(code):
                     if has_relations:
-                        relate_payer(columns[debit], credit, amount, code, timestamp_ns, may_expire)
-                    note_payer(columns[debit], credit, amount, code, timestamp_ns)
+                        relate_payer(columns[debit], payee, amount, code, timestamp_ns, may_expire)
+                    note_payer(columns[debit], payee, amount, code, timestamp_ns)
             elif has_relations:
                 doubts.note_end(columns[debit], code, flags)
             columns[debit, _LAST] = (position << OFFSET_BITS) | i
             marks[debit] = CHANGED
-        if known[credit // chunk_rows] < position:
+        if credit >= 0:
             if not is_end:
                 columns[credit, _C_PENDING if flags & _PENDING else _C_POSTED] += amount
                 day_before = returned_day(code, words[i, _REFERENCE], tiers)
@@ -125,8 +128,8 @@ def _transfers_again(
                     give_back(columns, credit, amount, day_before, before)
                 if not is_bookkeeping(code):
                     if has_relations:
-                        relate_payee(columns[credit], debit, amount, code, timestamp_ns, may_expire)
-                    note_payee(columns[credit], debit, amount, timestamp_ns)
+                        relate_payee(columns[credit], payer, amount, code, timestamp_ns, may_expire)
+                    note_payee(columns[credit], payer, amount, timestamp_ns)
             columns[credit, _LAST] = (position << OFFSET_BITS) | i
             marks[credit] = CHANGED
 
@@ -135,20 +138,11 @@ class Redo:
     """Takes batch after batch of the stored history. `known`: of each `chunk_rows` rows the position as of which they
     were stored."""
 
-    def __init__(
-        self,
-        columns: Int64s,
-        marks: Any,
-        known: Int64s,
-        chunk_rows: int,
-        accounts_total: int,
-        past: Past,
-        apply_verdicts: ApplyVerdicts,
-    ) -> None:
-        self.columns = columns
-        self.accounts_total = accounts_total
+    def __init__(self, rows: Rows, known: Int64s, chunk_rows: int, past: Past, apply_verdicts: ApplyVerdicts) -> None:
+        self.accounts_total = rows.accounts_total
+        self.row = rows.row
         self.tiers = Tiers()
-        self._marks, self._known, self._chunk_rows, self._past = marks, known, chunk_rows, past
+        self._rows, self._known, self._chunk_rows, self._past = rows, known, chunk_rows, past
         self._apply_verdicts = apply_verdicts
         self._before: Int64s = np.zeros(BEFORE_FIELDS, dtype=np.int64)
 
@@ -159,7 +153,8 @@ class Redo:
         entry = decode_entry(batch.entry)
         if batch.expired:
             ends = np.array([self._past.reservation(reference) for reference in batch.expired], dtype=np.int64)
-            _release_all(self.columns, self._known, self._chunk_rows, ends, batch.position, self._marks, self._before)
+            sides = self._lagging(ends[:, :2], batch.position)
+            _release_all(self._rows.pool, sides, ends, self._rows.marks, self._before)
         self.tiers = self._past.tiers_at(batch.position)
         if entry.commands:
             self._commands(entry.commands, batch)
@@ -170,28 +165,38 @@ class Redo:
         if len(entry.transfers):
             self._transfers(words_of(entry.transfers), batch)
 
+    def _lagging(self, accounts: Int64s, position: int) -> Int64s:
+        """Brings those rows into memory that were stored before this position, and no others: so a start holds no more
+        of them than the node did before it. Returns the place of each, -1 for the others and for what is no account."""
+        numbers = accounts.flatten()
+        _keep_lagging(numbers, self.accounts_total, self._known, self._chunk_rows, position)
+        places = self._rows.held_places(numbers)
+        places[places == 0] = -1
+        return places.reshape(accounts.shape)
+
     def _transfers(self, words: Int64s, batch: AppliedBatch) -> None:
         ends: Int64s = np.zeros((len(words), len(Reservation._fields)), dtype=np.int64)
-        settled = batch.outcomes[:, _O_STATUS] & (0xFFFF | _DUPLICATE) == 0
+        settled = batch.outcomes[:, _O_STATUS] & (0xFFFF | _DUPLICATE) == _OK
+        accounts = words[:, _DEBIT : _CREDIT + 1] * settled[:, np.newaxis]
         for i in np.flatnonzero(settled & ((words[:, _W_CODE_FLAGS] >> 16) & (_POST | _VOID) != 0)).tolist():
             ends[i] = self._past.reservation(int(batch.outcomes[i, _O_ORIGINAL]))
+            accounts[i] = ends[i, :2]
         _transfers_again(
-            self.columns, self._known, self._chunk_rows, words, batch.outcomes, ends, batch.position,
-            batch.timestamp_ns, self.tiers.rows_at(batch.timestamp_ns), self._marks, self._before,
+            self._rows.pool, self._lagging(accounts, batch.position), words, ends, batch.position, batch.timestamp_ns,
+            self.tiers.rows_at(batch.timestamp_ns), self._rows.marks, self._before,
         )  # fmt: skip
 
     def _verdicts(self, entry: Entry, position: int) -> None:
         accounts, verdicts = verdicts_of(entry)
-        accounts[(accounts < 0) | (accounts > self.accounts_total)] = 0
-        accounts[self._known[accounts // self._chunk_rows] >= position] = 0  # which is nobody's
+        places = self._lagging(accounts, position)
         tries = np.zeros(len(accounts), dtype=np.int64)
-        self._apply_verdicts(self.columns, self.accounts_total, accounts, verdicts, self._marks, tries)
+        self._apply_verdicts(self._rows.pool, self._rows.held, places, verdicts, self._rows.marks, tries)
 
     def _doubts(self, entry: Entry, batch: AppliedBatch) -> None:
         for payer, record in doubts.eventful(entry.payments, self.accounts_total):
             if self._known[payer // self._chunk_rows] < batch.position:
-                doubts.note_payment(self.columns[payer], record, batch.timestamp_ns)
-                self._marks[payer] = CHANGED
+                doubts.note_payment(self.row(payer), record, batch.timestamp_ns)
+                self._rows.touch(payer)
 
     def _commands(self, packed: bytes, batch: AppliedBatch) -> None:
         seen: set[bytes] = set()
@@ -207,7 +212,7 @@ class Redo:
                 continue
             if self._known[action.account_number // self._chunk_rows] < batch.position:
                 change(self, _NOTHING_ELSE, _NOTHING_ELSE, action, batch.timestamp_ns)
-                self._marks[action.account_number] = CHANGED
+                self._rows.touch(action.account_number)
 
 
 class _NothingElse:

@@ -140,13 +140,12 @@ def _passes_frozen(code: int, tiers: Any) -> bool:
 
 
 @inlined
-def check_accounts(columns: Any, words: Any, i: int, timestamp_ns: int, tiers: Any) -> int:
-    """The rules of a transfer that moves or reserves money."""
-    debit, credit, amount = words[i, DEBIT], words[i, CREDIT], words[i, AMOUNT]
-    rows = columns.shape[0]
-    if debit < 0 or debit >= rows or columns[debit, LEDGER] == 0:
+def check_accounts(columns: Any, debit: int, credit: int, words: Any, i: int, timestamp_ns: int, tiers: Any) -> int:
+    """The rules of a transfer that moves or reserves money, between the accounts at these places of `columns`."""
+    amount = words[i, AMOUNT]
+    if columns[debit, LEDGER] == 0:
         return NO_DEBIT
-    if credit < 0 or credit >= rows or columns[credit, LEDGER] == 0:
+    if columns[credit, LEDGER] == 0:
         return NO_CREDIT
     if columns[debit, LEDGER] != columns[credit, LEDGER]:
         return LEDGERS_DIFFER

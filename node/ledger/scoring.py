@@ -18,8 +18,8 @@ from node.ledger.columns import AccountKind
 from node.ledger.compiled import inlined, njit
 from node.ledger.history import Int64s
 from node.ledger.overlay import AMOUNT, CODE, FIELDS, KIND, PAYEE, PAYER
-from node.ledger.prefetch import FETCHED_AHEAD, prefetch_row
 from node.ledger.records import SCORING_PPM_SHIFT, SCORING_REASON_SHIFT, TRANSFER_WORDS, TransferFlag
+from node.ledger.row_reader import AnyRows
 from node.ledger.statuses import PaymentKind
 
 SCORED_CODES_MAX = 64
@@ -38,40 +38,42 @@ def words_of(packed: bytes | bytearray | memoryview) -> Int64s:
     return np.frombuffer(packed, np.int64).reshape(-1, TRANSFER_WORDS)
 
 
-def payments_of(columns: Int64s, words: Int64s, codes: Int64s) -> tuple[Int64s, int]:
+def payments_of(columns: AnyRows, words: Int64s, codes: Int64s) -> tuple[Int64s, int]:
     """int64 (n, FIELDS) as node/ledger/overlay takes them, and how many of them are to be scored.
 
     Those are what customers send under one of `codes`. KIND 0 = seen by the features, not scored; PAYER 0 = not even
     seen, since the ledger will not note it."""
     payments = np.zeros((len(words), FIELDS), dtype=np.int64)
-    return payments, int(_read(columns, words, codes, payments))
+    if not _has_listed(words, codes):  # no row is looked at, of which hardly one is in a cache
+        return payments, 0
+    sides = words[:, k.DEBIT : k.CREDIT + 1].copy()
+    sides[(sides < 0) | (sides >= len(columns))] = 0
+    return payments, int(_read(columns[sides, k.LEDGER], columns[sides, f.KIND], words, codes, payments))
 
 
 @njit
-def _read(columns: Any, words: Any, codes: Any, payments: Any) -> int:
-    scored, rows, first = 0, columns.shape[0], 0
+def _has_listed(words: Any, codes: Any) -> bool:
+    first = 0
     while first < words.shape[0] and not _is_listed(codes, words[first, k.W_CODE_FLAGS] & 0xFFFF):
         first += 1
-    if first == words.shape[0]:  # nothing to score: no row is looked at, of which hardly one is in a cache
-        return 0
+    return first < words.shape[0]
+
+
+@njit
+def _read(ledgers: Any, kinds: Any, words: Any, codes: Any, payments: Any) -> int:
+    """`ledgers` and `kinds`, (n, 2), are those of each transfer's debit and credit account."""
+    scored = 0
     for i in range(words.shape[0]):
-        ahead = i + FETCHED_AHEAD
-        if ahead < words.shape[0]:
-            for number in (words[ahead, k.DEBIT], words[ahead, k.CREDIT]):
-                if 0 < number < rows:
-                    prefetch_row(columns, number)
         packed = words[i, k.W_CODE_FLAGS]
         code, flags = packed & 0xFFFF, (packed >> 16) & 0xFFFF
         debit, credit, amount = words[i, k.DEBIT], words[i, k.CREDIT], words[i, k.AMOUNT]
         if flags & _ENDS or amount <= 0 or debit == credit or f.is_bookkeeping(code):
             continue
-        if debit <= 0 or debit >= rows or credit <= 0 or credit >= rows:
-            continue
-        if columns[debit, k.LEDGER] == 0 or columns[credit, k.LEDGER] == 0:
+        if ledgers[i, 0] == 0 or ledgers[i, 1] == 0:
             continue
         payments[i, PAYER], payments[i, PAYEE], payments[i, AMOUNT], payments[i, CODE] = debit, credit, amount, code
-        if columns[debit, f.KIND] == _CUSTOMER and _is_listed(codes, code):
-            payments[i, KIND] = _kind(code, columns[credit, f.KIND])
+        if kinds[i, 0] == _CUSTOMER and _is_listed(codes, code):
+            payments[i, KIND] = _kind(code, kinds[i, 1])
             scored += 1
     return scored
 

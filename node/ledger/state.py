@@ -12,8 +12,7 @@ from blake3 import blake3
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import doubts, kernel, layout, retries, ruleset
-from node.ledger.columns import CHANGED, COLUMN_COUNT
-from node.ledger.commands import ACCOUNTS_MAX, apply_command
+from node.ledger.commands import apply_command
 from node.ledger.counting import count_transfers, new_counts
 from node.ledger.entry import Entry, decode_entry
 from node.ledger.generation import may_follow
@@ -36,15 +35,14 @@ from node.ledger.records import (
     Records,
     TransferFlag,
 )
-from node.ledger.row_memory import reserved
+from node.ledger.row_reader import RowReader
+from node.ledger.rows import Rows, Shelf
 from node.ledger.state_digest import StateDigest, digest_in_any_order
 from node.ledger.tables import PENDING_TABLE_MIN, IdTable, copy_pending, find_pending, insert_pending
 from node.ledger.tiers import Tiers
 from node.ledger.usage import BEFORE_FIELDS
 
 CHAIN_START = bytes(32)
-ROWS_MIN = 1_024
-ROWS_MAX = ACCOUNTS_MAX + 1
 EXPIRIES_MIN = 1_024
 STATE_HASH_EVERY = 1_000  # positions; at these, which all nodes share, the hash of the state is kept
 STATE_HASHES_MAX = 4_096
@@ -57,12 +55,10 @@ ApplyVerdicts = Callable[[Int64s, int, Int64s, Int64s, npt.NDArray[np.uint8], In
 class LedgerState:
     """`apply_verdicts` is the PIN rule (node/payments/pin_tries); it comes in because imports point the other way."""
 
-    def __init__(self, apply_verdicts: ApplyVerdicts) -> None:
+    def __init__(self, apply_verdicts: ApplyVerdicts, shelf: Shelf | None = None) -> None:
         self._apply_verdicts_to = apply_verdicts
-        self._rows: Int64s = reserved((ROWS_MAX, COLUMN_COUNT), np.int64)
-        self._marks: npt.NDArray[np.uint8] = reserved((ROWS_MAX,), np.uint8)
-        self.columns, self.dirty = self._rows[:ROWS_MIN], self._marks[:ROWS_MIN]
-        self.accounts_total = 0
+        self.rows = Rows(shelf)
+        self.columns = RowReader(self.rows)
         self.position = 0
         self.timestamp_ns = 0
         self.chain_hash = CHAIN_START
@@ -76,29 +72,25 @@ class LedgerState:
         self.transfer_counts = new_counts()
         self.hash_every = STATE_HASH_EVERY
         self.hashes: dict[int, bytes] = {}  # position -> hash of the state there, the newest STATE_HASHES_MAX
-        self._digest = StateDigest(len(self._rows))
+        self._digest = StateDigest(self.rows)
         self._changes = 0  # of rows since the last hash that was kept, or a few more
         self.tiers = Tiers()
         self._usage: Int64s = np.zeros((BATCH_TRANSFERS_MAX, BEFORE_FIELDS), dtype=np.int64)  # for the kernel's undo
 
     # --- accounts -------------------------------------------------------------------------------------------------
 
-    def new_row(self) -> int:
-        self.accounts_total += 1
-        self.reserve_rows(self.accounts_total + 1)
-        return self.accounts_total
+    @property
+    def accounts_total(self) -> int:
+        return len(self.rows.places) - 1
 
-    def reserve_rows(self, rows: int) -> None:
-        have = len(self.columns)
-        if rows <= have:
-            return
-        if rows > len(self._rows):
-            raise MemoryError(f"{rows} account rows, where the system gives address space for {len(self._rows)}")
-        rows = min(max(rows, 2 * have), len(self._rows))
-        self.columns, self.dirty = self._rows[:rows], self._marks[:rows]
+    def row(self, account_number: int) -> Int64s:
+        return self.rows.row(account_number)
+
+    def new_row(self) -> int:
+        return self.rows.add()
 
     def touch(self, account_number: int) -> None:
-        self.dirty[account_number] = CHANGED
+        self.rows.touch(account_number)
 
     # --- pending transfers ----------------------------------------------------------------------------------------
 
@@ -144,21 +136,20 @@ class LedgerState:
         heapq.heappush(self._expiries, (int(fields[layout.P_EXPIRES_NS]), int(fields[layout.P_REF]), *keys))
 
     def _expire(self, timestamp_ns: int) -> dict[int, Reservation]:
-        expired: dict[int, Reservation] = {}
+        due = []
         while self._expiries and self._expiries[0][0] <= timestamp_ns:
             _, _, lo, hi = heapq.heappop(self._expiries)
-            reference = kernel.expire_pending(
-                self.columns,
-                self.pending_keys,
-                self.pending_rows,
-                np.int64(lo),
-                np.int64(hi),
-                self.dirty,
-                self._usage[0],
-            )
-            if reference:
-                at = find_pending(self.pending_keys, self.pending_rows, np.int64(lo), np.int64(hi))
-                expired[int(reference)] = _reservation(self.pending_rows[at])
+            at = find_pending(self.pending_keys, self.pending_rows, np.int64(lo), np.int64(hi))
+            if at >= 0 and self.pending_rows[at, layout.P_STATE] == layout.ACTIVE:
+                due.append(at)
+        expired: dict[int, Reservation] = {}
+        if due:
+            rows = self.rows
+            rows.hold(self.pending_rows[due][:, [layout.P_DEBIT, layout.P_CREDIT]].flatten())
+            for at in dict.fromkeys(due):
+                row = self.pending_rows[at]
+                kernel.expire_pending(rows.pool, rows.places, row, rows.marks, self._usage[0])
+                expired[int(row[layout.P_REF])] = _reservation(row)
         return expired
 
     def _recall_pending(self, words: Int64s, history: History) -> None:
@@ -217,7 +208,7 @@ class LedgerState:
         self._changes += 2 * len(batch.outcomes) + len(batch.command_outcomes)
         left = -position % self.hash_every
         if left:
-            self._digest.ahead(self.columns[: self.accounts_total + 1], self.dirty, left)
+            self._digest.ahead(left)
         else:
             self._keep_hash()
         return batch
@@ -242,16 +233,18 @@ class LedgerState:
             batch.pin_tries = self._apply_verdicts(entry)
             if self.tiers.rules >= ruleset.RELATIONS:
                 for payer, record in doubts.eventful(entry.payments, self.accounts_total):
-                    doubts.note_payment(self.columns[payer], record, timestamp_ns)
+                    doubts.note_payment(self.row(payer), record, timestamp_ns)
                     self.touch(payer)
         if len(entry.transfers):
             self._apply_transfers(batch, words_of(entry.transfers), int(entry.scored), history)
+        self.rows.check_all_were_held()
         return batch
 
     def _apply_verdicts(self, entry: Entry) -> list[int]:
         payers, verdicts = verdicts_of(entry)
         tries = np.zeros(len(payers), dtype=np.int64)
-        self._apply_verdicts_to(self.columns, self.accounts_total, payers, verdicts, self.dirty, tries)
+        places = self.rows.held_places(payers)
+        self._apply_verdicts_to(self.rows.pool, self.rows.held, places, verdicts, self.rows.marks, tries)
         counts: list[int] = tries.tolist()
         return counts
 
@@ -267,9 +260,12 @@ class LedgerState:
         seen = np.zeros(n, dtype=np.int64)
         counts = np.zeros(3, dtype=np.int64)
         ids = (self.ids.slots, self.ids.ids, self.ids.refs, self.ids.top)
+        rows, named = self.rows, np.empty(2 * n, dtype=np.int64)
+        kernel.accounts_named(words, self.pending_keys, self.pending_rows, named)
+        rows.hold(named)
         kernel.apply_batch(
-            self.columns, words, scored, outcomes, batch.position, batch.timestamp_ns, ids, refs, same,
-            self.pending_keys, self.pending_rows, pending_at, self.dirty, seen, counts,
+            rows.pool, rows.places, words, scored, outcomes, batch.position, batch.timestamp_ns, ids, refs, same,
+            self.pending_keys, self.pending_rows, pending_at, rows.marks, seen, counts,
             self.tiers.rows_at(batch.timestamp_ns), self._usage,
         )  # fmt: skip
         self.pending_count += int(counts[2])
@@ -309,7 +305,7 @@ class LedgerState:
         self.hashes[self.position] = self.state_hash()
         if len(self.hashes) > STATE_HASHES_MAX:
             del self.hashes[next(iter(self.hashes))]
-        self._digest.begin(self.accounts_total + 1, self._changes, self.hash_every)
+        self._digest.begin(self._changes, self.hash_every)
         self._changes = 0
 
     def state_hash(self) -> bytes:
@@ -319,7 +315,7 @@ class LedgerState:
         active = np.flatnonzero(self.pending_rows[:, layout.P_STATE] == layout.ACTIVE)
         digest = blake3(self.commands_hash)
         digest.update(rows.to_bytes(8, "little"))
-        digest.update(self._digest.update(self.columns[:rows], self.dirty))
+        digest.update(self._digest.update())
         digest.update(digest_in_any_order(self.pending_rows, active))
         return digest.digest()
 

@@ -9,18 +9,17 @@ rows each, and the one there is left with what changed behind them: no entry wai
 from __future__ import annotations
 
 from math import isqrt
-from typing import Any
+from typing import Any, Protocol
 
 import numpy as np
-import numpy.typing as npt
 
 from node.ledger.columns import RowMark
 from node.ledger.compiled import inlined, njit
 from node.ledger.history import Int64s
-from node.ledger.prefetch import prefetch_row
-from node.ledger.row_memory import reserved
+from node.ledger.prefetch import prefetch_item, prefetch_row
 
 NOT_HASHED = int(RowMark.NOT_HASHED)
+H_DIGEST = 0  # in the head of an account: see row_kernels.py
 SLICES_FIRST = 32  # while it is not known how many rows an entry changes
 _AHEAD = 128  # rows, of which few are marked
 
@@ -50,19 +49,25 @@ def digest_row(row: Any, number: int) -> Any:
 
 
 @njit
-def rehash_rows(rows: Any, marks: Any, first: int, end: int, known: int, digests: Any) -> int:
-    """Of each row from `first` to before `end` that is marked, or not among the first `known`, the digest anew; returns
-    the difference that this makes to the sum of all."""
+def rehash_row(row: Any, number: int, heads: Any) -> int:
+    """Note an account's digest anew; returns the difference that this makes to the sum of all."""
+    before = heads[number, H_DIGEST]
+    heads[number, H_DIGEST] = digest_row(row, number)
+    return np.int64(heads[number, H_DIGEST] - before)
+
+
+@njit
+def rehash_rows(pool: Any, marks: Any, owners: Any, first: int, end: int, heads: Any) -> int:
+    """The same for each marked row at the places from `first` to before `end`."""
     difference = np.int64(0)
-    for number in range(first, end):
-        ahead = number + _AHEAD
+    for at in range(first, end):
+        ahead = at + _AHEAD
         if ahead < end and marks[ahead] & NOT_HASHED:
-            prefetch_row(rows, ahead)
-        if marks[number] & NOT_HASHED or number >= known:
-            marks[number] &= ~NOT_HASHED
-            difference -= digests[number]
-            digests[number] = digest_row(rows[number], number)
-            difference += digests[number]
+            prefetch_row(pool, ahead)
+            prefetch_item(heads, np.int64(owners[ahead]))
+        if marks[at] & NOT_HASHED:
+            marks[at] &= ~NOT_HASHED
+            difference += rehash_row(pool[at], np.int64(owners[at]), heads)
     return difference
 
 
@@ -75,41 +80,43 @@ def sum_in_any_order(rows: Any, numbers: Any) -> int:
     return total
 
 
+class Hashed(Protocol):
+    """See rows.py. Only rows in its pool can have changed."""
+
+    used: int
+    digests_sum: int
+
+    def rehash(self, first: int, end: int) -> None: ...
+
+
 class StateDigest:
-    """Of a table of rows that only grows, eight bytes for each. `rows_max` is address space, see row_memory."""
+    """Chooses when the changed rows of a table are digested."""
 
-    def __init__(self, rows_max: int) -> None:
-        self._digests: Int64s = reserved((rows_max,), np.int64)
-        self._known = 0  # rows that were looked at; later ones count as changed, whoever wrote them
-        self._total = 0
+    def __init__(self, rows: Hashed) -> None:
+        self._rows = rows
         self._slices = SLICES_FIRST
-        self._next = 0  # row that the next slice begins with
+        self._next = 0  # place that the next slice begins with
 
-    def update(self, rows: Int64s, marks: npt.NDArray[np.uint8]) -> bytes:
-        """The sum over `rows`, modulo 2^64; takes RowMark.NOT_HASHED away."""
-        self._rehash(rows, marks, 0, len(rows))
-        return (self._total % (1 << 64)).to_bytes(8, "little")
+    def update(self) -> bytes:
+        """The sum over all rows, modulo 2^64; takes RowMark.NOT_HASHED away."""
+        self._rows.rehash(0, self._rows.used)
+        return (self._rows.digests_sum % (1 << 64)).to_bytes(8, "little")
 
-    def begin(self, rows: int, changes: int, positions: int) -> None:
+    def begin(self, changes: int, positions: int) -> None:
         """The next sum is wanted `positions` later, and as many changes are expected as there were in the last ones. Of
         k slices each looks at rows / k, and what is left for the end is k / 2 times what an entry changes: k is chosen
         so that the two are equal."""
         each = max(1, changes // positions)
-        self._slices = min(isqrt(2 * rows // each) + 1, positions)
+        self._slices = min(isqrt(2 * self._rows.used // each) + 1, positions)
         self._next = 0
 
-    def ahead(self, rows: Int64s, marks: npt.NDArray[np.uint8], positions_left: int) -> None:
+    def ahead(self, positions_left: int) -> None:
         """To be called at each position on the way, with those that are left: at the last ones of them, digest the next
         slice of what has changed."""
         if positions_left <= self._slices:
-            end = self._next + (len(rows) - self._next) // positions_left
-            self._rehash(rows, marks, self._next, end)
-            self._next = end
-
-    def _rehash(self, rows: Int64s, marks: npt.NDArray[np.uint8], first: int, end: int) -> None:
-        """`first` is never behind the rows that are known."""
-        self._total += int(rehash_rows(rows, marks, first, end, self._known, self._digests))
-        self._known = max(self._known, end)
+            first = min(self._next, self._rows.used)  # rows may have left the pool
+            self._next = first + (self._rows.used - first) // positions_left
+            self._rows.rehash(first, self._next)
 
 
 def digest_in_any_order(rows: Int64s, numbers: Int64s) -> bytes:

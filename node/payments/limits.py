@@ -39,7 +39,10 @@ def limit_broken(
     columns: Any, tiers: Tiers, payer: int, payee: int, amount_minor: int, code: int, now_ns: int
 ) -> PaymentStatus:
     """The first limit that a transfer of this code would break; OK = none."""
-    if code not in COUNTED_CODES or not (columns[payer, usage.TIER] | columns[payee, usage.TIER]) & usage.TIER_MASK:
+    if code not in COUNTED_CODES or not tiers.by_number:
         return _OK
-    status = usage.check_limits(columns, tiers.rows_at(now_ns), payer, payee, amount_minor, code, now_ns)
+    rows = columns[[payer, payee]]
+    if not (rows.item(0, usage.TIER) | rows.item(1, usage.TIER)) & usage.TIER_MASK:
+        return _OK
+    status = usage.check_limits(rows, tiers.rows_at(now_ns), 0, 1, amount_minor, code, now_ns)
     return BY_TRANSFER_STATUS.get(int(status), _OK)

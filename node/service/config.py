@@ -41,6 +41,7 @@ class NodeConfig:
     scrub_mib_per_s: float = _STORAGE.scrub_mib_per_s
     scrub_pass_s_min: float = _STORAGE.scrub_pass_s_min
     archive_after_days: int = _STORAGE.archive_after_days
+    rows_in_memory_percent: int = _STORAGE.rows_in_memory_percent
     edge_limits: EdgeLimits = field(default_factory=EdgeLimits)
     raft: dict[str, Any] = field(default_factory=dict)
 
@@ -78,6 +79,7 @@ def load_config(path: Path) -> NodeConfig:
             scrub_mib_per_s=file.storage.scrub_mib_per_s,
             scrub_pass_s_min=file.storage.scrub_pass_s_min,
             archive_after_days=file.storage.archive_after_days,
+            rows_in_memory_percent=file.storage.rows_in_memory_percent,
             edge_limits=EdgeLimits(**asdict(file.edge_limits)),
             raft=asdict(file.raft),
         )

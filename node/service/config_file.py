@@ -23,6 +23,7 @@ def _up_to(high: int) -> Meta:
 
 
 _AddressOrEmpty = Annotated[str, Meta(title="host:port", extra={"check": lambda text: text and host_and_port(text)})]
+_Percent = Meta(ge=5, le=100, title="5 to 100")
 _Count = Annotated[int, Meta(ge=0, title="a whole number from 0")]
 _Limit = Annotated[float, _up_to(10**12)]
 _Number = Annotated[float, Meta(ge=0, title="a number from 0")]
@@ -94,6 +95,7 @@ class Storage(_Lenient, frozen=True):
     scrub_mib_per_s: Annotated[float, _up_to(100_000), "how fast stored data is read and checked; 0 = never"] = 8.0
     scrub_pass_s_min: Annotated[float, _up_to(31_536_000), "from the start of one such pass to the next"] = 3_600.0
     archive_after_days: Annotated[int, _up_to(36_500), "older history moves into Parquet files; 0 = never"] = 0
+    rows_in_memory_percent: Annotated[int, _Percent, "of the accounts, or a million; more saves writes"] = 20
 
 
 class EdgeAllowance(Table, frozen=True, forbid_unknown_fields=True):

@@ -10,12 +10,11 @@ import time
 
 import numpy as np
 
-from node.ledger.columns import CHANGED, COLUMN_COUNT, Column
+from node.ledger.columns import Column
 from node.ledger.entry import encode_entry
 from node.ledger.history import AppliedBatch, Int64s
 from node.ledger.records import TRANSFER
 from node.ledger.state import LedgerState
-from node.ledger.state_digest import StateDigest
 from node.ledger.tables import IdTable
 from node.payments.pin_tries import apply_verdicts
 from tests.ledger.building import KES, START_NS
@@ -50,14 +49,12 @@ def entries(accounts: int, transfers: int) -> list[bytes]:
 
 def main(accounts: int, transfers: int) -> None:
     state, history = LedgerState(apply_verdicts), NothingBefore()
-    state.reserve_rows(accounts + 1)
-    state.columns[1 : accounts + 1, Column.LEDGER] = KES
-    state.dirty[1 : accounts + 1] = CHANGED
-    state.accounts_total = accounts
+    for _ in range(accounts):
+        state.row(state.new_row())[Column.LEDGER] = KES
     waiting = entries(accounts, transfers)
     state.apply(1, waiting[0], history, history)  # compiles
     state.ids = IdTable()
-    StateDigest(1).update(np.zeros((1, COLUMN_COUNT), dtype=np.int64), np.zeros(1, dtype=np.uint8))
+    LedgerState(apply_verdicts).state_hash()
     for number in range(1, HASHES + 1):
         took_ms = []
         for position in range(state.position + 1, number * state.hash_every + 1):

@@ -49,7 +49,7 @@ def test_ten_shillings_make_no_acquaintance_however_long_ago(days: int) -> None:
 
 def test_held_money_makes_no_acquaintance() -> None:
     columns = town()
-    f.note_transfer(columns, 1, 2, 900_000, PRINCIPAL, NOW, True, True)
+    f.note_transfer(columns[1], columns[2], 1, 2, 900_000, PRINCIPAL, NOW, True, True)
     assert seen(columns, 1, 2, 900_000, NOW + 30 * DAY)["relation_age_h"] == -1
 
 
@@ -63,7 +63,7 @@ def test_many_strangers_do_not_push_out_who_is_paid_again_and_again() -> None:
 
 def test_who_was_paid_before_the_upgrade_is_an_old_relation() -> None:
     columns = town()
-    f.note_transfer(columns, 1, 2, 50_000, PRINCIPAL, NOW, False, False)
+    f.note_transfer(columns[1], columns[2], 1, 2, 50_000, PRINCIPAL, NOW, False, False)
     before = seen(columns, 1, 2, 50_000, NOW)
     assert (before["relation_age_h"], before["to_new_share_7d"]) == (400 * 24, 0)
     assert before["amount_to_usual"] == pytest.approx(1, rel=0.01)
@@ -79,5 +79,5 @@ def test_a_model_of_the_first_release_sees_what_it_saw() -> None:
         amount, now_ns = int(chance.integers(1, 10**6)), NOW + step * HOUR
         first, second = (list(seen(one, payer, payee, amount, now_ns).values()) for one in (old, new))
         assert first[: f.FIRST_FEATURE_COUNT] == second[: f.FIRST_FEATURE_COUNT]
-        f.note_transfer(old, payer, payee, amount, PRINCIPAL, now_ns, False, False)
-        f.note_transfer(new, payer, payee, amount, PRINCIPAL, now_ns, step >= 100, False)
+        f.note_transfer(old[payer], old[payee], payer, payee, amount, PRINCIPAL, now_ns, False, False)
+        f.note_transfer(new[payer], new[payee], payer, payee, amount, PRINCIPAL, now_ns, step >= 100, False)

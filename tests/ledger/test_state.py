@@ -9,7 +9,7 @@ from node.ledger.columns import Column
 from node.ledger.entry import MalformedEntryError
 from node.ledger.history import BrokenHistoryError
 from node.ledger.records import OUTCOME, TransferFlag
-from node.ledger.state import EXPIRIES_MIN, ROWS_MIN, LedgerState
+from node.ledger.state import EXPIRIES_MIN, LedgerState
 from node.ledger.statuses import Status
 from node.ledger.tables import PENDING_TABLE_MIN
 from node.payments.pin_tries import apply_verdicts
@@ -85,10 +85,10 @@ def test_only_the_next_position_is_applied() -> None:
 
 
 def test_rows_grow_and_keep_their_content() -> None:
-    ledger = opened(ROWS_MIN + 10)
-    assert statuses(ledger, transfer(1, ROWS_MIN + 10, 1, 5)) == [Status.OK]
-    assert int(ledger.state.columns[ROWS_MIN + 10, Column.DEBITS_POSTED]) == 5
-    assert (ledger.state.columns[1 : ROWS_MIN + 11, Column.LEDGER] == 404).all()
+    ledger = opened(1_034)
+    assert statuses(ledger, transfer(1, 1_034, 1, 5)) == [Status.OK]
+    assert int(ledger.state.columns[1_034, Column.DEBITS_POSTED]) == 5
+    assert (ledger.state.columns[1:1_035, Column.LEDGER] == 404).all()
 
 
 def test_hundreds_of_ended_transfers_are_judged_in_one_entry() -> None:

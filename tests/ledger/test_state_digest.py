@@ -6,8 +6,10 @@ import numpy as np
 import pytest
 from blake3 import blake3
 
-from node.ledger.columns import CHANGED, RowMark
-from node.ledger.state_digest import StateDigest, digest_in_any_order
+from node.ledger.columns import RowMark
+from node.ledger.row_reader import RowReader
+from node.ledger.rows import Rows
+from node.ledger.state_digest import StateDigest, digest_in_any_order, digest_row
 from tests.ledger.building import commands_entry, create, transfer, transfers_entry
 from tests.ledger.plain_history import PlainLedger
 from tests.ledger.test_state import history
@@ -15,56 +17,71 @@ from tests.ledger.test_state import history
 NONE = np.zeros(0, dtype=np.int64)
 
 
+def table_of(rows: np.ndarray) -> Rows:
+    """With all but row 0, which is always zeros."""
+    table = Rows()
+    for row in rows[1:]:
+        table.row(table.add())[:] = row
+    return table
+
+
 def whole(rows: np.ndarray) -> bytes:
-    return StateDigest(len(rows)).update(rows, np.zeros(len(rows), dtype=np.uint8))
+    total = sum(int(digest_row(row, number)) for number, row in enumerate(rows))
+    return (total % (1 << 64)).to_bytes(8, "little")
+
+
+def change(table: Rows, chance: np.random.Generator, added: int, changed: int) -> None:
+    for _ in range(added):
+        table.row(table.add())[:] = chance.integers(-(1 << 62), 1 << 62, 48)
+    column = int(chance.integers(0, 48))
+    for number in chance.integers(1, table.accounts_total + 1, changed).tolist():
+        table.row(number)[column] += 1
+        table.touch(number)
+
+
+def not_hashed(table: Rows) -> int:
+    return int(np.count_nonzero(table.marks[: table.used] & RowMark.NOT_HASHED))
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_what_changed_is_enough(seed: int) -> None:
-    chance = np.random.default_rng(seed)
-    rows = chance.integers(-(1 << 62), 1 << 62, (300, 48))
-    dirty, digest, used = np.zeros(300, dtype=np.uint8), StateDigest(300), 3
+    chance, table = np.random.default_rng(seed), Rows()
+    digest = StateDigest(table)
     for _ in range(40):
-        used = min(300, used + int(chance.integers(0, 30)))
-        touched = np.unique(chance.integers(0, used, 5))
-        rows[touched, int(chance.integers(0, 48))] += 1
-        dirty[touched] = CHANGED
+        change(table, chance, int(chance.integers(1, 15)), 5)
         if chance.random() < 0.5:  # a checkpoint takes its own mark away
-            dirty &= ~np.uint8(RowMark.NOT_STORED)
-        assert digest.update(rows[:used], dirty[:used]) == whole(rows[:used])
+            table.take_changed(np.arange(100), 10)
+        assert digest.update() == whole(RowReader(table)[:])
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_slices_ahead_change_nothing_and_leave_little(seed: int) -> None:
-    chance = np.random.default_rng(seed)
-    rows = chance.integers(-(1 << 62), 1 << 62, (900, 48))
-    dirty, digest, used = np.full(900, CHANGED, dtype=np.uint8), StateDigest(900), 500
+    chance, table = np.random.default_rng(seed), Rows()
+    digest = StateDigest(table)
+    change(table, chance, 500, 0)
     for changed_each in (7, 0, 40, 400, 1):
         for left in (*range(29, 0, -1), 0):
-            used = min(900, used + int(chance.integers(0, 4)))
-            touched = chance.integers(0, used, changed_each)
-            rows[touched, int(chance.integers(0, 48))] += 1
-            dirty[touched] = CHANGED
+            change(table, chance, int(chance.integers(0, 4)), changed_each)
             if left:
-                digest.ahead(rows[:used], dirty[:used], left)
-        assert np.count_nonzero(dirty[:used] & RowMark.NOT_HASHED) <= (changed_each + 3) * 30
-        assert digest.update(rows[:used], dirty[:used]) == whole(rows[:used])
-        digest.begin(used, changed_each * 30, 30)
+                digest.ahead(left)
+        assert not_hashed(table) <= (changed_each + 3) * 30
+        assert digest.update() == whole(RowReader(table)[:])
+        digest.begin(changed_each * 30, 30)
 
 
 def test_the_last_slice_ends_with_the_last_row_wherever_the_first_one_came() -> None:
     for left_first in (1, 2, 31, 999):
-        rows, marks = np.ones((1_000, 48), dtype=np.int64), np.full(1_000, CHANGED, dtype=np.uint8)
-        digest = StateDigest(1_000)
-        digest.begin(1_000, 1, 1_000)
+        table = table_of(np.ones((1_000, 48), dtype=np.int64))
+        digest = StateDigest(table)
+        digest.begin(1, 1_000)
         looked_at = []
         for left in range(left_first, 0, -1):
-            digest.ahead(rows, marks, left)
-            looked_at.append(1_000 - np.count_nonzero(marks & RowMark.NOT_HASHED))
+            digest.ahead(left)
+            looked_at.append(1_000 - not_hashed(table))
         assert looked_at[-1] == 1_000
         steps = np.diff([0, *looked_at])
         assert steps.max() <= -(-1_000 // min(left_first, 45)), "a slice took more than its share"
-        assert digest.update(rows, marks) == whole(rows)
+        assert digest.update() == whole(RowReader(table)[:])
 
 
 def test_every_single_bit_and_every_place_count() -> None:
@@ -111,7 +128,7 @@ def test_hashes_that_were_prepared_are_those_of_the_state_alone() -> None:
         debit, credit = (chance.permutation(3_000)[:2] + 1).tolist()
         ledger.apply(transfers_entry([transfer(number, debit, credit, 5)]))
         if state.position % 20 == 19:
-            assert np.count_nonzero(state.dirty[:3_001] & RowMark.NOT_HASHED) <= 2 * 19
+            assert not_hashed(state.rows) <= 2 * 19
         if state.position % 20 == 0:
             rows = (3_001).to_bytes(8, "little") + whole(state.columns[:3_001])
             assert state.hashes[state.position] == blake3(state.commands_hash + rows + bytes(8)).digest()

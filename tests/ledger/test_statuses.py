@@ -164,7 +164,7 @@ def test_transfer_statuses(status: Status) -> None:
     ledger = world()
     late = status in (S.EXPIRY_OVERFLOW, S.DEBIT_ACCOUNT_DORMANT)
     ledger.apply(transfers_entry([], LATE_NS if late else START_NS))
-    before, hash_before = ledger.state.columns.copy(), ledger.state.state_hash()
+    before, hash_before = ledger.state.columns[:], ledger.state.state_hash()
     batch = ledger.apply(transfers_entry(TRANSFERS[status], scored=status in SCORED))
     outcomes = batch.outcomes.view(OUTCOME).reshape(-1)
     looked_at = 0 if status is S.LINKED_CHAIN_FAILED else -1
@@ -172,7 +172,7 @@ def test_transfer_statuses(status: Status) -> None:
     if status is S.OK:
         return
     assert (outcomes["status"] != 0).all()
-    assert np.array_equal(ledger.state.columns, before)
+    assert np.array_equal(ledger.state.columns[:], before)
     assert ledger.state.state_hash() == hash_before
     assert not batch.ended
     assert all(not outcomes[name].any() for name in outcomes.dtype.names or () if name != "status")
@@ -276,7 +276,7 @@ def test_every_command_status_has_a_row() -> None:
 def facts_of(ledger: PlainLedger) -> tuple[object, ...]:
     history = ledger.history
     documents = [one for versions in history.documents.values() for one in versions]
-    return dict(history.handles), dict(history.profiles), documents, ledger.state.columns.tobytes()
+    return dict(history.handles), dict(history.profiles), documents, ledger.state.columns[:].tobytes()
 
 
 @pytest.mark.parametrize("status", COMMANDS)

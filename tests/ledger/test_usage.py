@@ -256,14 +256,14 @@ def test_a_freeze_keeps_money_from_its_holder_alone(town: Town, rules: int, froz
 def test_a_failed_chain_leaves_every_column_as_it_was(town: Town) -> None:
     assert town.pay(100) is Status.OK
     town.twins.wait(24 * HOUR)  # so that the chain begins a day anew, and must give the old one back
-    before = town.twins.plain.state.columns.copy()
+    before = town.twins.plain.state.columns[:]
     chain = [
         transfer(90, WANJIKU, BANK, 100, flags=LINKED, code=PRINCIPAL),
         transfer(91, WANJIKU, BANK, 51, code=AIRTIME),
     ]
     answers = town.twins.transfers(chain)
     assert [a.status for a in answers] == [Status.LINKED_CHAIN_FAILED, Status.DEBIT_ACCOUNT_OVER_DAY_LIMIT]
-    assert np.array_equal(town.twins.plain.state.columns, before)
+    assert np.array_equal(town.twins.plain.state.columns[:], before)
     town.close()
 
 

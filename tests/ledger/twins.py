@@ -144,7 +144,7 @@ class Twins:
                 found = {name: int(columns[number, column]) for name, column in COLUMNS.items()}
                 expected = {name: int(getattr(account, name)) for name in COLUMNS}
                 assert found == expected, f"account {number}: the ledger says {found}, the model {expected}"
-            _assert_conserved(columns)
+            _assert_conserved(columns[:])
             self._compare_usage(columns)
 
     def _compare_usage(self, columns: Any) -> None:

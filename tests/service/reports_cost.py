@@ -22,6 +22,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import COLUMN_COUNT, Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER, Records
+from node.ledger.rows import Rows
 from node.service.transfers.statements import balance_at, statement_page
 from node.service.transfers.trial_balance import first_page, next_page, parse_parts
 from node.storage.books import closings
@@ -61,9 +62,11 @@ def midnight() -> None:
     """What payments wait for when a day ends, and what each entry costs to find out whether one does."""
     columns = np.ones((250_001, COLUMN_COUNT), dtype=np.int64)
     columns[:, Column.LEDGER], columns[:, Column.LAST_REFERENCE] = 404, np.arange(250_001) << 16
+    rows = Rows()
+    rows.add_shelved(columns, 0)
     for _ in range(3):
         timed("the end of a day, 250,000 accounts of which 100,000 moved",
-              lambda: len(closings.closed(columns, 250_000, 10_800, 1, 150_001, 250_000)))  # fmt: skip
+              lambda: len(closings.closed(rows, 250_000, 10_800, 1, 150_001, 250_000)))  # fmt: skip
     data = encode_entry(START_NS)
     timed("100,000 entries looked at", lambda: sum(closings.timestamp_in(data) < 0 for _ in range(100_000)))
 

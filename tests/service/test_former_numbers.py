@@ -24,15 +24,15 @@ def people(node: OneNode) -> dict[str, int]:
 
 async def test_who_has_the_number_now_is_paid(node: OneNode, people: dict[str, int]) -> None:
     """The old owner's account has money in it, so it cannot be closed."""
-    leader, balance = Leader(node), node.store.columns[:, Column.CREDITS_POSTED]
+    leader, columns = Leader(node), node.store.columns
     assert (await leader.pay(1)).payee_name == "Otieno"
     handle = raft_pb2.AccountHandle(key="msisdn", value=NUMBER)
     node.command(remove_handle=raft_pb2.RemoveHandle(account_number=people["otieno"], handle=handle))
     assert (await leader.pay(2)).status_name == "payee_not_found"
     new = node.account("msisdn", NUMBER, pin=PIN, name="Zawadi")
-    before = int(balance[people["otieno"]])
+    before = columns.item(people["otieno"], Column.CREDITS_POSTED)
     assert (await leader.pay(3)).payee_name == "Zawadi"
-    assert (int(balance[people["otieno"]]), int(balance[new])) == (before, 50_000)
+    assert columns[[people["otieno"], new], Column.CREDITS_POSTED].tolist() == [before, 50_000]
     assert (await leader.pay(1)).payee_name == "Otieno"  # a retry hears what became of it then
 
 

@@ -83,6 +83,8 @@ def test_a_good_configuration(tmp_path: Path) -> None:
         ("[pin]", '[airtime]\nprovider = "nobody"\n[pin]', "airtime.provider: must be one of instant, simulated"),
         ("[pin]", "[airtime]\nprovider = 7\n[pin]", "airtime.provider: must be one of instant, simulated"),
         ("[pin]", "[storage]\nscrub_pass_s_min = nan\n[pin]", "storage.scrub_pass_s_min: must be 0 to 31,536,000"),
+        ("[pin]", "[storage]\nrows_in_memory_percent = 4\n[pin]", "rows_in_memory_percent: must be 5 to 100, is 4"),
+        ("[pin]", "[storage]\nrows_in_memory_percent = 101\n[pin]", "rows_in_memory_percent: must be 5 to 100, is 101"),
         ("[pin]", "[storage]\nscrub_mib_per_s = -1\n[pin]", "storage.scrub_mib_per_s: must be 0 to 100,000, is -1"),
         ("[pin]", "[edge_limits]\nlocks = 5\n[pin]", "edge_limits.locks: unknown; there are window_s, wrong_pins"),
         ("[pin]", "[edge_limits]\nlocked = -5\n[pin]", "locked: must be 0 to 1,000,000,000,000, is -5"),

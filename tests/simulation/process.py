@@ -62,6 +62,7 @@ WAKE_S = (0.000_01, 0.000_06)  # until a thread that was woken runs
 CHECKPOINT_ERROR_SEEN_S = 0.3
 STATE_HASH_EVERY = 8
 REDO_BYTES = 20_000  # so that account rows are stored long after they changed
+ROWS_HELD = (4, 1_000_000)  # each start draws one: nodes that drop their rows all the time agree with those that do not
 SCRUB_EVERY_S = 0.2
 POWER_CUT_BEFORE_INSTALL = 0.3  # how often
 _TARIFFS = load_tariffs()
@@ -100,10 +101,11 @@ class Process:
         self.journal = SimJournal(self, Path("raft"), plan.journal_memory_bytes, host)
         self.reach("start.journal")
         install_if_marked(self, self.journal)
+        rows_held = self.world.rng("rows", self.node_id, str(self.machine.starts)).choice(ROWS_HELD)
         config = StoreConfig(
             CLUSTER_ID, self.node_id,
             checkpoint_interval_s=plan.checkpoint_interval_s, state_hash_every=STATE_HASH_EVERY,
-            rows_written_min=0, redo_bytes=REDO_BYTES,
+            rows_written_min=0, redo_bytes=REDO_BYTES, rows_held_min=rows_held,
         )  # fmt: skip
         self.store = LedgerStore(Path("ledger"), config, host)
         self.reach("start.ledger")

@@ -2,11 +2,14 @@
 
 python -m tests.storage.account_cost make FOLDER ACCOUNTS [TRANSFERS]      into a new folder, on the disk in question
 python -m tests.storage.account_cost read FOLDER                           opens it, as often as one likes
+python -m tests.storage.account_cost move FOLDER TRANSFERS [AMONG [PERCENT]]   more, among so many of its accounts
+python -m tests.storage.account_cost verify FOLDER
 """
 
 from __future__ import annotations
 
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -21,6 +24,7 @@ from node.ledger.columns import AccountKind
 from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
+from node.storage.books.row_bound import HELD_PERCENT
 from node.warm_up import warm_up
 from tests.ledger.building import KES, START_NS
 
@@ -84,7 +88,7 @@ class Meter:
         return told
 
 
-def make(folder: Path, accounts: int, transfers: int) -> None:
+def make(folder: Path, accounts: int, transfers: int = 0) -> None:
     warm_up()
     rest_collector()
     store = LedgerStore(folder, StoreConfig("c", "n1"))
@@ -116,10 +120,56 @@ def read(folder: Path) -> None:
     store.close()
 
 
+class Peak:
+    """The most that the process has held itself since this was made."""
+
+    def __init__(self) -> None:
+        self.held = anonymous_bytes()
+        threading.Thread(target=self._watch, daemon=True).start()
+
+    def _watch(self) -> None:
+        while True:
+            time.sleep(0.1)
+            self.held = max(self.held, anonymous_bytes())
+
+
+def move(folder: Path, transfers: int, among: int = 0, percent: int = HELD_PERCENT) -> None:
+    warm_up()
+    rest_collector()
+    base = anonymous_bytes()
+    store = LedgerStore(folder, StoreConfig("c", "n1", rows_held_percent=percent))
+    chance, peak = np.random.default_rng(store.transfers_total), Peak()
+    for _ in range(STEPS):
+        entries, written = transfers // STEPS // TRANSFERS_IN_ENTRY, psutil.Process().io_counters().write_chars
+        cpu_s, making_s = time.process_time(), 0.0
+        for _ in range(entries):
+            thread_s = time.thread_time()
+            data = transfers_entry(store.transfers_total, among or store.accounts_total, chance)
+            making_s += time.thread_time() - thread_s
+            store.apply([LogEntry(store.applied_position + 1, 1, data)])
+            store.tick(START_NS)
+        store.checkpoint(wait=True)
+        count, written = entries * TRANSFERS_IN_ENTRY, psutil.Process().io_counters().write_chars - written
+        print(
+            f"{store.transfers_total:,} transfers: {(time.process_time() - cpu_s - making_s) / count * 1e6:.2f} us CPU "
+            f"and {written / count:,.0f} bytes written each; {store.rows_held:,} rows in memory; "
+            f"{(anonymous_bytes() - base) / 1e6:,.0f} MB more than without a ledger, "
+            f"{(peak.held - base) / 1e6:,.0f} at most",
+            flush=True,
+        )
+    store.close()
+
+
+def verify(folder: Path) -> None:
+    warm_up()
+    store = LedgerStore(folder, StoreConfig("c", "n1"))
+    base, peak, cpu_s = anonymous_bytes(), Peak(), time.process_time()
+    problems = store.verify().problems
+    print(f"{problems or 'verified'}: {time.process_time() - cpu_s:.0f} s CPU, {(peak.held - base) / 1e6:,.0f} MB more")
+    store.close()
+
+
 if __name__ == "__main__":
     keep_memory()
     what, where, *counts = sys.argv[1:]
-    if what == "make":
-        make(Path(where), int(counts[0]), int(counts[1]) if len(counts) > 1 else 0)
-    else:
-        read(Path(where))
+    {"make": make, "read": read, "move": move, "verify": verify}[what](Path(where), *map(int, counts))

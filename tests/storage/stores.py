@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.consensus.contract import LogEntry
+from node.ledger.history import Int64s
 from node.storage.books.ledger_store import EntryResult, LedgerStore, StoreConfig
 from node.storage.disk.host import Host
 
@@ -49,3 +50,9 @@ def open_store(
 
 def write(store: LedgerStore, data: bytes) -> EntryResult:
     return store.apply([LogEntry(store.applied_position + 1, 1, data)])[0]
+
+
+def forged_row(store: LedgerStore, account: int) -> Int64s:
+    """The row itself, for a test that changes it behind the log's back."""
+    store._state.touch(account)
+    return store._state.row(account)

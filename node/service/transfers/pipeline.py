@@ -23,6 +23,7 @@ from node.ledger.history import Int64s
 from node.ledger.layout import W_CODE_FLAGS
 from node.ledger.overlay import AMOUNT, KIND, PAYEE, PAYER, Payments, lay_over
 from node.ledger.records import BATCH_TRANSFERS_MAX, REPLY, SCORING_NOT_ZERO, TRANSFER, Records, TransferFlag
+from node.ledger.row_reader import AnyRows
 from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import FraudDecision, Status
 from node.ledger.usage import SIM_SHIFT
@@ -324,7 +325,7 @@ class TransferPipeline:
                 decided.decisions[at], decided.reasons[at] = decision, RULE_REASON_FIRST + rule
 
 
-def _may_be_raised(rules: FraudRules, columns: Int64s, wanted: Payments, now_ns: int) -> npt.NDArray[np.bool_]:
+def _may_be_raised(rules: FraudRules, columns: AnyRows, wanted: Payments, now_ns: int) -> npt.NDArray[np.bool_]:
     """Which of them the rules have to look at one by one, lists apart: few, since that takes longer than a score."""
     amounts, payers = wanted[:, AMOUNT], wanted[:, PAYER]
     may: npt.NDArray[np.bool_] = amounts >= (rules.cap_minor or np.iinfo(np.int64).max)

@@ -25,6 +25,7 @@ from node.ledger.currencies import CURRENCIES, clock_of_ledger
 from node.ledger.entry import HEADER
 from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.records import reference_of
+from node.ledger.rows import Rows
 from node.storage.books.row_sums import (
     MOVE_ACCOUNT,
     MOVE_BALANCE,
@@ -91,26 +92,28 @@ def timestamp_in(data: bytes) -> int:
     return int(HEADER.unpack_from(data)[3]) if len(data) >= HEADER.size else 0
 
 
-def posted_now(columns: Int64s, accounts: int) -> Int64s:
+def posted_now(rows: Rows) -> Int64s:
     """As Closing.posted, of all ledgers, and of kinds that nothing was posted to as well."""
-    return _looked_through(columns, accounts, _NEVER, 0)[0][:, :POSTED_FIELDS]
+    return _looked_through(rows, rows.accounts_total, _NEVER, 0)[0][:, :POSTED_FIELDS]
 
 
 def closed(
-    columns: Int64s, accounts: int, offset_s: int, day: int, first_position: int, last_position: int
+    rows: Rows, accounts: int, offset_s: int, day: int, first_position: int, last_position: int
 ) -> list[tuple[bytes, bytes]]:
     """What is stored of a day, from the account rows as its last entry left them."""
-    sums, moved = _looked_through(columns, accounts, reference_of(first_position, 0), offset_s)
+    sums, moved = _looked_through(rows, accounts, reference_of(first_position, 0), offset_s)
     posted = sums[sums[:, SUM_HAS_OFFSET] != 0][:, :POSTED_FIELDS]
     return items(Closing(offset_s, day, first_position, last_position, posted), moved)
 
 
-def _looked_through(columns: Int64s, accounts: int, since: int, offset_s: int) -> tuple[Int64s, Int64s]:
+def _looked_through(rows: Rows, accounts: int, since: int, offset_s: int) -> tuple[Int64s, Int64s]:
     kinds = _KINDS_MIN
     while True:
         sums: Int64s = np.zeros((kinds, SUM_FIELDS), dtype=np.int64)
         moved: Int64s = np.empty((accounts if since != _NEVER else 0, MOVED_FIELDS), dtype=np.int64)
-        used, found = sum_rows(columns, accounts, since, _OFFSETS, offset_s, sums, moved)
+        used, found = sum_rows(
+            rows.pool, rows.places, rows.heads, rows.sorts, accounts, since, _OFFSETS, offset_s, sums, moved
+        )
         if used >= 0:
             return sums[:used], moved[:found]
         kinds *= 2

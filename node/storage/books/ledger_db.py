@@ -23,6 +23,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any, TypeVar
@@ -49,6 +50,7 @@ from node.storage.books.copies import check_copy
 from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in, reservation_in
 from node.storage.books.memtable import Memtable, id_words, payment_ids
 from node.storage.books.moment import Moment
+from node.storage.books.row_shelf import ChunkShelf
 from node.storage.disk.checked import SEAL_BYTES, seal, unseal
 from node.storage.disk.host import SYSTEM_HOST, Host
 
@@ -111,7 +113,7 @@ class Checkpoint:
 
     state: DurableState
     memtable: Memtable
-    rows: list[tuple[int, bytes]]  # (chunk, value), see row_chunks; empty once they are written
+    rows: row_chunks.RowChanges
     rows_position: int
     pending: dict[int, bytes]  # reference -> id words and fields
     has_later_rules: bool = False
@@ -166,10 +168,9 @@ class Snapshot:
         for key, value in self.items("batches", first):
             yield int.from_bytes(key, "big"), value
 
-    def load_chunks(self, columns: Int64s, known: Int64s) -> int:
+    def chunk(self, chunk: int) -> bytes | None:
         """See row_chunks."""
-        with self._txn.cursor(self._db["rows"]) as cursor:
-            return row_chunks.load_chunks(cursor, columns, known)
+        return self.get("rows", number_key(chunk))
 
     def rows_position(self) -> int:
         """The stored rows hold all that was done up to here, and some of them more."""
@@ -211,12 +212,13 @@ class Snapshot:
 
 class LedgerDb:
     def __init__(self, path: Path, cluster_id: str, node_id: str, map_bytes: int, host: Host = SYSTEM_HOST) -> None:
-        self._path = path
+        self.folder = path
         self.archive = ArchiveReader(path / FOLDER)
         self._env = host.open_environment(path, map_bytes=map_bytes, max_dbs=len(DATABASES) + 1)
         self._db = {name.decode(): self._env.open_db(name) for name in DATABASES}
         self._indexes = {name: _index(self._db, name) for name in _INDEXES}
         self._checked_batches: set[int] = set()
+        self.shelf = ChunkShelf(partial(_check_chunk, self._env, self._db["rows"]))
         self._check_identity(cluster_id, node_id)
         with self._env.begin(buffers=True) as txn:
             self._runs = {name: id_runs.load(txn, index) for name, index in self._indexes.items()}
@@ -279,7 +281,7 @@ class LedgerDb:
 
     def moment(self) -> tuple[int, Moment]:
         """The last checkpoint's position, and all of it to be read like a file. From any thread."""
-        moment = MomentWithArchive(self._env, self._path, self._db)
+        moment = MomentWithArchive(self._env, self.folder, self._db)
         try:
             with moment.read() as (txn, db):
                 return state_in(txn, db["meta"]).position, moment
@@ -303,6 +305,7 @@ class LedgerDb:
         return int(self._env.info()["map_size"]) - self.size_bytes()
 
     def close(self) -> None:
+        self.shelf.close()
         self._env.close()
 
     # --- reads ----------------------------------------------------------------------------------------------------
@@ -452,12 +455,21 @@ class LedgerDb:
 
     def write(self, checkpoint: Checkpoint) -> None:
         """Everything up to one position, in one synced transaction."""
-        memtable = checkpoint.memtable
         # A reader that was killed, such as a backup, would keep LMDB from ever reusing freed pages.
         self._env.reader_check()
+        # Other threads read rows at the old addresses until the new ones are noted, and other transactions may commit
+        # meanwhile: while `before` is open, none of them gets the old pages.
+        with self.snapshot() as before:
+            self._commit(checkpoint, before)
+            with self._env.begin(buffers=True, db=self._db["rows"]) as txn:
+                for chunk in checkpoint.rows.chunks.tolist():
+                    self.shelf.note(chunk, txn.get(number_key(chunk))[:-SEAL_BYTES])
+
+    def _commit(self, checkpoint: Checkpoint, before: Snapshot) -> None:
+        memtable = checkpoint.memtable
         with self._env.begin(write=True) as txn:
 
-            def put_all(db: str, items: Iterable[tuple[bytes, bytes]], *, append: bool = False) -> None:
+            def put_all(db: str, items: Iterable[tuple[bytes, Any]], *, append: bool = False) -> None:
                 """Encodes values one at a time: all of them at once would double a checkpoint's memory."""
                 with txn.cursor(self._db[db]) as cursor:
                     sealed = ((key, seal(key, value)) for key, value in items)
@@ -470,7 +482,7 @@ class LedgerDb:
                 name: id_runs.write(self._runs[name], txn, index, *recorded[name])
                 for name, index in self._indexes.items()
             }
-            put_all("rows", ((number_key(chunk), value) for chunk, value in _taken(checkpoint.rows)))
+            put_all("rows", ((number_key(chunk), value) for chunk, value in checkpoint.rows.values(before.chunk)))
             put_all("meta", [(_ROWS_POSITION, checkpoint.rows_position.to_bytes(8, "little"))])
             for db, items in fact_items(memtable):
                 put_all(db, items)
@@ -511,12 +523,9 @@ def _index(databases: dict[str, Any], name: str) -> id_runs.Databases:
     return {"ids": databases[ids], "runs": databases[runs]}
 
 
-def _taken(items: list[T]) -> Iterator[T]:
-    """Yields in order and releases each item when the next is taken: with millions of accounts the rows are a
-    checkpoint's largest part, and LMDB keeps its own copy until the commit."""
-    items.reverse()
-    while items:
-        yield items.pop()
+def _check_chunk(env: Any, rows: Any, chunk: int) -> None:
+    with env.begin(db=rows) as txn:
+        unseal("rows", number_key(chunk), txn.get(number_key(chunk), b""))
 
 
 def copy_ledger(path: Path, folder: Path, *, is_open: bool = True) -> None:

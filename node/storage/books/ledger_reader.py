@@ -28,6 +28,7 @@ from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.memtable import Memtable
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
 from node.storage.books.reservations import reserved_for_in
+from node.storage.books.row_bound import RowBound
 from node.storage.books.verify import VerifyReport, verify_history
 
 T = TypeVar("T")
@@ -45,6 +46,7 @@ class LedgerReader:
 
     _db: LedgerDb
     _state: LedgerState
+    _bound: RowBound
     # Held while an entry is applied: its references are in rows and id table before its batch can be read.
     _applying: threading.Lock
     _applied_position: int
@@ -352,12 +354,12 @@ class LedgerReader:
     def posted_now(self) -> tuple[int, Int64s]:
         """A position, and as of it int64 (n, 4): ledger, kind, debits posted, credits posted."""
         with self._applying:
-            return self._applied_position, closings.posted_now(self._state.columns, self._state.accounts_total)
+            return self._applied_position, closings.posted_now(self._state.rows)
 
     def applied_row(self, account_number: int) -> Int64s:
         """A copy, taken between two entries: its last transfer can be read."""
         with self._applying:
-            row: Int64s = self._state.columns[account_number].copy()
+            row: Int64s = self._state.columns[account_number]
         return row
 
     def applied_rows(self, account_numbers: Sequence[int]) -> dict[int, Int64s]:
@@ -442,4 +444,4 @@ class LedgerReader:
     def verify(self, is_unwanted: Callable[[], bool] = lambda: False) -> VerifyReport:
         """Recompute every balance and the hash chain from the stored history, up to the last checkpoint."""
         with self._db.snapshot() as snapshot:
-            return verify_history(snapshot, is_unwanted)
+            return verify_history(snapshot, is_unwanted, self._db.folder, self._bound)

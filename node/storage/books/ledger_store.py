@@ -20,8 +20,9 @@ from node.ledger import generation, layout, ruleset, tiers
 from node.ledger.columns import Column
 from node.ledger.counting import by_kind_and_outcome
 from node.ledger.currencies import clock_of_ledger
-from node.ledger.history import BrokenHistoryError, CommandOutcome, Int64s
+from node.ledger.history import CommandOutcome
 from node.ledger.records import Records, reference_of
+from node.ledger.row_reader import RowReader
 from node.ledger.state import STATE_HASH_EVERY, LedgerState
 from node.ledger.tiers import Tiers, parse_tiers
 from node.payments.pin_tries import apply_verdicts
@@ -30,9 +31,12 @@ from node.storage.books.ledger_db import Checkpoint, DurableState, LedgerDb, Sna
 from node.storage.books.ledger_reader import LedgerReader, UnknownReferenceError
 from node.storage.books.memtable import Memtable
 from node.storage.books.replies import StoredPayment, StoredTransfer, replies_of
+from node.storage.books.row_bound import HELD_PERCENT, HELD_ROWS_MIN, RowBound
 from node.storage.books.row_chunks import REDO_BYTES, ROWS_WRITTEN_MIN, RowSweep
 from node.storage.books.row_redo import load_rows
 from node.storage.disk.host import SYSTEM_HOST, Background, Host
+
+_NOTED_AT_ONCE = 1 << 16  # accounts
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +49,8 @@ class StoreConfig:
     checkpoint_bytes_max: int = 256 << 20  # the same, of entries and outcomes: commands hold memory as well
     rows_written_min: int = ROWS_WRITTEN_MIN
     redo_bytes: int = REDO_BYTES
+    rows_held_percent: int = HELD_PERCENT  # see row_bound.py
+    rows_held_min: int = HELD_ROWS_MIN
     state_hash_every: int = STATE_HASH_EVERY  # positions; the same on all nodes, or they cannot be compared
 
 
@@ -75,9 +81,12 @@ class LedgerStore(LedgerReader):
         self._config = config
         self._host = host
         self._db = LedgerDb(path, config.cluster_id, config.node_id, config.map_bytes, host)
-        self._state = LedgerState(apply_verdicts)
+        self._state = LedgerState(apply_verdicts, self._db.shelf)
+        self._bound = RowBound(config.rows_held_percent, config.rows_held_min)
         self._state.hash_every = config.state_hash_every
         self._durable = self._load()
+        self._held_at_checkpoint = self._state.rows.held
+        self._has_stored_rows = False  # that the last checkpoint has taken, and that are still in memory
         self._transfers_total = self._durable.transfers_total
         self._applying = threading.Lock()
         self._applied_position = self._durable.position
@@ -107,18 +116,15 @@ class LedgerStore(LedgerReader):
 
     def _load_from(self, snapshot: Snapshot) -> DurableState:
         durable, state = snapshot.state(), self._state
-        state.reserve_rows(durable.accounts_total + 1)
-        rows = load_rows(snapshot, state.columns, state.dirty)
-        if rows != durable.accounts_total:
-            raise BrokenHistoryError(f"{rows} account rows are stored, {durable.accounts_total} should be")
-        state.accounts_total = durable.accounts_total
+        load_rows(snapshot, self._db.shelf, state.rows)
         state.position, state.timestamp_ns = durable.position, durable.timestamp_ns
         state.chain_hash, state.commands_hash = durable.chain_hash, durable.commands_hash
         self._sweep = RowSweep(
             snapshot.rows_position(),
-            rows + 1,
+            durable.accounts_total + 1,
             rows_written_min=self._config.rows_written_min,
             redo_bytes=self._config.redo_bytes,
+            bound=self._bound,
         )
         for _, keys, fields in snapshot.pending():
             state.add_pending(keys, fields)
@@ -147,8 +153,13 @@ class LedgerStore(LedgerReader):
         return self._state.chain_hash
 
     @property
-    def columns(self) -> Int64s:
+    def columns(self) -> RowReader:
         return self._state.columns
+
+    @property
+    def rows_held(self) -> int:
+        """How many account rows are in the process's own memory."""
+        return self._state.rows.held
 
     @property
     def accounts_total(self) -> int:
@@ -202,7 +213,7 @@ class LedgerStore(LedgerReader):
         return [self._apply_one(entry.position, entry.term, entry.data) for entry in entries]
 
     def _apply_one(self, position: int, term: int, data: bytes) -> EntryResult:
-        if self._share_full() >= 1.0:
+        if self._share_full() >= 1.0 or self._has_too_many_rows():
             self.checkpoint(wait=False, block=True)
         timestamp_ns = max(closings.timestamp_in(data), self._state.timestamp_ns + 1)
         if data and timestamp_ns >= self._day_ends_ns:
@@ -235,23 +246,38 @@ class LedgerStore(LedgerReader):
             for offset_s, day in closings.ended_between(state.timestamp_ns, timestamp_ns):
                 first = self.position_at(closings.day_start_ns(day, offset_s))
                 accounts = state.accounts_total if offset_s in self._day_offsets_s else 0
-                self._active.closings += closings.closed(state.columns, accounts, offset_s, day, first, state.position)
+                self._active.closings += closings.closed(state.rows, accounts, offset_s, day, first, state.position)
         self._day_ends_ns = closings.next_end_ns(timestamp_ns)
 
     def _note_ledgers(self) -> None:
         """How far ahead of UTC the days of all accounts end. Only new ones are looked at."""
         first, self._accounts_noted = self._accounts_noted + 1, self._state.accounts_total
-        ledgers = np.unique(self._state.columns[first : self._accounts_noted + 1, Column.LEDGER])
-        self._day_offsets_s.update(clock_of_ledger(ledger).offset_s for ledger in ledgers.tolist())
+        for begin in range(first, self._accounts_noted + 1, _NOTED_AT_ONCE):
+            counts = np.bincount(self._state.columns[begin : begin + _NOTED_AT_ONCE, Column.LEDGER])
+            self._day_offsets_s.update(clock_of_ledger(ledger).offset_s for ledger in np.flatnonzero(counts).tolist())
 
     def _share_full(self) -> float:
         active, config = self._active, self._config
         return max(active.transfers / config.checkpoint_transfers_max, active.bytes_held / config.checkpoint_bytes_max)
 
+    def _has_too_many_rows(self) -> bool:
+        rows = self._state.rows
+        return rows.held > self._bound.rows_min and self._bound.is_full(
+            rows.accounts_total, rows.held, self._held_at_checkpoint
+        )
+
+    def _drop_stored_rows(self) -> None:
+        """Rows count as stored from the moment in which a checkpoint takes them, so none may be under way."""
+        if self._has_stored_rows and self._flushing is None:
+            with self._applying:
+                self._state.rows.drop_stored()
+            self._has_stored_rows, self._held_at_checkpoint = False, self._state.rows.held
+
     def tick(self, now_ns: int) -> None:
         self._raise_writer_error()
+        self._drop_stored_rows()
         due = self._host.monotonic() - self._last_checkpoint_at >= self._config.checkpoint_interval_s
-        if due or self._share_full() >= 0.5:
+        if due or self._share_full() >= 0.5 or self._bound.is_due(self.accounts_total, self.rows_held):
             self.checkpoint(wait=False)
 
     def write_soon(self) -> None:
@@ -265,18 +291,18 @@ class LedgerStore(LedgerReader):
                 return
             self._writer.join()
         self._raise_writer_error()
+        self._drop_stored_rows()
         if self._active.batches:
             self._start_writer()
         if wait and self._writer is not None:
             self._writer.join()
             self._raise_writer_error()
+            self._drop_stored_rows()
 
     def _start_writer(self) -> None:
         state = self._state
         with self._applying:
-            rows, rows_position = self._sweep.take(
-                state.columns, state.dirty, state.accounts_total + 1, state.position, self._active.bytes_held
-            )
+            rows, rows_position = self._sweep.take(state.rows, state.position, self._active.bytes_held)
         references = dict(self._waiting_pending())
         checkpoint = Checkpoint(
             DurableState(
@@ -294,6 +320,7 @@ class LedgerStore(LedgerReader):
             has_later_rules=state.tiers.rules > ruleset.FIRST or bool(self._generations),
         )
         self._flushing = self._active
+        self._has_stored_rows, self._held_at_checkpoint = True, state.rows.held
         state.ids = state.ids.successor()
         self._active = Memtable(state.ids)
         self._last_checkpoint_at = self._host.monotonic()

@@ -10,6 +10,7 @@ from node.ledger.columns import Column
 from node.ledger.history import AppliedBatch, FirstSeen, Int64s
 from node.ledger.layout import AMOUNT, CREDIT, DEBIT, O_CREDIT_BALANCE, O_DEBIT_BALANCE, O_ORIGINAL, O_STATUS
 from node.ledger.records import OFFSET_BITS, TRANSFER_WORDS, TransferFlag
+from node.ledger.row_reader import AnyRows
 from node.storage.books.batch_codec import open_batch
 from node.storage.books.replies import NOT_APPLIED
 from node.storage.books.row_sums import (
@@ -63,7 +64,7 @@ def moves_of(batch: AppliedBatch, first_seen: Callable[[int], FirstSeen]) -> Int
     return moves.reshape(-1, MOVED_FIELDS)
 
 
-def by_kind(postings: Int64s, columns: Int64s) -> Int64s:
+def by_kind(postings: Int64s, columns: AnyRows) -> Int64s:
     """int64 (n, 4): ledger, kind, debits, credits."""
     sides: Int64s = np.zeros((2, len(postings), POSTED_FIELDS), dtype=np.int64)
     for side in (POSTING_DEBIT, POSTING_CREDIT):

@@ -5,78 +5,92 @@
 With millions of accounts, a checkpoint touches hardly any row twice: writing every changed row would be five times the
 work of all else that a transfer costs. So a checkpoint writes a part of the chunks, one after the other, and the next
 start does to the others again what the history says (node/ledger/redo.py). How much that may be is bounded: all chunks
-come round within `redo_bytes` of entries and outcomes.
+come round within `redo_bytes` of entries and outcomes, and sooner where the changed rows take too much memory
+(row_bound.py).
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
-from node.ledger.columns import COLUMN_COUNT, RowMark
-from node.ledger.compiled import njit
+from node.ledger.columns import COLUMN_COUNT
 from node.ledger.history import BrokenHistoryError, Int64s
-from node.storage.disk.checked import unseal
+from node.ledger.row_kernels import ROW_BYTES
+from node.ledger.rows import Int32s, Rows
+from node.storage.books.row_bound import EARLY_ROWS_MAX, RowBound
 
 CHUNK_ROWS = 170
 REDO_BYTES = 1_920_000_000  # ten million transfers with their outcomes: a few seconds at the start
 ROWS_WRITTEN_MIN = 16_384  # each checkpoint writes as many, whatever it holds
-_NOT_STORED = int(RowMark.NOT_STORED)
-_POSITION_BYTES, _ROW_BYTES = 8, COLUMN_COUNT * 8
+_POSITION_BYTES = 8
 
 
-@njit
-def _changed_chunks(marks: Any, rows: int, chunk_rows: int, out: Any) -> None:
-    """out[chunk] = whether a row of it is not stored as it is now."""
-    for chunk in range(out.shape[0]):
-        out[chunk] = False
-        for row in range(chunk * chunk_rows, min(rows, (chunk + 1) * chunk_rows)):
-            if marks[row] & _NOT_STORED:
-                out[chunk] = True
-                break
+@dataclass(frozen=True, slots=True)
+class RowChanges:
+    """What a checkpoint does to the chunks: all of their changed rows, as of one position."""
+
+    position: int
+    rows_total: int
+    chunks: Int64s  # in order
+    numbers: Int64s  # in order
+    rows: Int64s
+
+    def values(self, stored: Callable[[int], Any]) -> Iterator[tuple[int, bytearray]]:
+        """(chunk, value), one at a time; `stored` gives the value that a chunk has so far, None for a new one."""
+        ends = np.searchsorted(self.numbers, (self.chunks + 1) * CHUNK_ROWS).tolist()
+        for chunk, begin, end in zip(self.chunks.tolist(), [0, *ends], ends, strict=False):
+            first = chunk * CHUNK_ROWS
+            value = bytearray(stored(chunk) or b"")
+            value += bytes(_POSITION_BYTES + min(CHUNK_ROWS, self.rows_total - first) * ROW_BYTES - len(value))
+            value[:_POSITION_BYTES] = self.position.to_bytes(_POSITION_BYTES, "little")
+            rows_in(value)[self.numbers[begin:end] - first] = self.rows[begin:end]
+            yield chunk, value
 
 
 class RowSweep:
     """Chooses what a checkpoint writes, and knows from which position on the history would have to be done again."""
 
-    def __init__(self, rows_position: int, rows: int, *, rows_written_min: int, redo_bytes: int) -> None:
+    def __init__(
+        self, rows_position: int, rows: int, *, rows_written_min: int, redo_bytes: int, bound: RowBound
+    ) -> None:
         """Of rows that were just read and brought up to date from `rows_position` on."""
         self._since: Int64s = np.full(chunks_of(rows), rows_position, dtype=np.int64)
         self._rows = rows
-        self._rows_written_min, self._redo_bytes = rows_written_min, redo_bytes
+        self._rows_written_min, self._redo_bytes, self._bound = rows_written_min, redo_bytes, bound
         self._credit = 0.0  # chunks that are owed
         self._next = 0
 
-    def take(self, columns: Int64s, marks: Any, rows: int, position: int, bytes_held: int) -> tuple[Any, int]:
-        """(list of (chunk, value), position behind which rows that are not among them may have changed): of the state
-        at `position`, `bytes_held` of entries and outcomes after the last one."""
-        changed = np.zeros(chunks_of(rows), dtype=np.bool_)
-        _changed_chunks(marks, rows, CHUNK_ROWS, changed)
+    def take(self, table: Rows, position: int, bytes_held: int) -> tuple[RowChanges, int]:
+        """(what to write, position behind which rows that are not among it may have changed): of the state at
+        `position`, `bytes_held` of entries and outcomes after the last one."""
+        counts, rows = table.changed_by_chunk(CHUNK_ROWS), table.accounts_total + 1
+        changed = counts > 0
         since: Int64s = np.full(len(changed), position, dtype=np.int64)
         since[: len(self._since)][changed[: len(self._since)]] = self._since[changed[: len(self._since)]]
-        chosen = self._choose(changed, rows, bytes_held)
-        values, head = [], position.to_bytes(_POSITION_BYTES, "little")
-        for chunk in chosen.tolist():
-            first, end = chunk * CHUNK_ROWS, min(rows, (chunk + 1) * CHUNK_ROWS)
-            values.append((chunk, b"".join((head, columns[first:end].data))))
-            marks[first:end] &= ~_NOT_STORED & 0xFF
+        chosen = self._choose(counts, rows, bytes_held)
         since[chosen] = position
         self._since, self._rows = since, rows
-        return values, int(since.min())
+        return RowChanges(position, rows, chosen, *table.take_changed(chosen, CHUNK_ROWS)), int(since.min())
 
-    def _choose(self, changed: Any, rows: int, bytes_held: int) -> Int64s:
-        """New rows always; of the changed ones all, or, if they are too many, the next ones in turn."""
-        numbers = np.flatnonzero(changed)
+    def _choose(self, counts: Int32s, rows: int, bytes_held: int) -> Int64s:
+        """New rows always; of the changed ones all, or, if they are too many, the next ones in turn: as many as the
+        history asks for, or as bring the rows in memory back under their bound."""
+        numbers = np.flatnonzero(counts)
         new = numbers >= self._rows // CHUNK_ROWS if rows > self._rows else np.zeros(len(numbers), dtype=np.bool_)
-        self._credit = min(self._credit + len(changed) * bytes_held / self._redo_bytes, float(len(changed)))
+        self._credit = min(self._credit + len(counts) * bytes_held / self._redo_bytes, float(len(counts)))
         budget = self._rows_written_min // CHUNK_ROWS + int(self._credit)
         self._credit -= int(self._credit)
         old = numbers[~new]
         if len(old) > budget:
-            at = int(np.searchsorted(old, self._next))
-            old = np.concatenate([old[at:], old[:at]])[:budget]
-            self._next = int(old[-1]) + 1 if budget else self._next
+            old = np.roll(old, -int(np.searchsorted(old, self._next)))
+            summed = np.cumsum(counts[old])
+            too_many = min(int(summed[-1]) - self._bound.left_changed(rows - 1), EARLY_ROWS_MAX)
+            old = old[: max(budget, int(np.searchsorted(summed, too_many)) + 1 if too_many > 0 else 0)]
+            self._next = int(old[-1]) + 1 if len(old) else self._next
         return np.sort(np.concatenate([old, numbers[new]]))
 
 
@@ -93,18 +107,21 @@ def chunk_values(rows: Int64s, position: int) -> list[tuple[int, bytes]]:
     ]
 
 
-def load_chunks(cursor: Any, columns: Int64s, known: Int64s) -> int:
-    """Read all into `columns`, and into `known` the position of each chunk; returns how many accounts there are. Raises
-    BrokenHistoryError where a chunk is missing or does not fit."""
+def rows_in(body: Any) -> Int64s:
+    """No copy."""
+    return np.frombuffer(body, "<i8", offset=_POSITION_BYTES).reshape(-1, COLUMN_COUNT)
+
+
+def position_of(body: Any) -> int:
+    return int.from_bytes(body[:_POSITION_BYTES], "little")
+
+
+def checked_chunks(items: Iterator[tuple[bytes, Any]]) -> Iterator[tuple[int, Any]]:
+    """(chunk, value) of all that is stored. Raises BrokenHistoryError where a chunk is missing or does not fit."""
     rows = 0
-    for key, value in cursor.iternext():
-        body = unseal("rows", key, value)
-        chunk, size = int.from_bytes(key, "big"), len(body) - _POSITION_BYTES
-        first = chunk * CHUNK_ROWS
-        end = first + size // _ROW_BYTES
-        if first != rows or end > len(columns) or size % _ROW_BYTES or not 0 < end - first <= CHUNK_ROWS:
+    for key, body in items:
+        chunk, (count, rest) = int.from_bytes(key, "big"), divmod(len(body) - _POSITION_BYTES, ROW_BYTES)
+        if chunk * CHUNK_ROWS != rows or rest or not 0 < count <= CHUNK_ROWS:
             raise BrokenHistoryError(f"account rows: what is stored under {bytes(key).hex()} does not fit the others")
-        columns[first:end] = np.frombuffer(body, "<i8", offset=_POSITION_BYTES).reshape(-1, COLUMN_COUNT)
-        known[chunk] = int.from_bytes(body[:_POSITION_BYTES], "little")
-        rows = end
-    return max(rows - 1, 0)
+        yield chunk, body
+        rows += count

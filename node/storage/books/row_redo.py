@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 import numpy as np
 
 from node.ledger import ruleset, tiers
-from node.ledger.history import BrokenHistoryError, Document, Int64s, Remembered, Reservation
+from node.ledger.history import BrokenHistoryError, Document, Remembered, Reservation
 from node.ledger.redo import Redo
+from node.ledger.rows import Rows
 from node.ledger.tiers import Tiers, parse_tiers
 from node.payments.pin_tries import apply_verdicts
 from node.storage.books import row_chunks
 from node.storage.books.batch_codec import decode_batch
 from node.storage.books.ledger_db import Snapshot
+from node.storage.books.row_shelf import ChunkShelf
 
 
 class _StoredPast:
@@ -45,14 +46,17 @@ class _StoredPast:
         return self._tiers
 
 
-def load_rows(snapshot: Snapshot, columns: Int64s, marks: Any) -> int:
-    """Fill `columns` and mark what the stored chunks lack; returns how many accounts are stored. Raises
-    BrokenHistoryError or DamagedDataError."""
-    known: Int64s = np.zeros(row_chunks.chunks_of(len(columns)), dtype=np.int64)
-    accounts = snapshot.load_chunks(columns, known)
+def load_rows(snapshot: Snapshot, shelf: ChunkShelf, rows: Rows) -> None:
+    """Fill an empty table, whose shelf this is. Every chunk is read once, for its checksum and its heads; only rows
+    that the history has changed since stay in memory. Raises BrokenHistoryError or DamagedDataError."""
+    positions = []
+    for chunk, body in row_chunks.checked_chunks(snapshot.items("rows")):
+        rows.add_shelved(shelf.note(chunk, body), chunk * shelf.chunk_rows)
+        positions.append(row_chunks.position_of(body))
     state, first = snapshot.state(), snapshot.rows_position() + 1
-    redo = Redo(columns, marks, known, row_chunks.CHUNK_ROWS, accounts, _StoredPast(snapshot), apply_verdicts)
-    if accounts == state.accounts_total and first <= state.position:
+    if rows.accounts_total != state.accounts_total:
+        raise BrokenHistoryError(f"{rows.accounts_total} account rows are stored, {state.accounts_total} should be")
+    if first <= state.position:
+        redo = Redo(rows, np.array(positions, dtype=np.int64), shelf.chunk_rows, _StoredPast(snapshot), apply_verdicts)
         for _, value in snapshot.batches(first):
             redo.take(decode_batch(value))
-    return accounts

@@ -1,22 +1,23 @@
-"""One look at every account row: what was posted by ledger and kind, and who has moved since a transfer. Payments wait
-meanwhile, so it is compiled."""
+"""One look at every account: what was posted by ledger and kind, and who has moved since a transfer. Payments wait
+meanwhile, so it is compiled, and reads no stored row."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from node.ledger import layout
-from node.ledger.columns import Column
-from node.ledger.compiled import inlined, njit
+import numpy as np
 
-LEDGER, KIND, LAST = layout.LEDGER, int(Column.KIND), layout.LAST
-D_POSTED, C_POSTED = layout.D_POSTED, layout.C_POSTED
+from node.ledger.compiled import inlined, njit
+from node.ledger.prefetch import prefetch_address, prefetch_item
+from node.ledger.row_kernels import KIND, brief_of
+
 # A row of sums: what was posted by ledger and kind, then whether the ledger has the wanted offset from UTC.
 POSTED_FIELDS, SUM_FIELDS = 4, 5
 SUM_LEDGER, SUM_KIND, SUM_DEBITS, SUM_CREDITS, SUM_HAS_OFFSET = range(SUM_FIELDS)
 # A move: an account, its balance after a transfer, and that transfer.
 MOVED_FIELDS = 3
 MOVE_ACCOUNT, MOVE_BALANCE, MOVE_REFERENCE = range(MOVED_FIELDS)
+_AHEAD = 64  # accounts, of which some have their rows in the pool, at any place
 
 
 @inlined
@@ -30,13 +31,17 @@ def _offset_of(offsets: Any, ledger: int) -> int:
 
 @njit
 def sum_rows(
-    columns: Any, accounts: int, since: int, offsets: Any, offset_s: int, sums: Any, moved: Any
-) -> tuple[int, int]:
+    pool: Any, places: Any, heads: Any, sorts: Any, accounts: int, since: int, offsets: Any, offset_s: int, sums: Any,
+    moved: Any,
+) -> tuple[int, int]:  # fmt: skip
     """Rows used of `sums` and of `moved`, which has those whose last transfer is `since` or later; -1 = there are more
     ledgers and kinds than `sums` has room for. `offsets`: (ledger, seconds ahead of UTC), the first for all others."""
     kinds, found, at = 0, 0, 0
     for number in range(1, accounts + 1):
-        ledger, kind = columns[number, LEDGER], columns[number, KIND]
+        if number + _AHEAD <= accounts and places[number + _AHEAD] != 0:
+            prefetch_item(pool, np.int64(places[number + _AHEAD]))
+            prefetch_address(np.intp(pool[places[number + _AHEAD]].ctypes.data) + 8 * KIND)
+        ledger, kind, debits_minor, credits_minor, last = brief_of(pool, places, heads, sorts, number)
         if kinds == 0 or sums[at, SUM_LEDGER] != ledger or sums[at, SUM_KIND] != kind:
             at = 0
             while at < kinds and (sums[at, SUM_LEDGER] != ledger or sums[at, SUM_KIND] != kind):
@@ -48,11 +53,10 @@ def sum_rows(
                 sums[at, SUM_DEBITS] = sums[at, SUM_CREDITS] = 0
                 sums[at, SUM_HAS_OFFSET] = _offset_of(offsets, ledger) == offset_s
                 kinds += 1
-        debits_minor, credits_minor = columns[number, D_POSTED], columns[number, C_POSTED]
         sums[at, SUM_DEBITS] += debits_minor
         sums[at, SUM_CREDITS] += credits_minor
-        if sums[at, SUM_HAS_OFFSET] and columns[number, LAST] >= since:
+        if sums[at, SUM_HAS_OFFSET] and last >= since:
             moved[found, MOVE_ACCOUNT], moved[found, MOVE_BALANCE] = number, credits_minor - debits_minor
-            moved[found, MOVE_REFERENCE] = columns[number, LAST]
+            moved[found, MOVE_REFERENCE] = last
             found += 1
     return kinds, found

@@ -1,26 +1,34 @@
 """Prove the books from the stored history: run every entry again through the kernel, from nothing, and compare
 outcomes, hash chain and account rows with what is stored; and add the outcomes up once more without the kernel. Memory
-is bounded by the accounts, whatever the length of the history (see replayed.py)."""
+is bounded by the accounts, whatever the length of the history (see replayed.py and row_scratch.py)."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import numpy as np
 
 from node.ledger import layout
 from node.ledger.columns import Column
 from node.ledger.history import AppliedBatch, Int64s
+from node.ledger.row_reader import RowReader
+from node.ledger.rows import Rows
 from node.ledger.state import LedgerState
 from node.payments.pin_tries import apply_verdicts
 from node.storage.books import closings
 from node.storage.books.ledger_db import DurableState, Snapshot
 from node.storage.books.postings import POSTING_AMOUNT, POSTING_CREDIT, POSTING_DEBIT, postings_of
 from node.storage.books.replayed import LOOKED_UP, ReplayedHistory, windows_of
+from node.storage.books.row_bound import RowBound
 from node.storage.books.row_redo import load_rows
+from node.storage.books.row_scratch import Spill
+from node.storage.books.row_shelf import ChunkShelf
+from node.storage.books.row_sums import SUM_CREDITS, SUM_DEBITS, SUM_LEDGER
 
 PROBLEMS_MAX = 20
+ROWS_AT_ONCE = 4_096  # the node's other threads wait while they are copied
 
 
 @dataclass(slots=True)
@@ -42,14 +50,17 @@ class VerifyReport:
             self.problems.append(text)
 
 
-def verify_history(snapshot: Snapshot, is_unwanted: Callable[[], bool] = lambda: False) -> VerifyReport:
-    """Verifies one snapshot while the node goes on writing. Once `is_unwanted` is true, the report is incomplete."""
+def verify_history(snapshot: Snapshot, is_unwanted: Callable[[], bool], folder: Path, bound: RowBound) -> VerifyReport:
+    """Verifies one snapshot while the node goes on writing. Once `is_unwanted` is true, the report is incomplete. Rows
+    beyond the bound go into a temporary file in `folder`."""
     report, state = VerifyReport(), LedgerState(apply_verdicts)
     history, days = ReplayedHistory(snapshot, state, report.problem), _Days(report, snapshot, state)
     try:
         durable = snapshot.state()
         sums = np.zeros((durable.accounts_total + 1, 2), dtype=np.int64)
-        _replay(report, snapshot, history, days, sums, is_unwanted)
+        spill = Spill(state.rows, folder, durable.accounts_total, bound.most(durable.accounts_total))
+        _replay(report, snapshot, history, days, sums, spill, is_unwanted)
+        spill.finish()
         _compare_ends(report, state, durable)
         if not report.problems:
             _compare_rows(report, snapshot, state, sums)
@@ -72,6 +83,7 @@ def _replay(
     history: ReplayedHistory,
     days: _Days,
     sums: Int64s,
+    spill: Spill,
     is_unwanted: Callable[[], bool],
 ) -> None:
     for window in windows_of(snapshot, report.problem):
@@ -82,6 +94,7 @@ def _replay(
             days.before(stored)
             again = history.state.apply(stored.position, stored.entry, history, history.memtable)
             history.applied(again)
+            spill.keep_bound()
             _compare(report, stored, again)
             _add_up(history, stored, sums)
             report.batches += 1
@@ -101,7 +114,7 @@ class _Days:
         state = self._state
         for offset_s, day in closings.ended_between(state.timestamp_ns, stored.timestamp_ns) if state.position else ():
             first, self._firsts[offset_s] = self._firsts[offset_s], stored.position
-            self._compare(closings.closed(state.columns, state.accounts_total, offset_s, day, first, state.position))
+            self._compare(closings.closed(state.rows, state.accounts_total, offset_s, day, first, state.position))
 
     def _compare(self, expected: list[tuple[bytes, bytes]]) -> None:
         if self._snapshot.get(closings.NAME, expected[0][0]) is None:
@@ -143,17 +156,21 @@ def _add_up(history: ReplayedHistory, stored: AppliedBatch, sums: Int64s) -> Non
 
 
 def _compare_rows(report: VerifyReport, snapshot: Snapshot, state: LedgerState, sums: Int64s) -> None:
-    rows = np.zeros_like(state.columns[: state.accounts_total + 1])
-    load_rows(snapshot, rows, np.zeros(len(rows), dtype=np.uint8))
-    again = state.columns[: state.accounts_total + 1]
-    for number in np.flatnonzero((rows != again).any(axis=1)).tolist():
-        report.problem(f"account {number}: the stored row is not what its history leads to")
-    posted = again[:, [Column.DEBITS_POSTED, Column.CREDITS_POSTED]]
-    for number in np.flatnonzero((posted != sums).any(axis=1)).tolist():
-        report.problem(f"account {number}: its transfers do not add up to its balance")
-    for ledger in np.unique(again[1:, Column.LEDGER]).tolist():
-        of_ledger = again[again[:, Column.LEDGER] == ledger]
-        if of_ledger[:, Column.DEBITS_POSTED].sum() != of_ledger[:, Column.CREDITS_POSTED].sum():
+    shelf = ChunkShelf(snapshot.chunk)
+    stored = Rows(shelf)
+    load_rows(snapshot, shelf, stored)
+    for first in range(0, state.accounts_total + 1, ROWS_AT_ONCE):
+        piece = slice(first, first + ROWS_AT_ONCE)
+        again = state.columns[piece]
+        for at in np.flatnonzero((RowReader(stored)[piece] != again).any(axis=1)).tolist():
+            report.problem(f"account {first + at}: the stored row is not what its history leads to")
+        posted = again[:, [Column.DEBITS_POSTED, Column.CREDITS_POSTED]]
+        for at in np.flatnonzero((posted != sums[piece]).any(axis=1)).tolist():
+            report.problem(f"account {first + at}: its transfers do not add up to its balance")
+    by_kind = closings.posted_now(state.rows)
+    for ledger in np.unique(by_kind[:, SUM_LEDGER]).tolist():
+        of_ledger = by_kind[by_kind[:, SUM_LEDGER] == ledger]
+        if of_ledger[:, SUM_DEBITS].sum() != of_ledger[:, SUM_CREDITS].sum():
             report.problem(f"ledger {ledger}: debits and credits differ")
 
 

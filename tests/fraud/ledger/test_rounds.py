@@ -22,6 +22,7 @@ from node.warm_up import warm_up
 from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.one_node import PIN, OneNode
 from tests.service.payments.test_questions import Asking
+from tests.storage.stores import forged_row
 
 PHONES = [f"2547130000{number}" for number in range(10, 40)]
 
@@ -80,7 +81,8 @@ async def test_every_row_is_the_one_that_was_scored(tmp_path: Path) -> None:
         assert not folder.differing
     assert np.concatenate([rows for _, rows in folder.read(FEATURE_NAMES)]).tobytes() == scored.tobytes()
 
-    node.store.columns[10:20, 3] = 12_345  # an overdraft that the log does not tell of
+    for account in range(10, 20):
+        forged_row(node.store, account)[3] = 12_345  # an overdraft that the log does not tell of
     misled = HistoryFolder(tmp_path / "misled", "c", facts_of(node))
     misled.follow([log])
     assert misled.differing > 50

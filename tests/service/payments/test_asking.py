@@ -27,6 +27,7 @@ from node.service.review.verdicts import Verdicts
 from node.warm_up import warm_up
 from tests.service.one_node import OneNode
 from tests.service.payments.test_questions import Asking
+from tests.storage.stores import forged_row
 
 pytestmark = pytest.mark.timeout(400)
 OK, HELD, ASKED, REFUSED = "ok", "held_for_review", "payment_challenged", "refused_by_fraud_check"
@@ -62,7 +63,7 @@ class Wanjiku(Asking):
         self.alarm(True)
 
     def gets_a_new_pin(self) -> None:
-        self.node.store.columns[self.account, Column.PIN_SET_NS] = self.now_ns
+        forged_row(self.node.store, self.account)[Column.PIN_SET_NS] = self.now_ns
         self.now_ns += HOUR_NS // 60
 
 
@@ -183,7 +184,7 @@ async def test_the_id_passes_the_cool_down_only_behind_a_model(she: Wanjiku, is_
 async def test_a_cool_down_that_an_operator_counts_on_holds(
     she: Wanjiku, thresholds: Thresholds, rules: FraudRules, asks: bool
 ) -> None:
-    she.node.store.columns[she.account, Column.OVERDRAFT_LIMIT] = 100_000
+    forged_row(she.node.store, she.account)[Column.OVERDRAFT_LIMIT] = 100_000
     she.now_ns += 60 * 24 * HOUR_NS
     she.gets_a_new_pin()
     she.alarm(False)

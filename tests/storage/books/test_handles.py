@@ -13,7 +13,7 @@ from node.ledger.statuses import CommandStatus
 from node.storage.books import replayed
 from node.storage.books.ledger_store import LedgerStore
 from tests.ledger.building import KES, command, commands_entry, rules
-from tests.storage.stores import open_store, write
+from tests.storage.stores import forged_row, open_store, write
 
 PHONE = raft_pb2.AccountHandle(key="msisdn", value="254700000001")
 TILL = raft_pb2.AccountHandle(key="till", value="123456")
@@ -99,7 +99,7 @@ def test_an_account_that_an_older_release_closed_gives_its_number_back(tmp_path:
 def test_flags_that_are_not_named_stay_and_so_do_wrong_pins(store: LedgerStore) -> None:
     """The owner blocks a stolen phone while staff freeze the account and thaw it again."""
     register(store, PHONE)
-    row = store.columns[1]
+    row = forged_row(store, 1)
     row[Column.PIN_TRIES] = 2
     assert do(store, change_flags=raft_pb2.ChangeFlags(account_number=1, add=AccountFlag.FROZEN))[0] == 0
     assert do(store, block_account=raft_pb2.BlockAccount(account_number=1))[0] == 0

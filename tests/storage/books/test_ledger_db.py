@@ -69,7 +69,7 @@ def test_an_older_ledger_is_taken_over(tmp_path: Path, version: bytes, way: str)
     write(store, transfers_entry([transfer(2, flags=TransferFlag.VOID, pending_id=1)]))
     for first in (100, 100 + PAYMENTS):
         write(store, payments_entry(first))
-    columns, state_hash, payments = store.columns.copy(), store.state_hash(), payments_of(store)
+    columns, state_hash, payments = store.columns[:], store.state_hash(), payments_of(store)
     assert len(set(payments)) == 2 * PAYMENTS + 1
     store.close()
     as_before(folder, columns, version)
@@ -81,7 +81,7 @@ def test_an_older_ledger_is_taken_over(tmp_path: Path, version: bytes, way: str)
         folder = copy
     for _ in range(2):
         again = open_store(folder, map_bytes=MAP_BYTES)
-        assert np.array_equal(again.columns, columns)
+        assert np.array_equal(again.columns[:], columns)
         assert again.state_hash() == state_hash
         assert payments_of(again) == payments
         report = again.verify()

@@ -10,13 +10,15 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import ruleset
-from node.ledger.columns import CHANGED, COLUMN_COUNT, AccountFlag, RowMark
+from node.ledger.columns import CHANGED, AccountFlag
 from node.ledger.entry import encode_entry
 from node.ledger.history import BrokenHistoryError
 from node.ledger.records import PAYMENT, TransferFlag
+from node.ledger.rows import Rows
 from node.ledger.statuses import Answer, FraudDecision, PinVerdict, Question, TransferCode
 from node.storage.books import ledger_db, row_chunks
 from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.row_bound import RowBound
 from node.storage.books.row_chunks import CHUNK_ROWS, RowSweep
 from tests.ledger.building import START_NS, command, create, joined, tiers, tiers_document, transfer
 from tests.ledger.model import Tier
@@ -29,9 +31,9 @@ HOUR_NS = 3_600_000_000_000
 ACCOUNTS = 7
 
 
-def entry(chance: np.random.Generator, n: int) -> bytes:
+def entry(chance: np.random.Generator, n: int, accounts: int = ACCOUNTS) -> bytes:
     """Of everything that changes a row, something: commands, PIN verdicts, transfers of all forms, time-outs."""
-    account = lambda: int(chance.integers(1, ACCOUNTS + 2))  # noqa: E731 - one of them does not exist
+    account = lambda: int(chance.integers(1, accounts + 2))  # noqa: E731 - one of them does not exist
     records = []
     for _ in range(12):
         debit, credit = account(), account()
@@ -148,35 +150,49 @@ def test_a_reservation_that_is_missing_is_named(tmp_path: Path) -> None:
         open_store(tmp_path)
 
 
+def all_changed(table: Rows, rows: int) -> Rows:
+    while table.accounts_total + 1 < rows:
+        table.add()
+    table.marks[1 : table.used] = CHANGED
+    return table
+
+
 def test_all_chunks_come_round_in_time_and_never_many_at_once() -> None:
     chunks, redo_bytes = 40, 1_000_000
-    rows = chunks * CHUNK_ROWS
-    columns, marks = np.zeros((rows, COLUMN_COUNT), dtype=np.int64), np.zeros(rows, dtype=np.uint8)
-    sweep = RowSweep(0, rows, rows_written_min=0, redo_bytes=redo_bytes)
+    rows, table = chunks * CHUNK_ROWS, Rows()
+    sweep = RowSweep(0, rows, rows_written_min=0, redo_bytes=redo_bytes, bound=RowBound())
     for position in range(1, 400):
-        marks[:] = CHANGED  # a worse load there is not
-        values, since = sweep.take(columns, marks, rows, position, bytes_held=redo_bytes // 20)
-        assert len(values) == 2
+        all_changed(table, rows)  # a worse load there is not
+        changes, since = sweep.take(table, position, bytes_held=redo_bytes // 20)
+        assert len(changes.chunks) == 2
         assert position - since <= 20
-        assert all(int.from_bytes(value[:8], "little") == position for _, value in values)
-        stored = {row // CHUNK_ROWS for row in np.flatnonzero(marks & RowMark.NOT_STORED == 0).tolist()}
-        assert stored == {chunk for chunk, _ in values}
-    marks[:] = 0
-    marks[5 * CHUNK_ROWS] = CHANGED
-    values, since = sweep.take(columns, marks, rows, 400, bytes_held=redo_bytes)
-    assert ([chunk for chunk, _ in values], since) == ([5], 400)
+        assert all(int.from_bytes(value[:8], "little") == position for _, value in changes.values(lambda _: None))
+        assert np.flatnonzero(table.changed_by_chunk(CHUNK_ROWS) == 0).tolist() == changes.chunks.tolist()
+    table.marks[: table.used] = 0
+    table.touch(5 * CHUNK_ROWS)
+    changes, since = sweep.take(table, 400, bytes_held=redo_bytes)
+    assert (changes.chunks.tolist(), since) == ([5], 400)
 
 
 def test_new_rows_are_stored_at_once() -> None:
-    rows = 10 * CHUNK_ROWS
-    columns, marks = np.zeros((rows, COLUMN_COUNT), dtype=np.int64), np.zeros(rows, dtype=np.uint8)
-    sweep = RowSweep(0, 1, rows_written_min=0, redo_bytes=1 << 40)
-    marks[1:] = CHANGED
-    first, since = sweep.take(columns, marks, 3 * CHUNK_ROWS + 5, 1, bytes_held=1)
-    assert ([chunk for chunk, _ in first], since) == ([0, 1, 2, 3], 1)
-    marks[1:] = CHANGED
-    more, since = sweep.take(columns, marks, rows, 2, bytes_held=1)
-    assert ([chunk for chunk, _ in more], since) == ([3, 4, 5, 6, 7, 8, 9], 1)
+    table, sweep = Rows(), RowSweep(0, 1, rows_written_min=0, redo_bytes=1 << 40, bound=RowBound())
+    first, since = sweep.take(all_changed(table, 3 * CHUNK_ROWS + 5), 1, bytes_held=1)
+    assert (first.chunks.tolist(), since) == ([0, 1, 2, 3], 1)
+    more, since = sweep.take(all_changed(table, 10 * CHUNK_ROWS), 2, bytes_held=1)
+    assert (more.chunks.tolist(), since) == ([3, 4, 5, 6, 7, 8, 9], 1)
+
+
+@pytest.mark.parametrize(("early_rows_max", "chunks"), [(3 * CHUNK_ROWS - 1, 3), (3 * CHUNK_ROWS, 4), (1 << 20, 7)])
+def test_rows_beyond_the_bound_are_stored_early_but_not_all_at_once(
+    monkeypatch: pytest.MonkeyPatch, early_rows_max: int, chunks: int
+) -> None:
+    """The first chunk has one account less than the others."""
+    monkeypatch.setattr(row_chunks, "EARLY_ROWS_MAX", early_rows_max)
+    rows, bound = 10 * CHUNK_ROWS, RowBound(0, 800)
+    assert bound.left_changed(rows) == 600
+    sweep = RowSweep(0, rows, rows_written_min=0, redo_bytes=1 << 40, bound=bound)
+    changes, _ = sweep.take(all_changed(Rows(), rows), 1, bytes_held=1)
+    assert changes.chunks.tolist() == list(range(chunks))
 
 
 def test_a_checkpoint_that_is_under_way_holds_rows_of_its_position(tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from node.ledger.statuses import PinVerdict
 from node.storage.books import replayed
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.replayed import ReplayedHistory
+from node.storage.books.row_bound import RowBound
 from node.storage.books.verify import PROBLEMS_MAX, VerifyReport, verify_history
 from node.storage.disk.checked import SEAL_BYTES, seal
 from tests.ledger.building import KES, START_NS, USD, command, commands_entry, transfer, transfers_entry
@@ -88,7 +89,7 @@ def verified(folder: Path) -> VerifyReport:
         return VerifyReport(problems=[str(error)])
     try:
         with db.snapshot() as snapshot:
-            return verify_history(snapshot)
+            return verify_history(snapshot, lambda: False, db.folder, RowBound(0, 2))
     finally:
         db.close()
 

@@ -31,6 +31,7 @@ from tests.service.business.instruments import (
 )
 from tests.service.business.shop import Shop, ending, named, pay
 from tests.service.town import KES, UGX
+from tests.storage.stores import forged_row
 
 
 async def draw(shop: Shop, consent: accounts_pb2.Consent, amount_minor: int = 1_000) -> str:
@@ -58,7 +59,7 @@ async def test_a_consent_is_no_way_round_a_question_and_a_key_is_asked_none(shop
         shop.town.check.would_ask = True
     else:
         for party in (shop.customer, shop.till):
-            doubts.note_stop(shop.store.columns[party.account], True, shop.leader.view.time_ns())
+            doubts.note_stop(forged_row(shop.store, party.account), True, shop.leader.view.time_ns())
     assert await draw(shop, mandate) == "refused"
     assert ending(await shop.run(pay(shop.till, shop.paybill))) == "completed"
 

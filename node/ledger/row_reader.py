@@ -1,0 +1,87 @@
+"""The account rows for whoever reads them, on any thread: indexed like a table with a row for each account number.
+
+What comes out is a copy, of one moment: no chain of transfers is halfway in it. Reading brings no row into the pool.
+A number that is no account reads as zeros. A kernel cannot take this table: give it `columns[accounts]`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+
+from node.ledger import row_kernels
+from node.ledger.columns import COLUMN_COUNT
+from node.ledger.history import Int64s
+from node.ledger.rows import ASKED_FOR_FROM, ROWS_MAX, Rows
+
+_ONE = (int, np.integer)
+_ALL = slice(None)
+_IN_BRIEF = {column: which for which, column in enumerate(row_kernels.BRIEF)}
+
+
+class RowReader:
+    __iter__ = None  # it has no end, and all of it may not fit into memory
+
+    def __init__(self, rows: Rows) -> None:
+        self._rows = rows
+
+    def __len__(self) -> int:
+        return len(self._rows.places)
+
+    def item(self, account: int, column: int) -> int:
+        value: int = self._row(account).item(column)
+        return value
+
+    def __getitem__(self, key: Any) -> Any:
+        """By an account, a slice or an array of accounts; and then by columns, as numpy has it."""
+        accounts, columns = key if type(key) is tuple else (key, _ALL)
+        if isinstance(accounts, _ONE):
+            row = self._row(accounts)
+            return row if columns is _ALL else row[columns]
+        is_slice = isinstance(accounts, slice)
+        numbers = np.arange(*accounts.indices(len(self))) if is_slice else _numbers_of(accounts)
+        if isinstance(columns, _ONE) and columns in _IN_BRIEF:
+            return self._briefs(numbers.reshape(-1), _IN_BRIEF[int(columns)]).reshape(numbers.shape)
+        rows = self._many(numbers.reshape(-1))
+        if is_slice or isinstance(columns, (*_ONE, slice)):
+            return rows.reshape(*numbers.shape, COLUMN_COUNT)[..., columns]
+        return rows[np.arange(numbers.size).reshape(numbers.shape), columns]
+
+    def _row(self, account: Any) -> Int64s:
+        rows, shelf, number = self._rows, self._rows.shelf, int(account) if 0 < account < ROWS_MAX else 0
+        out: Int64s = np.empty(COLUMN_COUNT, np.int64)
+        if not row_kernels.read_row(rows.pool, rows.places, rows.heads, shelf.addresses, shelf.chunk_rows, number, out):
+            shelf.complain(number)
+        return out
+
+    def _many(self, numbers: Int64s) -> Int64s:
+        rows, shelf = self._rows, self._rows.shelf
+        if len(numbers) >= ASKED_FOR_FROM:
+            shelf.ask_for(rows.places, numbers)
+        out: Int64s = np.empty((len(numbers), COLUMN_COUNT), np.int64)
+        missing = row_kernels.read_rows(
+            rows.pool, rows.places, rows.heads, shelf.addresses, shelf.chunk_rows, numbers, out
+        )
+        if missing:
+            shelf.complain(missing)
+        return out
+
+    def _briefs(self, numbers: Int64s, which: int) -> Int64s:
+        """These columns are known without the shelf, so a walk over all accounts for one of them reads no disk."""
+        rows = self._rows
+        out: Int64s = np.empty(len(numbers), np.int64)
+        row_kernels.read_briefs(rows.pool, rows.places, rows.heads, rows.sorts, numbers, which, out)
+        return out
+
+
+def _numbers_of(accounts: Any) -> Int64s:
+    """Always a new array: the kernels are compiled for one kind of them."""
+    numbers = np.asarray(accounts)
+    if numbers.size and numbers.dtype.kind not in "iu":
+        raise IndexError(f"accounts are named by whole numbers, not by {numbers.dtype}")
+    return numbers.astype(np.int64, order="C")
+
+
+AnyRows = RowReader | Int64s
+"""The ledger's own rows, or a plain table of them."""
