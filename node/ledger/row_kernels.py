@@ -25,6 +25,7 @@ HEAD_FIELDS = 4
 KIND = int(Column.KIND)
 BRIEF = (LEDGER, KIND, D_POSTED, C_POSTED, LAST)  # what is known of an account without its row
 _KIND_BITS = 16
+_DROPPED_AHEAD = 256  # places, of which few are dropped
 _NOT_STORED, _NOT_HASHED = int(RowMark.NOT_STORED), int(RowMark.NOT_HASHED)
 
 
@@ -144,6 +145,12 @@ def drop_stored(pool: Any, places: Any, owners: Any, marks: Any, heads: Any, sor
     then, and the difference to the sum of all digests."""
     difference = np.int64(0)
     for at in range(used - 1, 0, -1):
+        if at > _DROPPED_AHEAD and not marks[at - _DROPPED_AHEAD] & _NOT_STORED:
+            number = np.int64(owners[at - _DROPPED_AHEAD])
+            prefetch_row(pool, at - _DROPPED_AHEAD)
+            prefetch_item(heads, number)
+            prefetch_item(sorts, number)
+            prefetch_item(places, number)
         if marks[at] & _NOT_STORED:
             continue
         number = np.int64(owners[at])
@@ -157,6 +164,7 @@ def drop_stored(pool: Any, places: Any, owners: Any, marks: Any, heads: Any, sor
                 pool[at, column] = pool[used, column]
             owners[at], marks[at] = owners[used], marks[used]
             places[owners[at]] = at
+            prefetch_item(places, np.int64(owners[max(used - FETCHED_AHEAD, 0)]))
     return used, difference
 
 

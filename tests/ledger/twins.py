@@ -145,7 +145,7 @@ class Twins:
                 expected = {name: int(getattr(account, name)) for name in COLUMNS}
                 assert found == expected, f"account {number}: the ledger says {found}, the model {expected}"
             _assert_conserved(columns[:])
-            self._compare_usage(columns)
+            self._compare_usage(columns[:])
 
     def _compare_usage(self, columns: Any) -> None:
         """What counts now; sums of days and months that are over may stand in the rows as they like."""

@@ -32,14 +32,14 @@ SCRIPT = """
 import sys
 from pathlib import Path
 from numba.core.registry import CPUDispatcher
-from node.ledger import features, kernel, overlay, scoring, tables, usage
+from node.ledger import features, kernel, overlay, row_kernels, scoring, tables, usage
 from node.payments import pin_tries
 from node.storage.books import id_kernels
 from node.warm_up import warm_up
 from tests.service.test_warm_up import work
 
 def loaded():
-    modules = (features, kernel, overlay, scoring, tables, usage, pin_tries, id_kernels)
+    modules = (features, kernel, overlay, row_kernels, scoring, tables, usage, pin_tries, id_kernels)
     kernels = (value for module in modules for value in vars(module).values())
     return {value.py_func.__qualname__: len(value.signatures) for value in kernels if isinstance(value, CPUDispatcher)}
 
@@ -113,8 +113,7 @@ def unloaded_kernels() -> set[str]:
 def test_the_warm_up_leaves_out_no_kernel() -> None:
     program = f"from {__name__} import *; warm_up(); print(*unloaded_kernels())"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, cwd=ROOT)
-    before_it_serves = {"node.ledger.redo._release_all", "node.ledger.redo._transfers_again"}
-    assert set(done.stdout.split()) == before_it_serves
+    assert done.stdout.split() == []
 
 
 def test_a_cold_one_would(tmp_path: Path) -> None:

@@ -11,8 +11,9 @@ from dataclasses import dataclass
 
 HELD_PERCENT = 20
 HELD_ROWS_MIN = 1_000_000  # a ledger of no more accounts writes nothing for memory's sake
-STEP_ROWS_MAX = 131_072
-EARLY_ROWS_MAX = 2 * STEP_ROWS_MAX  # that one checkpoint stores before their turn: LMDB holds their chunks in memory
+STEP_ROWS_MAX = 32_768  # so many too many make a checkpoint due
+ROOM_STEPS = 8  # under the bound, for what changes while checkpoints run
+EARLY_ROWS_MAX = 2 * STEP_ROWS_MAX  # that one checkpoint stores before their turn: an entry may have to wait for it
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,16 +25,16 @@ class RowBound:
         return max(self.rows_min, accounts * self.percent // 100)
 
     def _step(self, accounts: int) -> int:
-        return min(self.most(accounts) // 8, STEP_ROWS_MAX)
+        return min(self.most(accounts) // (4 * ROOM_STEPS), STEP_ROWS_MAX)
 
     def left_changed(self, accounts: int) -> int:
-        """By a checkpoint: there is room for the rows that it is writing, and for those that change meanwhile."""
+        """How many rows a checkpoint may leave unstored."""
         most = self.most(accounts)
-        return most - 2 * self._step(accounts) if accounts > most else most
+        return most - ROOM_STEPS * self._step(accounts) if accounts > most else most
 
     def is_due(self, accounts: int, held: int) -> bool:
         """Whether a checkpoint should begin."""
-        return held > self.left_changed(accounts) + self._step(accounts) // 2
+        return held > self.left_changed(accounts) + self._step(accounts)
 
     def is_full(self, accounts: int, held: int, held_at_checkpoint: int) -> bool:
         """Whether the next entry must wait. A node that starts with too many rows, as after a lower setting, goes on by

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.storage.books.row_bound import HELD_ROWS_MIN, STEP_ROWS_MAX, RowBound
+from node.storage.books.row_bound import HELD_ROWS_MIN, ROOM_STEPS, STEP_ROWS_MAX, RowBound
 
 BOUND, ACCOUNTS, MOST = RowBound(), 60_000_000, 12_000_000
 
@@ -15,7 +15,7 @@ def test_a_ledger_that_fits_is_never_hurried() -> None:
 
 
 def test_a_checkpoint_is_due_well_before_entries_wait() -> None:
-    due = MOST - 3 * STEP_ROWS_MAX // 2
+    due = MOST - (ROOM_STEPS - 1) * STEP_ROWS_MAX
     assert [BOUND.is_due(ACCOUNTS, held) for held in (due, due + 1)] == [False, True]
     assert [BOUND.is_full(ACCOUNTS, held, due) for held in (MOST, MOST + 1)] == [False, True]
 
