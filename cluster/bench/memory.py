@@ -13,7 +13,7 @@ from typing import Any
 from cluster.layout import Layout
 from cluster.operations import processes
 
-ACCOUNT_BYTES_MAX = 400  # the target
+ACCOUNT_BYTES_MAX = 120  # the target
 ACCOUNTS_MIN = 100_000  # what fewer cost is lost in the rest
 SETTLED_BYTES = 1 << 20  # less change is none
 SETTLED_S, SETTLE_S_MAX = 6.0, 60.0  # a checkpoint is due every five seconds

@@ -16,7 +16,7 @@ from cluster.operations.accounts import LEDGER_KES
 from cluster.operations.health import checks, wait_healthy
 from cluster.vocabulary import CODE_BENCH, STATUS_OK
 
-SERVING_S_MAX = 10.0  # the target
+SERVING_S_MAX = 5.0  # the target
 GIVE_UP_S = 600.0
 
 

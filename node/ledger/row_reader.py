@@ -13,7 +13,7 @@ import numpy as np
 from node.ledger import row_kernels
 from node.ledger.columns import COLUMN_COUNT
 from node.ledger.history import Int64s
-from node.ledger.rows import ASKED_FOR_FROM, ROWS_MAX, Rows
+from node.ledger.rows import LARGE_FROM, Rows
 
 _ONE = (int, np.integer)
 _ALL = slice(None)
@@ -49,7 +49,10 @@ class RowReader:
         return rows[np.arange(numbers.size).reshape(numbers.shape), columns]
 
     def _row(self, account: Any) -> Int64s:
-        rows, shelf, number = self._rows, self._rows.shelf, int(account) if 0 < account < ROWS_MAX else 0
+        rows, shelf, known = self._rows, self._rows.shelf, len(self._rows.places)
+        number = int(account) if 0 < account < known else 0
+        if known > LARGE_FROM and not rows.places.item(number):
+            rows.ask_for(np.array([number], np.int64))
         out: Int64s = np.empty(COLUMN_COUNT, np.int64)
         if not row_kernels.read_row(rows.pool, rows.places, rows.heads, shelf.addresses, shelf.chunk_rows, number, out):
             shelf.complain(number)
@@ -57,8 +60,7 @@ class RowReader:
 
     def _many(self, numbers: Int64s) -> Int64s:
         rows, shelf = self._rows, self._rows.shelf
-        if len(numbers) >= ASKED_FOR_FROM:
-            shelf.ask_for(rows.places, numbers)
+        rows.ask_for(numbers)
         out: Int64s = np.empty((len(numbers), COLUMN_COUNT), np.int64)
         missing = row_kernels.read_rows(
             rows.pool, rows.places, rows.heads, shelf.addresses, shelf.chunk_rows, numbers, out

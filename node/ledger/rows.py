@@ -23,6 +23,7 @@ from node.ledger.state_digest import rehash_rows
 
 ROWS_MAX = ACCOUNTS_MAX + 1
 ASKED_FOR_FROM = 32  # rows; fewer wait for the disk one after the other
+LARGE_FROM = 1_000_000  # accounts; rows of so many may well be on the disk alone, so even one is asked for
 Int32s = npt.NDArray[np.int32]
 _NOT_STORED = int(RowMark.NOT_STORED)
 
@@ -95,12 +96,16 @@ class Rows:
         self.places = self._places[: number + 1]
         return number
 
+    def ask_for(self, numbers: Int64s) -> None:
+        """From any thread, before these rows are read."""
+        if len(numbers) >= ASKED_FOR_FROM or len(self.places) > LARGE_FROM:
+            self.shelf.ask_for(self.places, numbers)
+
     def hold(self, numbers: Int64s) -> None:
         """Bring the rows of these accounts into the pool, before a kernel looks for them there. Numbers that are no
         accounts are passed over."""
         shelf = self.shelf
-        if len(numbers) >= ASKED_FOR_FROM:
-            shelf.ask_for(self.places, numbers)
+        self.ask_for(numbers)
         self.used, missing = row_kernels.hold_rows(
             self.pool, self.places, self.owners, self.marks, self.heads, shelf.addresses, shelf.chunk_rows, numbers,
             self.used,

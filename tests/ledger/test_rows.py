@@ -137,6 +137,16 @@ def test_many_rows_are_asked_for_before_they_are_read(count: int, asked: int) ->
     assert shelf.asked == asked
 
 
+@pytest.mark.parametrize(("accounts", "asked"), [(19, 0), (20, 2)])
+def test_in_a_large_ledger_even_one_is(monkeypatch: pytest.MonkeyPatch, accounts: int, asked: int) -> None:
+    rows, shelf, _ = half_shelved(accounts)
+    for module in ("rows", "row_reader"):
+        monkeypatch.setattr(f"node.ledger.{module}.LARGE_FROM", 20)
+    RowReader(rows).item(1, Column.FLAGS)
+    rows.row(1)
+    assert shelf.asked == asked
+
+
 def test_memory_that_two_checkpoints_did_not_need_goes_back_and_takes_no_row_with_it() -> None:
     shelf = ArrayShelf(12_000)
     rows = Rows(shelf)

@@ -457,6 +457,7 @@ class LedgerDb:
         """Everything up to one position, in one synced transaction."""
         # A reader that was killed, such as a backup, would keep LMDB from ever reusing freed pages.
         self._env.reader_check()
+        self.shelf.ask_for_chunks(checkpoint.rows.chunks)
         # Other threads read rows at the old addresses until the new ones are noted, and other transactions may commit
         # meanwhile: while `before` is open, none of them gets the old pages.
         with self.snapshot() as before:

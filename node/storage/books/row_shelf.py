@@ -24,7 +24,7 @@ from node.ledger.rows import ROWS_MAX, Int32s
 from node.storage.books import row_chunks
 
 OWN_PAGES_FROM_BYTES = 32 << 10  # LMDB's largest page
-SAMPLED_EVERY = 16  # rows; asking whether a page is in memory costs as much as reading five rows
+SAMPLED_EVERY = 16  # rows, behind the first so many: asking whether a page is in memory costs more than its row
 _PAGE_BYTES, _WILL_NEED = mmap.PAGESIZE, mmap.MADV_WILLNEED
 _mincore = types.ExternalFunction("mincore", types.intc(types.intp, types.intp, types.intp))
 _madvise = types.ExternalFunction("madvise", types.intc(types.intp, types.intp, types.intc))
@@ -35,7 +35,7 @@ def _some_are_on_disk(places: Any, addresses: Any, chunk_rows: int, numbers: Any
     shelved = 0
     for i in range(numbers.shape[0]):
         if is_shelved(places, numbers[i]):
-            if shelved % SAMPLED_EVERY == 0:
+            if shelved < SAMPLED_EVERY or shelved % SAMPLED_EVERY == 0:
                 page = address_of(addresses, chunk_rows, numbers[i]) & -_PAGE_BYTES
                 if _mincore(page, 1, np.intp(answer.ctypes.data)) == 0 and not answer[0] & 1:
                     return True
@@ -50,6 +50,12 @@ def _read_ahead(places: Any, addresses: Any, chunk_rows: int, numbers: Any) -> N
         if is_shelved(places, numbers[i]):
             address = address_of(addresses, chunk_rows, numbers[i])
             _madvise(address & -_PAGE_BYTES, address % _PAGE_BYTES + ROW_BYTES, _WILL_NEED)
+
+
+@unlocked
+def _read_whole(addresses: Any, size: int) -> None:
+    for i in range(addresses.shape[0]):
+        _madvise(addresses[i] & -_PAGE_BYTES, addresses[i] % _PAGE_BYTES + size, _WILL_NEED)
 
 
 class MappedShelf:
@@ -86,6 +92,10 @@ class ChunkShelf(MappedShelf):
         else:
             self._copies[chunk] = rows
         return rows
+
+    def ask_for_chunks(self, chunks: Int64s) -> None:
+        """A checkpoint is about to read them."""
+        _read_whole(self.addresses[chunks], self.chunk_rows * ROW_BYTES)
 
     def close(self) -> None:
         """Before the map goes: a late reader gets an error instead of ending the process."""

@@ -62,7 +62,7 @@ def test_an_account_costs_the_difference_and_what_files_hold_is_apart() -> None:
     )
     assert footprint(largest(nodes), 3, 4) == Footprint(3, 4, 50_000_000, 10_000_000)
     assert account_line(base, few, many) == (
-        "memory: 200 bytes per account (target: 400): 80 MB with 100,000, 260 MB with 1,000,000; 40 MB without any"
+        "memory: 200 bytes per account (target: 120): 80 MB with 100,000, 260 MB with 1,000,000; 40 MB without any"
     )
     with pytest.raises(ValueError, match="no node runs"):
         largest({})

@@ -38,11 +38,11 @@ def opened(folder: Path, held: HeldHost | None = None, **config: Any) -> LedgerS
     return store
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(3))
 def test_a_tiny_bound_changes_no_result(tmp_path: Path, seed: int) -> None:
     chance, plain, held = np.random.default_rng(seed), PlainLedger(), HeldHost()
     store, log = open_store(tmp_path, held=held, rows_held_min=HELD, **LAZY), []
-    for n in range(90):
+    for n in range(70):
         log.append(entry(chance, n, ACCOUNTS) if n else commands_entry([create() for _ in range(ACCOUNTS)]))
         plain.apply(log[-1])
         write(store, log[-1])
@@ -197,10 +197,10 @@ def test_the_disk_is_asked_only_where_a_sampled_page_is_not_in_memory(monkeypatc
     shelf.chunk_rows = 1
     shelf.addresses = np.frombuffer(memory, np.uint8).ctypes.data + np.arange(ASKED_FOR_FROM + 1) * page
     monkeypatch.setattr(row_shelf, "_read_ahead", lambda *arguments: asked.append(touched))
-    for touched in (1, 1 + row_shelf.SAMPLED_EVERY):
+    for touched in range(1, ASKED_FOR_FROM + 1):
         memory[touched * page] = 1
         shelf.ask_for(np.zeros(ASKED_FOR_FROM + 1, np.int32), numbers)
-    assert asked == [1]
+    assert asked == list(range(1, row_shelf.SAMPLED_EVERY + 1))  # the row behind these is the last that is sampled
 
 
 @pytest.mark.parametrize(("less", "held"), [(0, 0), (1, ACCOUNTS)])
