@@ -269,7 +269,9 @@ def _replay(
         _balance(columns[debit], balances[i, 0], balances[i, 1])
         _balance(columns[credit], balances[i, 2], balances[i, 3])
         if not flags & _ENDS:
-            f.note_transfer(columns, debit, credit, amount, code, now_ns, has_relations, timeout_s != 0)
+            f.note_transfer(
+                columns[debit], columns[credit], debit, credit, amount, code, now_ns, has_relations, timeout_s != 0
+            )
         elif has_relations:
             doubts.note_end(columns[debit], code, flags)
 

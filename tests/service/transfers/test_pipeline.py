@@ -35,6 +35,7 @@ from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.warm_up import warm_up
 from tests.ledger.building import decided, joined, transfer
 from tests.service.one_node import START_NS, OneNode
+from tests.storage.stores import forged_row
 
 PRINCIPAL = int(TransferCode.PRINCIPAL)
 ALLOW, HOLD, REFUSE = FraudDecision.ALLOW, FraudDecision.HOLD, FraudDecision.REFUSE
@@ -236,7 +237,7 @@ async def test_cool_downs_after_a_pin_reset_and_a_sim_swap(
     leader: Leader, pin_age_h: int, sim_age_h: int, expected: str
 ) -> None:
     """0 = it never happened."""
-    row = leader.node.store.columns[leader.people["wanjiku"]]
+    row = forged_row(leader.node.store, leader.people["wanjiku"])
     hour_ns = 3_600 * 10**9
     row[Column.CREATED_NS] = START_NS - 100 * hour_ns
     row[Column.PIN_SET_NS] = START_NS - pin_age_h * hour_ns if pin_age_h else row[Column.CREATED_NS]
