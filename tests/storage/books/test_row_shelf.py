@@ -23,7 +23,7 @@ from node.storage.disk.checked import DamagedDataError, seal
 from tests.ledger.building import START_NS, commands_entry, create, transfer, transfers_entry
 from tests.ledger.plain_history import PlainLedger
 from tests.storage.books.test_row_chunks import crashed, entry
-from tests.storage.stores import HeldHost, open_store, write
+from tests.storage.stores import HeldHost, forged_row, open_store, write
 
 ACCOUNTS = 4 * CHUNK_ROWS + 20  # the last chunk is small, and is copied
 HELD = 40
@@ -39,7 +39,8 @@ def opened(folder: Path, held: HeldHost | None = None, **config: Any) -> LedgerS
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_tiny_bound_changes_no_result(tmp_path: Path, seed: int) -> None:
+def test_a_tiny_bound_changes_no_result(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    monkeypatch.setattr(row_scratch, "_PIECE_ROWS", 100)
     chance, plain, held = np.random.default_rng(seed), PlainLedger(), HeldHost()
     store, log = open_store(tmp_path, held=held, rows_held_min=HELD, **LAZY), []
     for n in range(70):
@@ -98,17 +99,16 @@ def test_other_transactions_get_no_page_that_readers_still_use(tmp_path: Path, m
     """Between a checkpoint's commit and its new addresses, as the archive or the maker of days may."""
     store = opened(tmp_path)
     write(store, transfers_entry([transfer(1, 1, 400, 5)]))
-    before, note = store.columns[:], store.database.shelf.note
+    rows, commit = store.columns[:], store.database._commit
 
-    def late(chunk: int, body: Any) -> Any:
+    def others_write(turn: int) -> None:
         for number in range(8):
-            store.database.write_day([(bytes([chunk, number]), b"\xff" * 60_000)])
-        assert np.array_equal(store.columns[:], before)
-        return note(chunk, body)
+            store.database.write_day([(bytes([turn, number]), b"\xff" * 60_000)])
+        assert np.array_equal(store.columns[:], rows)
 
-    monkeypatch.setattr(store.database.shelf, "note", late)
+    monkeypatch.setattr(store.database, "_commit", lambda *arguments: (commit(*arguments), others_write(1)))
     store.checkpoint(wait=True)
-    late(0, store.database._get("rows", number_key(0)))
+    others_write(2)  # now they get the old pages
     store.close()
 
 
@@ -164,6 +164,19 @@ def test_a_stored_row_that_has_changed_is_never_used(tmp_path: Path, is_sealed: 
             use()
         assert isinstance(raised.value, DamagedDataError) != is_sealed
     crashed(store)
+
+
+@pytest.mark.parametrize("rows_at_once", [100, 101])
+def test_verify_names_a_forged_row_in_any_piece(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rows_at_once: int
+) -> None:
+    monkeypatch.setattr("node.storage.books.verify.ROWS_AT_ONCE", rows_at_once)
+    store = opened(tmp_path)
+    forged_row(store, 100)[Column.OVERDRAFT_LIMIT] = forged_row(store, ACCOUNTS)[Column.USED_2] = 1
+    write(store, encode_entry(START_NS))
+    store.checkpoint(wait=True)
+    assert [problem.split(":")[0] for problem in store.verify().problems] == ["account 100", f"account {ACCOUNTS}"]
+    store.close()
 
 
 def test_a_checkpoint_gives_a_damaged_neighbour_no_new_checksum(tmp_path: Path) -> None:
