@@ -95,7 +95,7 @@ class Storage(_Lenient, frozen=True):
     scrub_mib_per_s: Annotated[float, _up_to(100_000), "how fast stored data is read and checked; 0 = never"] = 8.0
     scrub_pass_s_min: Annotated[float, _up_to(31_536_000), "from the start of one such pass to the next"] = 3_600.0
     archive_after_days: Annotated[int, _up_to(36_500), "older history moves into Parquet files; 0 = never"] = 0
-    rows_in_memory_percent: Annotated[int, _Percent, "of the accounts, or a million; more saves writes"] = 20
+    rows_in_memory_percent: Annotated[int, _Percent, "of the accounts, or a million; 100 = all stay"] = 20
 
 
 class EdgeAllowance(Table, frozen=True, forbid_unknown_fields=True):

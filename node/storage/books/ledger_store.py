@@ -268,7 +268,7 @@ class LedgerStore(LedgerReader):
 
     def _drop_stored_rows(self) -> None:
         """Rows count as stored from the moment in which a checkpoint takes them, so none may be under way."""
-        if self._has_stored_rows and self._flushing is None:
+        if self._has_stored_rows and self._flushing is None and not self._bound.keeps_all:
             with self._applying:
                 self._state.rows.drop_stored()
             self._has_stored_rows, self._held_at_checkpoint = False, self._state.rows.held
@@ -277,6 +277,7 @@ class LedgerStore(LedgerReader):
         self._raise_writer_error()
         self._drop_stored_rows()
         due = self._host.monotonic() - self._last_checkpoint_at >= self._config.checkpoint_interval_s
+
         if due or self._share_full() >= 0.5 or self._bound.is_due(self.accounts_total, self.rows_held):
             self.checkpoint(wait=False)
 

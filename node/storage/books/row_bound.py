@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-HELD_PERCENT = 20
+HELD_PERCENT, ALL_PERCENT = 20, 100
 HELD_ROWS_MIN = 1_000_000  # a ledger of no more accounts writes nothing for memory's sake
 STEP_ROWS_MAX = 32_768  # so many too many make a checkpoint due
 ROOM_STEPS = 8  # under the bound, for what changes while checkpoints run
@@ -20,6 +20,11 @@ EARLY_ROWS_MAX = 2 * STEP_ROWS_MAX  # that one checkpoint stores before their tu
 class RowBound:
     percent: int = HELD_PERCENT
     rows_min: int = HELD_ROWS_MIN
+
+    @property
+    def keeps_all(self) -> bool:
+        """Then a row that was used stays, also once it is stored: fetching it again costs more than a transfer."""
+        return self.percent >= ALL_PERCENT
 
     def most(self, accounts: int) -> int:
         return max(self.rows_min, accounts * self.percent // 100)

@@ -95,6 +95,20 @@ def test_rows_stay_in_memory_until_their_checkpoint_is_through(tmp_path: Path) -
     store.close()
 
 
+@pytest.mark.parametrize(("percent", "held"), [(99, 0), (100, ACCOUNTS)])
+def test_with_room_for_all_rows_they_stay_once_they_are_stored(tmp_path: Path, percent: int, held: int) -> None:
+    store = opened(tmp_path, rows_held_percent=percent, rows_held_min=0)
+    for number in (1, 2):
+        write(store, transfers_entry([transfer(number, 1, 400, 5)]))
+        store.checkpoint(wait=True)
+    state_hash, report = store.state_hash(), store.verify()
+    assert (store.rows_held, report.problems, report.state_hash) == (held, [], state_hash)
+    store.close()
+    store = open_store(tmp_path)
+    assert (store.columns.item(400, Column.CREDITS_POSTED), store.state_hash()) == (10, state_hash)
+    store.close()
+
+
 def test_other_transactions_get_no_page_that_readers_still_use(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Between a checkpoint's commit and its new addresses, as the archive or the maker of days may."""
     store = opened(tmp_path)
