@@ -58,8 +58,8 @@ class Setting:
         think = f" thinking {self.think_s:g} s" if self.think_s else ""
         accounts = f" accounts {self.accounts:,}" if self.accounts else ""
         timetable = " timetable" if self.rate_share and self.what != API_TIMETABLE else ""
-        how = f"{timetable}{think}{fraud}{' town' if self.of_town else ''}"
-        return f"{self.what} batch {self.batch:,} clients {self.clients:,}{how}{accounts}{stored}"
+        what = f"{self.what} of the town" if self.of_town else self.what
+        return f"{what} batch {self.batch:,} clients {self.clients:,}{timetable}{think}{fraud}{accounts}{stored}"
 
 
 TABLE = (

@@ -39,7 +39,8 @@ _ROUNDS = np.array([_cube_root(prime << 96) & _WORD for prime in _PRIMES], np.in
 def are_right(keys: tuple[bytes, ...], accounts: Int64s, pins: Int64s, rows: Int64s) -> npt.NDArray[np.bool_]:
     """`pins`: the four characters of each as a big-endian number; `rows`: of these accounts, in their order."""
     found = np.zeros(len(accounts), np.bool_)
-    _compare(_states_of(keys), accounts, pins, rows, np.empty(64, np.int64), np.empty(8, np.int64), found)
+    words, digest = np.empty(64, np.int64), np.empty(8, np.int64)
+    _compare(_states_of(keys), VERIFIER_VERSION, accounts, pins, rows, words, digest, found)
     return found
 
 
@@ -84,13 +85,15 @@ def _compress(state: Any, words: Any, out: Any) -> None:
 
 
 @unlocked
-def _compare(states: Any, accounts: Any, pins: Any, rows: Any, words: Any, digest: Any, found: Any) -> None:
+def _compare(
+    states: Any, version: int, accounts: Any, pins: Any, rows: Any, words: Any, digest: Any, found: Any
+) -> None:
     for i in range(len(accounts)):
         account, pin = accounts[i], pins[i]
         for key in range(len(states)):
             for at in range(16):
                 words[at] = 0
-            words[0] = _swapped(VERIFIER_VERSION | account << 8)
+            words[0] = _swapped(version | account << 8)
             words[1] = _swapped(account >> 24)
             words[2] = (account >> 56) << 24 | pin >> 8
             words[3] = (pin & 0xFF) << 24 | 0x80 << 16

@@ -37,7 +37,8 @@ def left_over(home: Path) -> list[str]:
 @pytest.fixture(scope="module")
 def benched(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str, list[dict]]:
     """The home of one run, what it printed and its rows."""
-    home, only = tmp_path_factory.mktemp("benched"), ("--only", "transfers batch 1,000", "--only", "payments")
+    home = tmp_path_factory.mktemp("benched")
+    only = ("--only", "transfers batch 1,000", "--only", "payments batch 1 clients 256")
     done = kibubu(home, "bench", *only, "--seconds", "1", "--repeats", "1")
     assert done.returncode == 0, done.stdout + done.stderr
     (written,) = (home / "bench-results").glob("*.json")

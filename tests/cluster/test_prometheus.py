@@ -129,7 +129,7 @@ def test_every_metric_that_we_serve_is_in_a_rule_or_needs_none() -> None:
 def served_metrics() -> set[str]:
     folders = ("node", "fraud", "ussd_edge", "api_edge", "console", "kibubu_process")
     files = [path for folder in folders for path in (RULES.parents[2] / folder).rglob("*.py")]
-    metric = re.compile(r'(?:(?:Counter|Gauge|Histogram|Family)\(\s*|\n +\()"(kibubu_[a-z_]+)"')
+    metric = re.compile(r'(?:(?:Counter|[Gg]auge|Histogram|Family)\(\s*|\n +\()"(kibubu_[a-z_]+)"')
     return {name for path in files for name in metric.findall(path.read_text(encoding="utf-8"))}
 
 

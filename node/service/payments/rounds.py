@@ -1,5 +1,5 @@
-"""A round: the orders that are ready go through the stages together, with one call to the fraud sidecar and one log
-entry for all of them."""
+"""A round: the payments whose turn it is are decided together, through the stages or by column, with one call to the
+fraud sidecar and one log entry for all of them."""
 
 from __future__ import annotations
 

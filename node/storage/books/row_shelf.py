@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, NoReturn
 
 import numpy as np
-from numba import types
+from numba.core import types
 
 from node.ledger.compiled import njit, unlocked
 from node.ledger.history import BrokenHistoryError, Int64s

@@ -22,6 +22,7 @@ from node.storage.books.ledger_db import DurableState, Snapshot
 from node.storage.books.postings import POSTING_AMOUNT, POSTING_CREDIT, POSTING_DEBIT, postings_of
 from node.storage.books.replayed import LOOKED_UP, ReplayedHistory, windows_of
 from node.storage.books.row_bound import RowBound
+from node.storage.books.row_chunks import rows_in
 from node.storage.books.row_redo import load_rows
 from node.storage.books.row_scratch import Spill
 from node.storage.books.row_shelf import ChunkShelf
@@ -159,6 +160,8 @@ def _compare_rows(report: VerifyReport, snapshot: Snapshot, state: LedgerState, 
     shelf = ChunkShelf(snapshot.chunk)
     stored = Rows(shelf)
     load_rows(snapshot, shelf, stored)
+    if (first_chunk := snapshot.chunk(0)) is not None and rows_in(first_chunk)[0].any():
+        report.problem("row 0 is no account's, but it is not stored as zeros")
     for first in range(0, state.accounts_total + 1, ROWS_AT_ONCE):
         piece = slice(first, first + ROWS_AT_ONCE)
         again = state.columns[piece]
