@@ -26,8 +26,8 @@ from node.storage.books import row_chunks
 OWN_PAGES_FROM_BYTES = 32 << 10  # LMDB's largest page
 SAMPLED_EVERY = 16  # rows, behind the first so many: asking whether a page is in memory costs more than its row
 _PAGE_BYTES, _WILL_NEED = mmap.PAGESIZE, mmap.MADV_WILLNEED
-_mincore = types.ExternalFunction("mincore", types.intc(types.intp, types.intp, types.intp))
-_madvise = types.ExternalFunction("madvise", types.intc(types.intp, types.intp, types.intc))
+_mincore: Any = types.ExternalFunction("mincore", types.intc(types.intp, types.intp, types.intp))
+_madvise: Any = types.ExternalFunction("madvise", types.intc(types.intp, types.intp, types.intc))
 
 
 @njit
