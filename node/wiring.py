@@ -99,6 +99,7 @@ from node.service.runners.vouchers import VoucherPayer
 from node.service.staff.servicer import StaffServicer
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.service.transfers.servicer import LedgerServicer
+from node.storage.books.checkpoint_times import turn_of
 from node.storage.books.day_maker import BYTES_PER_S, PASS_S_MIN, DayMaker
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
@@ -138,6 +139,7 @@ class Node:
             node_id=config.node_id,
             map_bytes=map_bytes_for(config.data_dir, config.map_gib),
             checkpoint_interval_s=config.checkpoint_interval_s,
+            checkpoint_turn=turn_of(config.node_id, (peer.node_id for peer in config.peers)),
             rows_held_percent=config.rows_in_memory_percent,
         )
         data = open_data_folder(config.data_dir, store_config, alone=not config.peers)

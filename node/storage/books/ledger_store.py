@@ -27,6 +27,7 @@ from node.ledger.state import STATE_HASH_EVERY, LedgerState
 from node.ledger.tiers import Tiers, parse_tiers
 from node.payments.pin_tries import apply_verdicts
 from node.storage.books import closings
+from node.storage.books.checkpoint_times import BUSY_TIMES, BusyMoments
 from node.storage.books.ledger_db import Checkpoint, DurableState, LedgerDb, Snapshot
 from node.storage.books.ledger_reader import LedgerReader, UnknownReferenceError
 from node.storage.books.memtable import Memtable
@@ -45,6 +46,7 @@ class StoreConfig:
     node_id: str
     map_bytes: int = 64 << 30
     checkpoint_interval_s: float = 5.0
+    checkpoint_turn: float = 0.0  # see checkpoint_times.py
     checkpoint_transfers_max: int = 400_000  # in memory; a checkpoint is due at half of it
     checkpoint_bytes_max: int = 256 << 20  # the same, of entries and outcomes: commands hold memory as well
     rows_written_min: int = ROWS_WRITTEN_MIN
@@ -104,6 +106,7 @@ class LedgerStore(LedgerReader):
         self._kind_versions: dict[str, int] = {}
         self._handles_version = 0
         self._last_checkpoint_at = self._host.monotonic()
+        self._busy_moments = BusyMoments(config.checkpoint_interval_s, config.checkpoint_turn)
         self._note_generations()
 
     def _note_generations(self) -> None:
@@ -277,16 +280,17 @@ class LedgerStore(LedgerReader):
         self._raise_writer_error()
         self._drop_stored_rows()
         due = self._host.monotonic() - self._last_checkpoint_at >= self._config.checkpoint_interval_s
-
-        if due or self._share_full() >= 0.5 or self._bound.is_due(self.accounts_total, self.rows_held):
-            self.checkpoint(wait=False)
+        is_busy = self._busy_moments.has_come(now_ns, self._active.bytes_held) or self._share_full() >= 0.5
+        if due or is_busy or self._bound.is_due(self.accounts_total, self.rows_held):
+            self.checkpoint(wait=False, is_early=not due)
 
     def write_soon(self) -> None:
         """From any thread: the next tick does not wait for the checkpoint's time."""
         self._last_checkpoint_at = -math.inf
 
-    def checkpoint(self, *, wait: bool, block: bool = False) -> None:
-        """Start writing what was applied; `block` waits for a running checkpoint first, `wait` for the new one too."""
+    def checkpoint(self, *, wait: bool, block: bool = False, is_early: bool = False) -> None:
+        """Start writing what was applied; `block` waits for a running checkpoint first, `wait` for the new one too. One
+        that `is_early` is one of several in an interval, and writes its share of the rows."""
         if self._writer is not None and self._writer.is_alive():
             if not (wait or block):
                 return
@@ -294,16 +298,16 @@ class LedgerStore(LedgerReader):
         self._raise_writer_error()
         self._drop_stored_rows()
         if self._active.batches:
-            self._start_writer()
+            self._start_writer(1 / BUSY_TIMES if is_early else 1.0)
         if wait and self._writer is not None:
             self._writer.join()
             self._raise_writer_error()
             self._drop_stored_rows()
 
-    def _start_writer(self) -> None:
+    def _start_writer(self, share: float) -> None:
         state = self._state
         with self._applying:
-            rows, rows_position = self._sweep.take(state.rows, state.position, self._active.bytes_held)
+            rows, rows_position = self._sweep.take(state.rows, state.position, self._active.bytes_held, share)
         references = dict(self._waiting_pending())
         checkpoint = Checkpoint(
             DurableState(

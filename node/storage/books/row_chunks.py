@@ -25,7 +25,7 @@ from node.storage.books.row_bound import EARLY_ROWS_MAX, RowBound
 
 CHUNK_ROWS = 170
 REDO_BYTES = 1_920_000_000  # ten million transfers with their outcomes: a few seconds at the start
-ROWS_WRITTEN_MIN = 16_384  # each checkpoint writes as many, whatever it holds
+ROWS_WRITTEN_MIN = 16_384  # are written in each interval, whatever its checkpoints hold
 _POSITION_BYTES = 8
 
 
@@ -64,25 +64,25 @@ class RowSweep:
         self._credit = 0.0  # chunks that are owed
         self._next = 0
 
-    def take(self, table: Rows, position: int, bytes_held: int) -> tuple[RowChanges, int]:
+    def take(self, table: Rows, position: int, bytes_held: int, share: float = 1.0) -> tuple[RowChanges, int]:
         """(what to write, position behind which rows that are not among it may have changed): of the state at
-        `position`, `bytes_held` of entries and outcomes after the last one."""
+        `position`, `bytes_held` of entries and outcomes after the last one. `share`: of an interval."""
         counts, rows = table.changed_by_chunk(CHUNK_ROWS), table.accounts_total + 1
         changed = counts > 0
         since: Int64s = np.full(len(changed), position, dtype=np.int64)
         since[: len(self._since)][changed[: len(self._since)]] = self._since[changed[: len(self._since)]]
-        chosen = self._choose(counts, rows, bytes_held)
+        chosen = self._choose(counts, rows, bytes_held, int(self._rows_written_min * share))
         since[chosen] = position
         self._since, self._rows = since, rows
         return RowChanges(position, rows, chosen, *table.take_changed(chosen, CHUNK_ROWS)), int(since.min())
 
-    def _choose(self, counts: Int32s, rows: int, bytes_held: int) -> Int64s:
+    def _choose(self, counts: Int32s, rows: int, bytes_held: int, rows_min: int) -> Int64s:
         """New rows always; of the changed ones all, or, if they are too many, the next ones in turn: as many as the
         history asks for, or as bring the rows in memory back under their bound."""
         numbers = np.flatnonzero(counts)
         new = numbers >= self._rows // CHUNK_ROWS if rows > self._rows else np.zeros(len(numbers), dtype=np.bool_)
         self._credit = min(self._credit + len(counts) * bytes_held / self._redo_bytes, float(len(counts)))
-        budget = self._rows_written_min // CHUNK_ROWS + int(self._credit)
+        budget = rows_min // CHUNK_ROWS + int(self._credit)
         self._credit -= int(self._credit)
         old = numbers[~new]
         if len(old) > budget:

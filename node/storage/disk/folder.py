@@ -14,7 +14,7 @@ from typing import Protocol
 
 from node.storage.disk.files import sync_path
 
-_ZEROS = bytes(1 << 20)
+_ZEROS = bytes(2 << 20)
 _PARTS_MAX = 1_024  # the kernel takes no more in one call
 _MODE = 0o600
 
@@ -132,7 +132,7 @@ class SystemFolder:
     def create(self, name: str, size: int) -> File:
         """Writes real zeros: in space that is only reserved, each first write would also need a sync of the file
         system's journal. The zeros are then dropped from the page cache, where they lie in large pieces that a small
-        write would make dirty as a whole."""
+        write would make dirty as a whole. They are synced a piece at a time, for the journal's own syncs wait behind."""
         descriptor = os.open(self._path / name, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, _MODE)
         try:
             if size:
@@ -140,6 +140,8 @@ class SystemFolder:
             file = SystemFile(descriptor)
             for offset in range(0, size, len(_ZEROS)):
                 file.write([memoryview(_ZEROS)[: size - offset]], offset)
+                if offset + len(_ZEROS) < size:
+                    os.fdatasync(descriptor)
             os.fsync(descriptor)
             file.forget()
         except BaseException:

@@ -15,6 +15,7 @@ import pytest
 from node.consensus.contract import LogEntry
 from node.ledger.history import AppliedBatch, BrokenHistoryError
 from node.ledger.records import TransferFlag
+from node.storage.books.checkpoint_times import turn_of
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.memtable import COMMAND_BYTES, Memtable
@@ -133,6 +134,32 @@ def test_checkpoints_follow_the_clock_and_the_load(tmp_path: Path) -> None:
     assert len(held.started) == 2
     store.close()
     assert store.durable_position == 2
+
+
+def test_under_load_each_node_writes_every_second_at_a_moment_of_its_own(tmp_path: Path) -> None:
+    nodes, began = ("n1", "n2", "n3"), {}
+    for node in nodes:
+        held = HeldHost()
+        store = opened(tmp_path / node, held, checkpoint_turn=turn_of(node, set(nodes) - {node}))
+        began[node] = []
+        for tenth in range(1, 31):
+            write(store, moved(2_000 * tenth, 2_000))
+            store.tick(tenth * 100_000_000 + 1_000)
+            if held.started:
+                held.started.pop().join()
+                began[node].append(tenth)
+        store.close()
+    assert began == {"n1": [10, 20, 30], "n2": [4, 14, 24], "n3": [7, 17, 27]}
+
+
+def test_a_quiet_node_writes_once_in_an_interval(tmp_path: Path) -> None:
+    held = HeldHost()
+    store = opened(tmp_path, held)
+    for second in range(1, 5):
+        write(store, moved(100 * second, 100))
+        store.tick(second * 1_000_000_000)
+    assert held.started == []
+    store.close()
 
 
 def test_memory_is_bounded_by_waiting_for_the_writer(tmp_path: Path) -> None:
