@@ -34,6 +34,7 @@ from node.service.payments.kinds.own_account import pin_of_retry
 from node.service.payments.lineup import Lineup
 from node.service.payments.members import Job, Members, Row
 from node.service.payments.order import Order
+from node.service.payments.pace import Pace
 from node.service.payments.payee_check import REFUSED_BY_PAYEE, NoPayeeCheck, PayeeCheck
 from node.service.payments.retries import Listener, Result, Retry, needs_pin
 from node.service.payments.rounds import Rounds
@@ -48,7 +49,6 @@ from node.storage.disk.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
 _INTERNAL = "internal error; ask again with the same id"
-ROUNDS_IN_FLIGHT_MAX = 3  # while one is at the sidecar and one in the log, the next gathers
 BY_COLUMN_FROM = 4  # requests in a round: with fewer, setting up the columns costs more than it saves
 
 
@@ -82,9 +82,8 @@ class PaymentPipeline:
         self._lineup = Lineup(metrics)
         self.claims = self._lineup.claims
         self._other_pins: dict[int, list[tuple[Order, str, Listener, int]]] = {}  # for ids that are being decided
-        self._rounds_in_flight = 0
+        self._pace = Pace(lambda: len(self._lineup.ready) + len(self._arrived), self._start_round)
         self._tasks: set[asyncio.Task[None]] = set()
-        self._round_is_due = False
         self.on_storage_failure: Callable[[BaseException], None] = lambda error: None  # ends the process
 
     @property
@@ -135,7 +134,7 @@ class PaymentPipeline:
             return await self._as_orders(asked)  # retries are still answered
         call = Call(len(asked))
         self._arrived.add(call, asked)
-        self._wake()
+        self._pace.wake()
         return await call.answers()
 
     async def _as_orders(self, asked: Sequence[Asked]) -> list[Answer]:
@@ -161,7 +160,7 @@ class PaymentPipeline:
         if self.queue_length >= QUEUED_PAYMENTS_MAX:
             raise self._metrics.queue_full("payments", "the payment queue of this node is full; nothing was applied")
         self._lineup.add(Job(order, pin, [(call, index)], self._term))
-        self._wake()
+        self._pace.wake()
 
     def _answer_retry(self, order: Order, pin: str, first: payments_pb2.Outcome, call: Listener, index: int) -> None:
         """A right PIN is judged at once, unless another one of this account is on its way; a wrong one is logged."""
@@ -183,26 +182,16 @@ class PaymentPipeline:
         except ServiceError as error:
             call.put(index, error)
 
-    def _wake(self) -> None:
-        some_wait = self._lineup.ready or self._arrived
-        if not self._round_is_due and some_wait and self._rounds_in_flight < ROUNDS_IN_FLIGHT_MAX:
-            self._round_is_due = True
-            self._loop.call_soon(self._start_round)
-
-    def _start_round(self) -> None:
+    def _start_round(self) -> bool:
         """Orders that are ready and requests that have arrived share a round: neither keeps the other waiting."""
-        self._round_is_due = False
-        if self._rounds_in_flight >= ROUNDS_IN_FLIGHT_MAX:
-            return
         ready = self._lineup.ready
         asked, seats = self._arrived.take(PAYMENTS_IN_SCORE_MAX - min(len(ready), PAYMENTS_IN_CALL_MAX))
         members = Members([ready.popleft() for _ in range(min(len(ready), PAYMENTS_IN_SCORE_MAX - len(asked)))])
         if asked:
             self._take_in_arrived(asked, seats, members)
         if members.in_order:
-            self._rounds_in_flight += 1
             self._start(self._round(members))
-        self._wake()
+        return bool(members.in_order)
 
     def _take_in_arrived(self, asked: Sequence[Asked], seats: Sequence[Seat], members: Members) -> None:
         """In their order, each by column if it can."""
@@ -252,7 +241,6 @@ class PaymentPipeline:
         except Exception as error:
             results = [self._failure(error)] * len(members.in_order)
         finally:
-            self._rounds_in_flight -= 1
             for member, result in zip(members.in_order, results, strict=True):
                 if isinstance(member, Row):
                     self._lineup.finish_row(member, cast("Answer", result))
@@ -262,7 +250,7 @@ class PaymentPipeline:
                     self._start(self._validate(member))
                 else:
                     self._lineup.finish(member, cast("Result", result))
-            self._wake()
+            self._pace.ended()
         if self._other_pins:
             self._judge_other_pins([member.payment_id for member in members.in_order])
 
@@ -285,7 +273,7 @@ class PaymentPipeline:
         else:
             job.is_validated = True
             self._lineup.wait_for_turn(job)
-            self._wake()
+            self._pace.wake()
 
     def _failure(self, error: Exception) -> ServiceError:
         if isinstance(error, ServiceError):

@@ -17,7 +17,8 @@ from node.service.limits import PAYMENTS_IN_CALL_MAX, QUEUED_PAYMENTS_MAX
 from node.service.payments import pipeline as pipeline_module
 from node.service.payments.calls import response_of
 from node.service.payments.columns import reading
-from node.service.payments.pipeline import BY_COLUMN_FROM, ROUNDS_IN_FLIGHT_MAX
+from node.service.payments.pace import ROUNDS_IN_FLIGHT_MAX
+from node.service.payments.pipeline import BY_COLUMN_FROM
 from tests.service.one_node import PIN, raw
 from tests.service.town import Town
 
@@ -41,8 +42,8 @@ class Street:
         self.node.immediate, calls = False, []
         for number in range(ROUNDS_IN_FLIGHT_MAX):
             calls.append(self.call(self.request(900 + number, 10 + number)))
-            for _ in range(10):
-                await asyncio.sleep(0)
+            while self.leader.pipeline._pace._in_flight <= number:
+                await asyncio.sleep(0.001)
         return calls
 
     def go_on(self) -> None:

@@ -1,0 +1,71 @@
+"""Payments gather while a round is under way, unless they are many or have waited long."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from node.service.payments import pace
+from node.service.payments.pace import ROUNDS_IN_FLIGHT_MAX, WORTH_A_ROUND, Pace
+
+
+class Queue:
+    def __init__(self) -> None:
+        self.waiting, self.rounds, self.need_a_round = 0, [], True
+        self.pace = Pace(lambda: self.waiting, self._begin)
+
+    def _begin(self) -> bool:
+        if self.need_a_round:
+            self.rounds.append(self.waiting)
+        self.waiting = 0
+        return self.need_a_round
+
+    async def arrive(self, count: int) -> None:
+        self.waiting += count
+        self.pace.wake()
+        await asyncio.sleep(0)
+
+    async def end(self) -> None:
+        self.pace.ended()
+        await asyncio.sleep(0)
+
+
+@pytest.fixture
+async def queue(monkeypatch: pytest.MonkeyPatch) -> Queue:
+    monkeypatch.setattr(pace, "GATHERING_S_MAX", 3_600)
+    return Queue()
+
+
+async def test_who_is_alone_waits_for_nobody_and_those_behind_share_a_round(queue: Queue) -> None:
+    for _ in range(5):
+        await queue.arrive(1)
+    assert queue.rounds == [1]
+    await queue.end()
+    assert queue.rounds == [1, 4]
+
+
+async def test_many_do_not_wait_for_the_round_before(queue: Queue) -> None:
+    for count in (1, WORTH_A_ROUND - 1, 1, 2 * WORTH_A_ROUND, 100 * WORTH_A_ROUND):
+        await queue.arrive(count)
+    assert queue.rounds == [1, WORTH_A_ROUND, 2 * WORTH_A_ROUND]
+    await queue.end()
+    assert queue.rounds[ROUNDS_IN_FLIGHT_MAX:] == [100 * WORTH_A_ROUND]
+
+
+async def test_a_round_that_is_late_holds_nobody_up(queue: Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pace, "GATHERING_S_MAX", 0.001)
+    for _ in range(ROUNDS_IN_FLIGHT_MAX + 1):
+        await queue.arrive(1)
+        while queue.waiting and len(queue.rounds) < ROUNDS_IN_FLIGHT_MAX:
+            await asyncio.sleep(0.001)
+    await asyncio.sleep(0.01)
+    assert (queue.rounds, queue.waiting) == ([1] * ROUNDS_IN_FLIGHT_MAX, 1)
+
+
+async def test_what_is_answered_without_a_round_leaves_none_under_way(queue: Queue) -> None:
+    queue.need_a_round = False
+    await queue.arrive(1)
+    queue.need_a_round = True
+    await queue.arrive(1)
+    assert queue.rounds == [1]
