@@ -105,7 +105,10 @@ class Leader:
             self._snapshots.on_request(peer, request, self._clock.monotonic())
 
     def on_commit(self) -> None:
-        if self._raft.is_leader() and not self.commit_notice_at:
+        """Called before what is committed is applied. A notice that an Append has made needless is put off."""
+        if self._raft.is_leader() and (
+            not self.commit_notice_at or self._replicator.all_know(self._raft.applied_index())
+        ):
             self.commit_notice_at = self._clock.monotonic() + COMMIT_NOTICE_S
 
     def settle(self) -> None:

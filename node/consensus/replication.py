@@ -106,6 +106,10 @@ class Replicator:
             and len(progress.in_flight) < IN_FLIGHT_MAX
         )
 
+    def all_know(self, commit_index: int) -> bool:
+        """Whether every peer that would get a notice was sent this commit index."""
+        return all(one.commit_sent >= commit_index for one in self.peers.values() if one.connected and not one.probing)
+
     def send_commit(self, view: LeaderView) -> None:
         """Followers of a quiet leader learn at once what is committed, not at the next heartbeat."""
         for peer, progress in self.peers.items():

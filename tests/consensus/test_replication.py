@@ -10,6 +10,7 @@ import pytest
 
 from node.consensus.contract import LogEntry
 from node.consensus.frames import decode, encode
+from node.consensus.leader import COMMIT_NOTICE_S
 from node.consensus.messages import Append, AppendReply, TermHint
 from node.consensus.replication import DISK_ENTRIES_MAX
 from tests.consensus.harness import PowerCutError, Recorder, SimLog, VirtualClock
@@ -36,6 +37,23 @@ def old_leader_in_a_new_term() -> tuple[Alone, int]:
 
 def asked(node: Alone, peer: str) -> list[int]:
     return [m.prev_index for to, m in node.said(Append) if to == peer and isinstance(m, Append)]
+
+
+def test_a_commit_is_told_apart_only_when_no_entry_follows() -> None:
+    node = Alone()
+    term = node.lead()
+    for number in range(10):
+        for peer in "bc":
+            node.tell(peer, AppendReply(term, 0, 0, True, node.log.last_index))
+        if not number:
+            before = len(node.said(Append))
+        node.clock.now += 0.6 * COMMIT_NOTICE_S
+        node.propose(b"%d" % number)
+    assert all(append.entries for _, append in node.said(Append)[before:])
+    node.tell("b", AppendReply(term, 0, 0, True, node.log.last_index))
+    node.clock.now += 1.1 * COMMIT_NOTICE_S
+    node.engine.step()
+    assert [(to, m.commit_index) for to, m in node.said(Append)[-2:]] == [(to, node.log.last_index) for to in "bc"]
 
 
 def test_search_begins_at_the_end_of_the_log() -> None:
