@@ -6,12 +6,12 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any, Protocol
 
 import numpy as np
 from google.protobuf.unknown_fields import UnknownFieldSet
 from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
 
 from node.ledger.columns import HANDLE_KEYS, AccountFlag, AccountKind, Column
 from node.ledger.documents import put_document
@@ -34,6 +34,11 @@ _HANDLE_VALUE = re.compile(r"[0-9A-Za-z/_.-]{1,32}", re.ASCII)
 _SETTABLE_FLAGS = int(
     AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS | AccountFlag.FROZEN | AccountFlag.CLOSED | AccountFlag.PIN_LOCKED
 )
+_FLAGS_AT_FIRST = _SETTABLE_FLAGS & ~int(AccountFlag.CLOSED)
+_KINDS = frozenset(map(int, AccountKind))
+# Plain numbers: a country's accounts are made, and made again by every `verify`, and enums would be a fifth of that.
+_LEDGER, _TIER, _FLAGS, _KIND = map(int, (Column.LEDGER, Column.TIER, Column.FLAGS, Column.KIND))
+_OVERDRAFT_LIMIT, _CREATED_NS, _OK = int(Column.OVERDRAFT_LIMIT), int(Column.CREATED_NS), C.OK
 
 
 class Accounts(Protocol):
@@ -46,7 +51,9 @@ class Accounts(Protocol):
 
     def row(self, account_number: int) -> Any: ...
 
-    def new_row(self) -> int: ...
+    def new_row(self) -> int:
+        """The account's number. Its row counts as touched."""
+        ...
 
     def touch(self, account_number: int) -> None: ...
 
@@ -108,46 +115,44 @@ def _apply(
 def _create(
     accounts: Accounts, history: History, facts: Facts, new: raft_pb2.CreateAccount, timestamp_ns: int
 ) -> tuple[C, int]:
-    if not 0 < new.ledger <= LEDGER_MAX:
+    ledger, name, verifier = new.ledger, new.name, new.pin_verifier
+    handles = tuple([(handle.key, handle.value) for handle in new.handles])
+    if not 0 < ledger <= LEDGER_MAX:
         return C.LEDGER_UNKNOWN, 0
-    if new.kind not in AccountKind.__members__.values():
+    if new.kind not in _KINDS:
         return C.KIND_UNKNOWN, 0
-    if new.flags & ~_SETTABLE_FLAGS or new.flags & AccountFlag.CLOSED:
+    if new.flags & ~_FLAGS_AT_FIRST:
         return C.FLAGS_UNKNOWN, 0
     if new.overdraft_limit_minor < 0:
         return C.OVERDRAFT_LIMIT_MUST_NOT_BE_NEGATIVE, 0
-    if len(new.handles) > HANDLES_MAX:
+    if len(handles) > HANDLES_MAX:
         return C.HANDLES_TOO_MANY, 0
-    if len(new.name.encode()) > NAME_BYTES_MAX:
+    if len(name.encode()) > NAME_BYTES_MAX:
         return C.NAME_TOO_LONG, 0
-    if len(new.pin_verifier) not in (0, PIN_VERIFIER_BYTES):
+    if len(verifier) not in (0, PIN_VERIFIER_BYTES):
         return C.PIN_VERIFIER_MALFORMED, 0
     if accounts.accounts_total >= ACCOUNTS_MAX:
         return C.ACCOUNTS_TOO_MANY, 0
-    problem = _tier_problem(accounts, new.tier, new.ledger)
-    if problem is not C.OK:
+    problem = _tier_problem(accounts, new.tier, ledger)
+    if problem is not _OK:
         return problem, 0
-    taken: set[tuple[str, str]] = set()
-    for handle in new.handles:
-        problem = _handle_problem(history, new.ledger, handle)
-        if problem is not C.OK:
+    for at, handle in enumerate(handles):
+        problem = _handle_problem(history, ledger, *handle)
+        if problem is not _OK:
             return problem, 0
-        if (handle.key, handle.value) in taken:
+        if handle in handles[:at]:
             return C.HANDLE_USED_BY_ANOTHER_ACCOUNT, 0
-        taken.add((handle.key, handle.value))
     # After this point the account must come into being.
     number = accounts.new_row()
     row = accounts.row(number)
-    row[Column.LEDGER], row[Column.KIND], row[Column.FLAGS] = new.ledger, new.kind, new.flags
-    row[Column.OVERDRAFT_LIMIT], row[Column.CREATED_NS] = new.overdraft_limit_minor, timestamp_ns
-    row[Column.TIER] = new.tier
-    if new.pin_verifier:
-        _write_verifier(row, new.pin_verifier, timestamp_ns)
-    for handle in new.handles:
-        facts.set_handle(new.ledger, handle.key, handle.value, number)
-    facts.set_profile(number, Profile(new.name, tuple((handle.key, handle.value) for handle in new.handles)))
-    accounts.touch(number)
-    return C.OK, number
+    row[_LEDGER], row[_KIND], row[_FLAGS], row[_TIER] = ledger, new.kind, new.flags, new.tier
+    row[_OVERDRAFT_LIMIT], row[_CREATED_NS] = new.overdraft_limit_minor, timestamp_ns
+    if verifier:
+        _write_verifier(row, verifier, timestamp_ns)
+    for key, value in handles:
+        facts.set_handle(ledger, key, value, number)
+    facts.set_profile(number, Profile(name, handles))
+    return _OK, number
 
 
 def _tier_problem(accounts: Accounts, number: int, ledger: int) -> C:
@@ -168,12 +173,12 @@ def _set_tier(accounts: Accounts, _h: History, _f: Facts, action: raft_pb2.SetTi
     return problem
 
 
-def _handle_problem(history: History, ledger: int, handle: raft_pb2.AccountHandle) -> C:
-    if handle.key not in HANDLE_KEYS:
+def _handle_problem(history: History, ledger: int, key: str, value: str) -> C:
+    if key not in HANDLE_KEYS:
         return C.HANDLE_KEY_UNKNOWN
-    if not _HANDLE_VALUE.fullmatch(handle.value):
+    if not _HANDLE_VALUE.fullmatch(value):
         return C.HANDLE_VALUE_MALFORMED
-    if history.account_by_handle(ledger, handle.key, handle.value):
+    if history.account_by_handle(ledger, key, value):
         return C.HANDLE_USED_BY_ANOTHER_ACCOUNT
     return C.OK
 
@@ -184,7 +189,7 @@ def _add_handle(accounts: Accounts, history: History, facts: Facts, action: raft
     profile = history.profile(number) or Profile("", ())
     if sum(not key.startswith(FORMER) for key, _ in profile.handles) >= HANDLES_MAX:
         return C.HANDLES_TOO_MANY
-    problem = _handle_problem(history, ledger, handle)
+    problem = _handle_problem(history, ledger, handle.key, handle.value)
     if problem is not C.OK:
         return problem
     facts.set_handle(ledger, handle.key, handle.value, number)

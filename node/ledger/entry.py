@@ -14,10 +14,10 @@ entry (b"") is a new leader's no-op and changes nothing but the position.
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
 from enum import IntFlag
 
 import numpy as np
+from msgspec import Struct
 
 from node.ledger.records import BATCH_TRANSFERS_MAX, PAYMENT, TRANSFER, Records
 
@@ -33,15 +33,14 @@ class HeaderFlag(IntFlag):
     SCORED = 1  # the transfers' `scoring` words are the leader's; without it they are the clients', and must be zero
 
 
-_FLAGS_KNOWN = int(HeaderFlag.SCORED)
+_FLAGS_KNOWN = _SCORED = int(HeaderFlag.SCORED)
 
 
 class MalformedEntryError(Exception):
     """The frame breaks its own format: it was never written by a leader, so the node must stop."""
 
 
-@dataclass(frozen=True, slots=True)
-class Entry:
+class Entry(Struct, frozen=True, gc=False):
     timestamp_ns: int
     commands: bytes
     payments: Records
@@ -85,7 +84,7 @@ def decode_entry(data: bytes | memoryview) -> Entry:
     magic, version, flags, timestamp_ns, commands_bytes, n_payments, n_transfers, *by = HEADER.unpack_from(data)
     if magic != MAGIC or version != VERSION or flags & ~_FLAGS_KNOWN:
         raise MalformedEntryError(f"entry has magic {magic:#x}, version {version}, flags {flags}")
-    if any(by) and not flags & HeaderFlag.SCORED:
+    if any(by) and not flags & _SCORED:
         raise MalformedEntryError(f"entry names model {by[0]:#x} and thresholds {by[1]}, but was not scored")
     if commands_bytes > COMMANDS_BYTES_MAX or n_payments > BATCH_PAYMENTS_MAX or n_transfers > BATCH_TRANSFERS_MAX:
         raise MalformedEntryError("entry is over a section's maximum: a reference could not name every transfer")
@@ -98,7 +97,7 @@ def decode_entry(data: bytes | memoryview) -> Entry:
         commands=bytes(data[HEADER.size : payments_at]),
         payments=np.frombuffer(data, PAYMENT, n_payments, payments_at),
         transfers=np.frombuffer(data, TRANSFER, n_transfers, transfers_at),
-        scored=bool(flags & HeaderFlag.SCORED),
+        scored=bool(flags & _SCORED),
         model_version=by[0],
         thresholds_version=by[1],
     )

@@ -22,8 +22,7 @@ class CommandOutcome(Struct, frozen=True, gc=False):
     timestamp_ns: int
 
 
-@dataclass(frozen=True, slots=True)
-class Profile:
+class Profile(Struct, frozen=True, gc=False):
     name: str
     handles: tuple[tuple[str, str], ...]
     language: str = ""  # of its owner, as ISO 639 has it; empty = none chosen

@@ -4,6 +4,7 @@ function that takes the next log entry. Same entries, same bytes, on every node.
 from __future__ import annotations
 
 import heapq
+import struct
 from collections.abc import Callable, Sequence
 
 import numpy as np
@@ -48,6 +49,7 @@ STATE_HASH_EVERY = 1_000  # positions; at these, which all nodes share, the hash
 STATE_HASHES_MAX = 4_096
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _DUPLICATE = int(OutcomeFlag.DUPLICATE)
+_ANSWERED = struct.Struct("<qq")  # status and account of a command
 
 ApplyVerdicts = Callable[[Int64s, int, Int64s, Int64s, npt.NDArray[np.uint8], Int64s], None]
 
@@ -154,7 +156,7 @@ class LedgerState:
 
     def _recall_pending(self, words: Int64s, history: History) -> None:
         """Bring the ended or wrong transfers that a post or void names into the table, for the kernel to judge."""
-        ends = np.flatnonzero((words[:, layout.W_CODE_FLAGS] >> 16) & _ENDS)
+        ends = (words[:, layout.W_CODE_FLAGS] & _ENDS << 16).nonzero()[0]
         if not len(ends):
             return
         named = words[ends]
@@ -285,7 +287,7 @@ class LedgerState:
         """What was recorded in earlier batches under ids that come again, and whether it was the very same."""
         same = np.zeros(len(words), dtype=np.uint8)
         firsts: dict[int, FirstSeen] = {}
-        if not refs.any():
+        if not np.count_nonzero(refs):
             return same, firsts
         for i in np.flatnonzero((refs != 0) & (refs >> OFFSET_BITS != position)).tolist():
             firsts[i] = first = history.first_seen(int(refs[i]))
@@ -293,7 +295,7 @@ class LedgerState:
         return same, firsts
 
     def _note_pending(self, batch: AppliedBatch, words: Int64s, pending_at: Int64s) -> None:
-        for i in np.flatnonzero(pending_at >= 0).tolist():
+        for i in (pending_at >= 0).nonzero()[0].tolist():
             row = self.pending_rows[pending_at[i]]
             if (int(words[i, layout.W_CODE_FLAGS]) >> 16) & _ENDS:
                 batch.ended.append((int(row[layout.P_REF]), int(row[layout.P_STATE])))
@@ -324,7 +326,7 @@ def verdicts_of(entry: Entry) -> tuple[Int64s, Int64s]:
     """(accounts whose PIN was typed, PinVerdict) of an entry's payments."""
     signers = entry.payments["payer_account"].astype(np.int64)
     of_payees = entry.payments["signer"] == 1
-    if of_payees.any():
+    if np.count_nonzero(of_payees):
         signers[of_payees] = entry.payments["payee_account"][of_payees].astype(np.int64)
     return signers, entry.payments["pin_verdict"].astype(np.int64)
 
@@ -361,5 +363,5 @@ def commands_hash(previous: bytes, commands: bytes, outcomes: Sequence[CommandOu
     documents follow from these."""
     digest = blake3(previous)
     digest.update(commands)
-    digest.update(np.array([(outcome.status, outcome.account_number) for outcome in outcomes], dtype="<i8").tobytes())
+    digest.update(b"".join([_ANSWERED.pack(outcome.status, outcome.account_number) for outcome in outcomes]))
     return digest.digest()

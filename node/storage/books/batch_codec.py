@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
 
 import numpy as np
+from msgspec import Struct
 
 from node.ledger.entry import HEADER, Entry, decode_entry
 from node.ledger.history import AppliedBatch, BrokenHistoryError, FirstSeen, Int64s
@@ -40,7 +40,7 @@ def decode_batch(value: bytes) -> AppliedBatch:
     if not outcomes.flags.aligned:  # after commands of odd length: the kernels need aligned words
         outcomes = outcomes.copy()
         outcomes.flags.writeable = False
-    expired = tuple(np.frombuffer(value, "<i8", n_expired, expired_at).tolist())
+    expired = struct.unpack_from(f"<{n_expired}q", value, expired_at) if n_expired else ()
     return AppliedBatch(position, timestamp_ns, value[_HEADER.size : outcomes_at], outcomes, expired, chain)
 
 
@@ -69,8 +69,7 @@ def timestamp_of(value: bytes) -> int:
     return int(_HEADER.unpack_from(value)[4])
 
 
-@dataclass(frozen=True, slots=True)
-class OpenBatch:
+class OpenBatch(Struct, frozen=True, gc=False):
     """A batch with its entry decoded, for lookups."""
 
     batch: AppliedBatch

@@ -368,7 +368,7 @@ class LedgerDb:
         self._checked_batches.add(position)
         return body
 
-    def payments(self, ids: Sequence[int]) -> list[int]:
+    def payments(self, ids: Sequence[bytes]) -> list[int]:
         """The reference of each, 0 = there is none."""
         if not self._runs["payments"].runs:
             return [0] * len(ids)

@@ -25,7 +25,7 @@ from node.storage.books.batch_codec import OpenBatch, chain_hash_of, decode_batc
 from node.storage.books.debits import Step, steps_in
 from node.storage.books.held_chains import HeldChain, held_chain_in
 from node.storage.books.ledger_db import LedgerDb
-from node.storage.books.memtable import Memtable
+from node.storage.books.memtable import Memtable, id_key
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
 from node.storage.books.reservations import reserved_for_in
 from node.storage.books.row_bound import RowBound
@@ -308,11 +308,11 @@ class LedgerReader:
 
     def payment_references(self, numbers: Sequence[int]) -> list[int]:
         """The references of many payments at once, which costs little more than one."""
-        memtables = self._memtables()
-        references = self._db.payments(numbers)
-        for memtable in reversed(memtables):
-            known = memtable.payments
-            references = [found or known.get(number, 0) for found, number in zip(references, numbers, strict=True)]
+        memtables, keys = self._memtables(), list(map(id_key, numbers))
+        references = self._db.payments(keys)
+        for known in (memtable.payments for memtable in reversed(memtables)):
+            if not known.keys().isdisjoint(keys):
+                references = [found or known.get(key, 0) for found, key in zip(references, keys, strict=True)]
         return references
 
     def payments_within(

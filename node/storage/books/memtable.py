@@ -3,24 +3,27 @@ is being written."""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from itertools import count
 
 import numpy as np
 
 from node.ledger.entry import decode_entry, payments_in
 from node.ledger.history import AppliedBatch, Document, Int64s, Profile, Remembered, Reservation
-from node.ledger.records import reference_of
+from node.ledger.records import PAYMENT, reference_of
 from node.ledger.tables import IdTable
 
 COMMAND_BYTES = 1_500  # what a new account's name, handles and request hold until they are on disk
+_KEYED = np.dtype({"names": ["key"], "formats": ["V16"], "itemsize": PAYMENT.itemsize})  # a record begins with its id
 
 
 @dataclass(slots=True)
 class Memtable:
     ids: IdTable
     batches: dict[int, AppliedBatch] = field(default_factory=dict)
-    payments: dict[int, int] = field(default_factory=dict)  # payment id -> reference
+    payments: dict[bytes, int] = field(default_factory=dict)  # payment id, as `id_key` has it -> reference
     handles: dict[tuple[int, str, str], int] = field(default_factory=dict)  # 0 = it names no account any more
     handles_more: int = 0  # than before
     handles_dropped: int = 0
@@ -74,10 +77,11 @@ class Memtable:
         self.ended.update(batch.ended)
         self.released.update(batch.released)
         if batch.entry and payments_in(batch.entry):
-            payments = decode_entry(batch.entry).payments
-            lows, highs = payments["id_lo"].tolist(), payments["id_hi"].tolist()
-            for offset, (low, high) in enumerate(zip(lows, highs, strict=True)):
-                self.payments.setdefault(high << 64 | low, reference_of(batch.position, offset))
+            keys, first = (
+                decode_entry(batch.entry).payments.view(_KEYED)["key"].tolist(),
+                reference_of(batch.position, 0),
+            )
+            deque(map(self.payments.setdefault, keys, count(first)), 0)  # a loop, at the speed of C
 
 
 def payment_ids(memtable: Memtable) -> tuple[Int64s, Int64s]:
@@ -86,6 +90,10 @@ def payment_ids(memtable: Memtable) -> tuple[Int64s, Int64s]:
     return id_words(memtable.payments), references
 
 
-def id_words(ids: Iterable[int]) -> Int64s:
+def id_key(number: int) -> bytes:
+    return number.to_bytes(16, "little")
+
+
+def id_words(keys: Iterable[bytes]) -> Int64s:
     """(ids, 2): low and high word of each, as the index of ids has them."""
-    return np.frombuffer(bytearray(b"".join([one.to_bytes(16, "little") for one in ids])), np.int64).reshape(-1, 2)
+    return np.frombuffer(bytearray(b"".join(keys)), np.int64).reshape(-1, 2)

@@ -134,7 +134,7 @@ class ReplayedHistory:
         found = np.zeros_like(expected)
         self._snapshot.find_ids(ids, found, "payments")
         self.totals["payments"] += int((found == expected).sum())
-        payments = list(self.memtable.payments)
+        payments = [int.from_bytes(key, "little") for key in self.memtable.payments]
         for at in np.flatnonzero(found != expected).tolist():
             if not self._came_before(payments[at], int(found[at])):
                 leads = f"the index leads to {int(found[at]):#x}, not to {int(expected[at]):#x}"

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
+from msgspec import Struct
 
+from node.ledger.compiled import njit
 from node.ledger.history import AppliedBatch, Int64s
 from node.ledger.layout import DUPLICATE, HELD, O_CREDIT_AVAILABLE, O_DEBIT_BALANCE, O_ORIGINAL, O_STATUS
 from node.ledger.records import OFFSET_BITS, OUTCOME, PAYMENT, REPLY, REPLY_WORDS, TRANSFER, Records
@@ -14,13 +16,12 @@ from node.storage.books.batch_codec import OpenBatch
 
 NOT_APPLIED = 0xFFFF | DUPLICATE  # bits of an outcome's first word: refused with a status, or a duplicate
 # Words of a REPLY. The first holds status and flags as the outcome does, and the offset above them.
-_STATUS, _POSITION, _TIMESTAMP, _BALANCES, _TERM = 0, 1, 2, slice(3, 7), 7
+_STATUS, _POSITION, _TIMESTAMP, _BALANCES, _TERM = 0, 1, 2, 3, 7
 _STATUS_AND_FLAGS, _OFFSET_SHIFT = 0xFFFF_FFFF, 32
 _HELD_FOR_REVIEW = int(Status.HELD_FOR_REVIEW)
 
 
-@dataclass(frozen=True, slots=True)
-class StoredTransfer:
+class StoredTransfer(Struct, frozen=True, gc=False):
     record: Records  # one TRANSFER, accounts filled in for a post or void
     outcome: Records  # one OUTCOME
     position: int
@@ -28,8 +29,7 @@ class StoredTransfer:
     timestamp_ns: int
 
 
-@dataclass(frozen=True, slots=True)
-class StoredPayment:
+class StoredPayment(Struct, frozen=True, gc=False):
     record: Records  # one PAYMENT
     legs: Records  # REPLY, one for each leg
     transfers: Records  # TRANSFER, the same legs
@@ -38,29 +38,36 @@ class StoredPayment:
     timestamp_ns: int
 
 
+@njit
+def _fill(outcomes: Any, first: int, position: int, timestamp_ns: int, term: int, words: Any) -> int:
+    """As if none were a duplicate. Returns how many are."""
+    duplicates = 0
+    for i in range(outcomes.shape[0]):
+        status = outcomes[i, O_STATUS]
+        words[i, _STATUS] = status & _STATUS_AND_FLAGS | (first + i) << _OFFSET_SHIFT
+        if status & HELD:
+            words[i, _STATUS] |= _HELD_FOR_REVIEW
+        words[i, _POSITION], words[i, _TIMESTAMP], words[i, _TERM] = position, timestamp_ns, term
+        for at in range(O_CREDIT_AVAILABLE + 1 - O_DEBIT_BALANCE):
+            words[i, _BALANCES + at] = outcomes[i, O_DEBIT_BALANCE + at]
+        duplicates += status & DUPLICATE != 0
+    return duplicates
+
+
 def replies_of(batch: AppliedBatch, first: int = 0, count: int | None = None, *, term: int = 0) -> Records:
     """REPLY records for a batch or a part of it. A duplicate has the position and time of the first outcome. The term
     is not stored, so it is 0 except while the entry is applied. A held transfer has a status of its own, so that no
     caller mistakes it for posted."""
     outcomes = batch.outcomes[first:] if count is None else batch.outcomes[first : first + count]
-    n = len(outcomes)
-    words = np.zeros((n, REPLY_WORDS), dtype=np.int64)
-    offsets = np.arange(first, first + n, dtype=np.int64)
-    words[:, _STATUS] = (outcomes[:, O_STATUS] & _STATUS_AND_FLAGS) | offsets << _OFFSET_SHIFT
-    words[:, _POSITION] = batch.position
-    words[:, _TIMESTAMP] = batch.timestamp_ns
-    words[:, _BALANCES] = outcomes[:, O_DEBIT_BALANCE : O_CREDIT_AVAILABLE + 1]
-    words[:, _TERM] = term
-    flags = outcomes[:, O_STATUS] & (DUPLICATE | HELD)
-    if not np.count_nonzero(flags):
-        return np.frombuffer(words, REPLY)
-    for i in np.flatnonzero(flags & DUPLICATE).tolist():
-        reference = int(outcomes[i, O_ORIGINAL])
-        position, offset = divmod(reference, 1 << OFFSET_BITS)
-        words[i, _STATUS] = (int(outcomes[i, O_STATUS]) & _STATUS_AND_FLAGS) | offset << _OFFSET_SHIFT
-        words[i, _POSITION] = position
-        words[i, _TIMESTAMP] = batch.first_timestamps_ns.get(reference, batch.timestamp_ns)
-    words[(flags & HELD) != 0, _STATUS] |= _HELD_FOR_REVIEW
+    outcomes.flags.writeable = False  # of this view: so the kernel is compiled once
+    words = np.empty((len(outcomes), REPLY_WORDS), dtype=np.int64)
+    if _fill(outcomes, first, batch.position, batch.timestamp_ns, term, words):
+        for i in np.flatnonzero(outcomes[:, O_STATUS] & DUPLICATE).tolist():
+            reference = int(outcomes[i, O_ORIGINAL])
+            position, offset = divmod(reference, 1 << OFFSET_BITS)
+            words[i, _STATUS] = (int(words[i, _STATUS]) & _STATUS_AND_FLAGS) | offset << _OFFSET_SHIFT
+            words[i, _POSITION] = position
+            words[i, _TIMESTAMP] = batch.first_timestamps_ns.get(reference, batch.timestamp_ns)
     return np.frombuffer(words, REPLY)
 
 
