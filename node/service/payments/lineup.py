@@ -19,7 +19,7 @@ class Lineup:
         self._metrics = metrics
         self._jobs: dict[int, Job] = {}  # by id
         self._rows: dict[int, Row] = {}
-        self._busy: dict[int, deque[Job]] = {}  # signer's account -> who waits behind the payment being decided
+        self._busy: dict[int, list[Job]] = {}  # signer's account -> who waits behind the payment being decided
         self.claims = Claims()  # what orders that are being decided must have for themselves
         self.ready: deque[Job] = deque()  # it is their turn
 
@@ -40,7 +40,7 @@ class Lineup:
         payment_id = row.payment_id
         if row.payer in self._busy or payment_id in self._rows or payment_id in self._jobs:
             return False
-        self._busy[row.payer], self._rows[payment_id] = deque(), row
+        self._busy[row.payer], self._rows[payment_id] = [], row
         return True
 
     def add(self, job: Job) -> None:
@@ -60,7 +60,7 @@ class Lineup:
     def wait_for_turn(self, job: Job) -> None:
         waiting = self._busy.get(job.order.signer_account)
         if waiting is None:
-            self._busy[job.order.signer_account] = deque()
+            self._busy[job.order.signer_account] = []
             self.ready.append(job)
         else:
             waiting.append(job)
@@ -68,7 +68,7 @@ class Lineup:
     def pass_turn(self, signer: int) -> None:
         waiting = self._busy[signer]
         if waiting:
-            self.ready.append(waiting.popleft())
+            self.ready.append(waiting.pop(0))
         else:
             del self._busy[signer]
 

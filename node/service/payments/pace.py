@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable
 
 ROUNDS_IN_FLIGHT_MAX = 3  # while one is at the sidecar and one in the log, the next gathers
-WORTH_A_ROUND = 128  # payments that wait, for each round under way
+WORTH_A_ROUND = 256  # payments that wait, for each round under way
 GATHERING_S_MAX = 0.04
 
 
