@@ -107,7 +107,7 @@ def available(wanted: list[Setting], say: Say) -> list[Setting]:
 
 
 def check_books(layout: Layout, caller: Caller, say: Say) -> None:
-    verdict = inspection.verify(layout, caller, say)
+    verdict = inspection.verify(layout, caller, say, together=True)
     if not verdict.ok:
         raise WrongBooksError("the books are not right: " + "; ".join(verdict.problems))
 

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from rich.table import Table
@@ -23,6 +25,7 @@ _HASH_DIGITS = 12
 
 
 Statuses = Mapping[str, admin_pb2.GetStatusResponse | None]  # None = the node does not answer
+_Verified = admin_pb2.VerifyResponse | CallError
 
 
 def node_statuses(layout: Layout, caller: Caller) -> Statuses:
@@ -111,23 +114,21 @@ class Verdict:
         self.say(line)
 
 
-def verify(layout: Layout, caller: Caller, say: Callable[[str], None] = lambda line: None) -> Verdict:
-    """Each node recomputes its books; then the nodes' hashes are compared at a position that all of them have."""
+def verify(
+    layout: Layout, caller: Caller, say: Callable[[str], None] = lambda line: None, *, together: bool = False
+) -> Verdict:
+    """Each node recomputes its books; then the nodes' hashes are compared at a position that all of them have. That
+    slows a node down, so they go one by one, unless nobody pays and they may go `together`."""
     verdict = Verdict(say)
     _wait_for_late_ones(layout, caller)
     answers = verdict.answers
+    addresses = [layout.api_address(node_id) for node_id in layout.node_ids]
+    found = (
+        _in_threads(partial(_verified, caller), addresses) if together else map(partial(_verified, caller), addresses)
+    )
     for node_id in progress.counted("nodes verified", layout.node_ids, len(layout.node_ids)):
-        address = layout.api_address(node_id)
-        size = node_status(caller, address) or admin_pb2.GetStatusResponse()
-        try:
-            answer = caller.one(
-                address,
-                lambda c: admin_pb2_grpc.AdminServiceStub(c).Verify,
-                admin_pb2.VerifyRequest(),
-                timeout_s=VERIFY_S + size.transfers_total * VERIFY_TRANSFER_S + size.accounts_total * VERIFY_ACCOUNT_S,
-            )
-        except CallError as error:
-            verdict.problems.append(f"{node_id}: does not answer ({error})")
+        if isinstance(answer := next(found), CallError):
+            verdict.problems.append(f"{node_id}: does not answer ({answer})")
             continue
         answers[node_id] = answer
         verdict.add(
@@ -139,6 +140,28 @@ def verify(layout: Layout, caller: Caller, say: Callable[[str], None] = lambda l
             verdict.problems.append(f"{node_id}: its books are not right, and it gives no reason")
     _compare_hashes(layout, caller, with_history(answers, verdict), verdict)
     return verdict
+
+
+def _verified(caller: Caller, address: str) -> _Verified:
+    size = node_status(caller, address) or admin_pb2.GetStatusResponse()
+    try:
+        answer: admin_pb2.VerifyResponse = caller.one(
+            address,
+            lambda c: admin_pb2_grpc.AdminServiceStub(c).Verify,
+            admin_pb2.VerifyRequest(),
+            timeout_s=VERIFY_S + size.transfers_total * VERIFY_TRANSFER_S + size.accounts_total * VERIFY_ACCOUNT_S,
+        )
+    except CallError as error:
+        return error
+    return answer
+
+
+def _in_threads(ask: Callable[[str], _Verified], addresses: list[str]) -> Iterator[_Verified]:
+    """In their order, each as soon as it is there."""
+    threads = ThreadPoolExecutor(len(addresses))
+    answers = threads.map(ask, addresses)
+    threads.shutdown(wait=False)
+    return answers
 
 
 def _wait_for_late_ones(layout: Layout, caller: Caller) -> None:
