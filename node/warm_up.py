@@ -117,7 +117,7 @@ def _limit(store: LedgerStore) -> None:
     ]
     data = encode_entry(_START_NS, commands=raft_pb2.Commands(commands=commands).SerializeToString())
     store.apply([LogEntry(store.applied_position + 1, 1, data)])
-    limit_broken(store.columns, store.tiers, 1, 2, 1, TransferCode.PRINCIPAL, _START_NS)
+    limit_broken(store.columns[:3], store.tiers, 1, 2, 1, TransferCode.PRINCIPAL, _START_NS)
     usage_of(store.columns[1], store.tiers, _START_NS)
 
 

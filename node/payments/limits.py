@@ -4,10 +4,10 @@ two can only differ by what comes in between."""
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from node.ledger import usage
 from node.ledger.columns import AccountFlag, Column
+from node.ledger.history import Int64s
 from node.ledger.records import AMOUNT_MINOR_MAX
 from node.ledger.statuses import COUNTED_CODES, PaymentStatus, Status
 from node.ledger.tiers import Tiers
@@ -36,13 +36,11 @@ def available_minor(row: Sequence[int]) -> int:
 
 
 def limit_broken(
-    columns: Any, tiers: Tiers, payer: int, payee: int, amount_minor: int, code: int, now_ns: int
+    rows: Int64s, tiers: Tiers, payer_at: int, payee_at: int, amount_minor: int, code: int, now_ns: int
 ) -> PaymentStatus:
-    """The first limit that a transfer of this code would break; OK = none."""
-    if code not in COUNTED_CODES or not tiers.by_number:
+    """The first limit that a transfer of this code between two of these rows would break; OK = none."""
+    has_tier = (rows.item(payer_at, usage.TIER) | rows.item(payee_at, usage.TIER)) & usage.TIER_MASK
+    if not has_tier or code not in COUNTED_CODES or not tiers.by_number:
         return _OK
-    rows = columns[[payer, payee]]
-    if not (rows.item(0, usage.TIER) | rows.item(1, usage.TIER)) & usage.TIER_MASK:
-        return _OK
-    status = usage.check_limits(rows, tiers.rows_at(now_ns), 0, 1, amount_minor, code, now_ns)
+    status = usage.check_limits(rows, tiers.rows_at(now_ns), payer_at, payee_at, amount_minor, int(code), now_ns)
     return BY_TRANSFER_STATUS.get(int(status), _OK)

@@ -20,7 +20,7 @@ from node.ledger.entry import encode_entry
 from node.ledger.overlay import FIELDS, extract_in_order
 from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.scoring import payments_of, words_of, write_decisions
-from node.ledger.statuses import PaymentStatus, TransferCode
+from node.ledger.statuses import TransferCode
 from node.payments.limits import limit_broken
 from node.service.payments.usage import usage_of
 from node.warm_up import warm_up
@@ -70,10 +70,8 @@ def work(folder: Path) -> None:
     tier = b'[[tier]]\nnumber = 1\nname = "n"\ncurrency = "KES"\nutc_offset_minutes = 180\nday = 5\n'
     node.command(put_document=raft_pb2.PutDocument(kind="tiers", key="tiers", body=tier, author="n"))
     node.command(set_tier=raft_pb2.SetTier(account_number=people["wanjiku"], tier=1))
-    columns, parties = node.store.columns, (people["wanjiku"], people["otieno"])
-    assert (
-        limit_broken(columns, node.store.tiers, *parties, 501, TransferCode.PRINCIPAL, START_NS) is not PaymentStatus.OK
-    )
+    columns, parties = node.store.columns, [people["wanjiku"], people["otieno"]]
+    assert limit_broken(columns[parties], node.store.tiers, 0, 1, 501, TransferCode.PRINCIPAL, START_NS)
     assert usage_of(columns[people["wanjiku"]].copy(), node.store.tiers, START_NS) is not None
     assert node.store.lookup_transfer(901) is not None
     assert node.store.statement(people["otieno"], 0, 10)

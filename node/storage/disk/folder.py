@@ -132,7 +132,7 @@ class SystemFolder:
     def create(self, name: str, size: int) -> File:
         """Writes real zeros: in space that is only reserved, each first write would also need a sync of the file
         system's journal. The zeros are then dropped from the page cache, where they lie in large pieces that a small
-        write would make dirty as a whole. They are synced a piece at a time, for the journal's own syncs wait behind."""
+        write would make dirty as a whole. They are synced piece by piece, for the journal's own syncs wait behind."""
         descriptor = os.open(self._path / name, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, _MODE)
         try:
             if size:

@@ -4,12 +4,11 @@ a whole round is judged on one state of the ledger."""
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
-import numpy as np
 from msgspec import Struct
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.history import Int64s
 from node.ledger.ruleset import RETURNS_AND_NUMBERS
 from node.ledger.statuses import PaymentStatus, PinVerdict, TransferCode
 from node.ledger.tiers import Tiers
@@ -47,10 +46,9 @@ def clear_all(
     if not orders:
         return []
     columns, tiers = view.store.columns, view.store.tiers
-    payers = columns[np.array([order.payer_account for order in orders]), :_NEEDED].tolist()
-    payees = columns[np.array([order.payee_account for order in orders])[:, None], _OF_PAYEE].tolist()
+    rows, payers, payees = _rows_of(view, orders)
     clearances = []
-    for order, price, pin, payer, payee in zip(orders, prices, pins, payers, payees, strict=True):
+    for at, (order, price, pin, payer, payee) in enumerate(zip(orders, prices, pins, payers, payees, strict=True)):
         terms, verdict = order.terms, _NOT_CHECKED
         refusal = first_broken(order.refusal, price.refusal)
         refusal = refusal or refusal_of_parties(terms, tiers.rules, payer[_FLAGS], payee)
@@ -63,12 +61,18 @@ def clear_all(
             signer = payer if is_payer else columns[order.signer_account, :_NEEDED].tolist()
             refusal, verdict = _of_pin(view.key_ring, order, signer, pin)
         if refusal is OK and terms.moves_money:
-            refusal = first_broken(_of_funds(order, price, payer), _of_limits(columns, tiers, order, now_ns))
+            refusal = first_broken(_of_funds(order, price, payer), _of_limits(rows, at, tiers, order, now_ns))
             is_checked = order.refuses_repeat or payer[_KIND] != _CUSTOMER
             if is_checked and view.repeats.is_refused(order, payer[_KIND], now_ns):
                 refusal = PaymentStatus.SAME_PAYMENT_WAS_JUST_MADE  # before funds: the first one may have taken them
         clearances.append(Clearance(order, price, refusal, verdict))
     return clearances
+
+
+def _rows_of(view: LedgerView, orders: Sequence[Order]) -> tuple[Int64s, list[list[int]], list[list[int]]]:
+    """The rows of payer and payee, order by order; and what nearly every rule needs of each, as plain lists."""
+    rows = view.store.columns[[account for order in orders for account in (order.payer_account, order.payee_account)]]
+    return rows, rows[::2, :_NEEDED].tolist(), rows[1::2].take(_OF_PAYEE, axis=1).tolist()
 
 
 def dry_run(view: LedgerView, orders: Sequence[Order], now_ns: int, pin: str = "") -> list[Clearance]:
@@ -78,13 +82,13 @@ def dry_run(view: LedgerView, orders: Sequence[Order], now_ns: int, pin: str = "
 
 def refusal_before_pin(view: LedgerView, order: Order, price: Price, now_ns: int) -> PaymentStatus:
     """For a quote. Whether a person has the money is revealed only with the PIN; an agent's float is no secret."""
-    columns, tiers, terms = view.store.columns, view.store.tiers, order.terms
-    payer, payee = columns[order.payer_account, :_NEEDED].tolist(), columns[order.payee_account, _OF_PAYEE].tolist()
+    tiers, terms = view.store.tiers, order.terms
+    rows, (payer,), (payee,) = _rows_of(view, [order])
     refusal = first_broken(order.refusal, price.refusal)
     refusal = first_broken(refusal, refusal_of_parties(terms, tiers.rules, payer[_FLAGS], payee))
     if terms.too_little is not PaymentStatus.INSUFFICIENT_FUNDS:
         refusal = first_broken(refusal, _of_funds(order, price, payer))
-    return refusal or _of_limits(columns, tiers, order, now_ns)
+    return refusal or _of_limits(rows, 0, tiers, order, now_ns)
 
 
 def refusal_of_parties(terms: KindTerms, rules: int, payer_flags: int, payee: list[int]) -> PaymentStatus:
@@ -146,7 +150,5 @@ def _of_funds(order: Order, price: Price, payer: list[int]) -> PaymentStatus:
     return OK if has_it else order.terms.too_little
 
 
-def _of_limits(columns: Any, tiers: Tiers, order: Order, now_ns: int) -> PaymentStatus:
-    return limit_broken(
-        columns, tiers, order.payer_account, order.payee_account, order.amount_minor, order.terms.code, now_ns
-    )
+def _of_limits(rows: Int64s, at: int, tiers: Tiers, order: Order, now_ns: int) -> PaymentStatus:
+    return limit_broken(rows, tiers, 2 * at, 2 * at + 1, order.amount_minor, order.terms.code, now_ns)
