@@ -45,9 +45,11 @@ class Pace:
         self.wake()
 
     def _start(self) -> None:
-        self._is_due = self._is_late = False
         if self._gathering is not None:
             self._gathering.cancel()
             self._gathering = None
-        self._in_flight += self._begin()
+        try:
+            self._in_flight += self._begin()  # it may call `wake`, before its own round is counted
+        finally:
+            self._is_due = self._is_late = False
         self.wake()

@@ -69,3 +69,16 @@ async def test_what_is_answered_without_a_round_leaves_none_under_way(queue: Que
     queue.need_a_round = True
     await queue.arrive(1)
     assert queue.rounds == [1]
+
+
+async def test_who_comes_while_a_round_is_made_waits_for_it(queue: Queue) -> None:
+    def begin() -> bool:
+        queue.rounds.append(queue.waiting)
+        queue.waiting = 1
+        queue.pace.wake()
+        return True
+
+    queue.pace = Pace(lambda: queue.waiting, begin)
+    await queue.arrive(5)
+    await queue.arrive(0)
+    assert queue.rounds == [5]
