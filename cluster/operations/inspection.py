@@ -122,10 +122,8 @@ def verify(
     verdict = Verdict(say)
     _wait_for_late_ones(layout, caller)
     answers = verdict.answers
-    addresses = [layout.api_address(node_id) for node_id in layout.node_ids]
-    found = (
-        _in_threads(partial(_verified, caller), addresses) if together else map(partial(_verified, caller), addresses)
-    )
+    ask, addresses = partial(_verified, caller), [layout.api_address(node_id) for node_id in layout.node_ids]
+    found = _in_threads(ask, addresses) if together else map(ask, addresses)
     for node_id in progress.counted("nodes verified", layout.node_ids, len(layout.node_ids)):
         if isinstance(answer := next(found), CallError):
             verdict.problems.append(f"{node_id}: does not answer ({answer})")

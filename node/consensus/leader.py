@@ -106,9 +106,8 @@ class Leader:
 
     def on_commit(self) -> None:
         """Called before what is committed is applied. A notice that an Append has made needless is put off."""
-        if self._raft.is_leader() and (
-            not self.commit_notice_at or self._replicator.all_know(self._raft.applied_index())
-        ):
+        raft = self._raft
+        if raft.is_leader() and (not self.commit_notice_at or self._replicator.all_know(raft.applied_index())):
             self.commit_notice_at = self._clock.monotonic() + COMMIT_NOTICE_S
 
     def settle(self) -> None:

@@ -87,7 +87,9 @@ class Airtime(_Lenient, frozen=True):
 
 class Ledger(_Lenient, frozen=True):
     map_gib: Annotated[int, "limits the ledger's file; with the default, the disk is the limit"] = MAP_GIB_DEFAULT
-    checkpoint_interval_s: Annotated[float, "how often applied entries are written to the ledger's file"] = 5.0
+    checkpoint_interval_s: Annotated[
+        float, "how often the ledger's file is written; five times as often under load"
+    ] = 5.0
 
 
 class Storage(_Lenient, frozen=True):

@@ -77,11 +77,9 @@ class Memtable:
         self.ended.update(batch.ended)
         self.released.update(batch.released)
         if batch.entry and payments_in(batch.entry):
-            keys, first = (
-                decode_entry(batch.entry).payments.view(_KEYED)["key"].tolist(),
-                reference_of(batch.position, 0),
-            )
-            deque(map(self.payments.setdefault, keys, count(first)), 0)  # a loop, at the speed of C
+            keys = decode_entry(batch.entry).payments.view(_KEYED)["key"].tolist()
+            references = count(reference_of(batch.position, 0))
+            deque(map(self.payments.setdefault, keys, references), 0)  # a loop, at the speed of C
 
 
 def payment_ids(memtable: Memtable) -> tuple[Int64s, Int64s]:
