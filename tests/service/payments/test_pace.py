@@ -33,6 +33,7 @@ class Queue:
 
 @pytest.fixture
 async def queue(monkeypatch: pytest.MonkeyPatch) -> Queue:
+    monkeypatch.setattr(pace, "WORTH_A_ROUND", WORTH_A_ROUND)
     monkeypatch.setattr(pace, "GATHERING_S_MAX", 3_600)
     return Queue()
 

@@ -42,8 +42,8 @@ class Street:
         self.node.immediate, calls = False, []
         for number in range(ROUNDS_IN_FLIGHT_MAX):
             calls.append(self.call(self.request(900 + number, 10 + number)))
-            while self.leader.pipeline._pace._in_flight <= number:
-                await asyncio.sleep(0.001)
+            for _ in range(10):
+                await asyncio.sleep(0)
         return calls
 
     def go_on(self) -> None:
