@@ -170,9 +170,9 @@ def size_lines(rows: list[Measured]) -> list[str]:
         if first is not row:
             share = row.per_second.median / first.per_second.median
             cost = first.cpu_us_each.median / row.cpu_us_each.median
-            accounts = f" and {row.setting.accounts:,} accounts are there" if row.setting.accounts else ""
+            accounts = f"{row.setting.accounts:,} accounts and " if row.setting.accounts else ""
             lines.append(
-                f"size, {name}: {share:.2f} of the speed with {first.setting.stored:,} transfers stored "
-                f"when {row.setting.stored:,} are{accounts} (target: {SIZE_SHARE_MIN:g}); by CPU time {cost:.2f}"
+                f"size, {name}: with {accounts}{row.setting.stored:,} transfers stored, {share:.2f} of the smallest "
+                f"ledger's speed (target: {SIZE_SHARE_MIN:g}); by CPU time {cost:.2f}"
             )
     return lines

@@ -49,8 +49,8 @@ def test_a_larger_ledger_is_held_against_the_smallest(measured: Make) -> None:
         measured(Setting("transfers", 1, 8, stored=stored), *[done] * 3) for stored, done in ((0, 100), (5_000, 70))
     ]
     assert size_lines(rows) == [
-        "size, transfers batch 1 clients 8: 0.70 of the speed with 0 transfers stored when 5,000 are (target: 0.9); "
-        "by CPU time 0.70"
+        "size, transfers batch 1 clients 8: with 5,000 transfers stored, 0.70 of the smallest ledger's speed "
+        "(target: 0.9); by CPU time 0.70"
     ]
 
 
