@@ -42,7 +42,7 @@ class Submission:
         return [self._accepted(answer) for answer in self._send(pages, validate_only=False)][-1]
 
     def has_many_pages(self) -> bool:
-        return len(self.salaries.good()) > PAGE_ROWS_MAX or len(self._pages()) > 1
+        return len(self._pages()) > 1
 
     def _accepted(self, answer: bulk_pb2.SubmitBatchResponse | bulk_pb2.SubmitBatchPageResponse) -> bulk_pb2.Batch:
         if answer.problems:

@@ -15,7 +15,7 @@ from node.service.bulk.batches import TERMS, Batches, Stored, Tries
 from node.service.bulk.turns import Turns
 from node.service.calls.admission import Admission
 from node.service.calls.errors import ServiceError, UnknownOutcomeError
-from node.service.limits import BULK_SLICE_ROWS_MAX, BULK_SLICES_ALONE_MAX, BULK_SLICES_IN_FLIGHT_MAX
+from node.service.limits import BULK_SLICE_ROWS_MAX, BULK_SLICES_IN_FLIGHT_MAX
 from node.service.payments.order import Order
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.clearance import Clearance, dry_run
@@ -23,7 +23,6 @@ from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
 
 Result = payments_pb2.Outcome | ServiceError
-Slices = deque[asyncio.Task[list[bulk_pb2.RowOutcome]]]
 _PAYABLE = (PaymentStatus.OK, TERMS.too_little)  # only money can hinder these
 _NOT_TRIED = "an earlier row has no outcome; ask again"
 
@@ -45,12 +44,14 @@ class Paying:
         if not await self._has_enough(stored, numbers):
             return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS)
         answer = bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_OK)
-        under_way: Slices = deque()
+        under_way: deque[asyncio.Task[list[bulk_pb2.RowOutcome]]] = deque()
         try:
             async for some in self._turns.slices(numbers, BULK_SLICE_ROWS_MAX):
                 under_way.append(asyncio.create_task(self._pay_slice(stored, some)))
-                if not await self._make_room(under_way, answer):
-                    break  # its caller asks again from there, and may have to find another leader first
+                if len(under_way) >= BULK_SLICES_IN_FLIGHT_MAX:
+                    answer.rows.extend(rows := await under_way.popleft())
+                    if not all(one.decided for one in rows):
+                        break  # its caller asks again from there, and may have to find another leader first
             while under_way:
                 answer.rows.extend(await under_way.popleft())
         finally:
@@ -60,14 +61,6 @@ class Paying:
             self._told(stored, one, UnknownOutcomeError(_NOT_TRIED)) for one in numbers[len(answer.rows) :]
         )
         return answer
-
-    async def _make_room(self, under_way: Slices, answer: bulk_pb2.PayRowsResponse) -> bool:
-        """Waits for the oldest slices until another may begin. False = a row of them has no outcome."""
-        while len(under_way) >= (BULK_SLICES_IN_FLIGHT_MAX if self._turns.others_wait() else BULK_SLICES_ALONE_MAX):
-            answer.rows.extend(rows := await under_way.popleft())
-            if not all(one.decided for one in rows):
-                return False
-        return True
 
     async def _has_enough(self, stored: Stored, numbers: Sequence[int]) -> bool:
         """Rows are judged only where the money would not do for all of them at the highest fee."""

@@ -23,13 +23,11 @@ class Turns:
         self._cpu_s = cpu_s
         self.rows_under_way = 0
 
-    def others_wait(self) -> bool:
-        return self._queue_length() > self.rows_under_way
-
     async def slices(self, items: Sequence[_Item], size: int) -> AsyncIterator[Sequence[_Item]]:
         began_s = self._cpu_s()
         for at in range(0, len(items), size):
             if at:
-                await asyncio.sleep(min(self._cpu_s() - began_s, BULK_REST_S_MAX) if self.others_wait() else 0)
+                others_wait = self._queue_length() > self.rows_under_way
+                await asyncio.sleep(min(self._cpu_s() - began_s, BULK_REST_S_MAX) if others_wait else 0)
                 began_s = self._cpu_s()
             yield items[at : at + size]

@@ -9,14 +9,13 @@ import grpc
 import pytest
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
-from node.service.bulk.turns import Turns
 from node.service.calls.errors import NotAppliedError
-from node.service.limits import BULK_SLICE_ROWS_MAX, BULK_SLICES_ALONE_MAX, BULK_SLICES_IN_FLIGHT_MAX
+from node.service.limits import BULK_SLICE_ROWS_MAX, BULK_SLICES_IN_FLIGHT_MAX
 from tests.service.books import Books
 from tests.service.bulk.test_servicer import approved, balance, batch, books, pay, statuses  # noqa: F401
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
-UNDER_WAY_MAX = BULK_SLICE_ROWS_MAX * BULK_SLICES_ALONE_MAX
+UNDER_WAY_MAX = BULK_SLICE_ROWS_MAX * BULK_SLICES_IN_FLIGHT_MAX
 COST_MINOR = 1_000 + 500
 
 
@@ -28,15 +27,7 @@ async def salaries(made: Books, count: int, long_reference_in: int = 0) -> None:
     await approved(made, batch(rows=rows))
 
 
-@pytest.mark.parametrize(("others_wait", "slices"), [(False, BULK_SLICES_ALONE_MAX), (True, BULK_SLICES_IN_FLIGHT_MAX)])
-async def test_no_more_rows_are_under_way_than_may(
-    books: Books,  # noqa: F811
-    monkeypatch: pytest.MonkeyPatch,
-    others_wait: bool,
-    slices: int,
-) -> None:
-    monkeypatch.setattr(Turns, "others_wait", lambda turns: others_wait)
-    monkeypatch.setattr("node.service.bulk.turns.BULK_REST_S_MAX", 0)
+async def test_no_more_rows_are_under_way_than_may(books: Books) -> None:  # noqa: F811
     await salaries(books, UNDER_WAY_MAX + 1)
     books.node.immediate = False
     async with books.stub(bulk_pb2_grpc.BulkServiceStub, "amina") as stub:
@@ -45,7 +36,7 @@ async def test_no_more_rows_are_under_way_than_may(
             await asyncio.sleep(0)
         for _ in range(100):
             await asyncio.sleep(0)
-        assert books.pipeline.queue_length == slices * BULK_SLICE_ROWS_MAX
+        assert books.pipeline.queue_length == UNDER_WAY_MAX
         while not call.done():
             await asyncio.sleep(0)
             if books.node.waiting:
@@ -84,9 +75,9 @@ async def test_a_slice_that_fails_ends_the_call_and_hides_nothing_that_was_paid(
         with monkeypatch.context() as patch:
             patch.setattr(books.admission, "submit", without_documents)
             rows = (await stub.PayRows(pay(count=count))).rows
-        ask_again, were_under_way = grpc.StatusCode.DEADLINE_EXCEEDED.value[0], [0] * (BULK_SLICES_ALONE_MAX - 1)
+        ask_again = grpc.StatusCode.DEADLINE_EXCEEDED.value[0]
         assert [one.row.row for one in rows] == list(range(1, count + 1))
-        assert [one.error_code for one in rows[::BULK_SLICE_ROWS_MAX]] == [0, ask_again, *were_under_way, ask_again]
+        assert [one.error_code for one in rows[::BULK_SLICE_ROWS_MAX]] == [0, ask_again, 0, ask_again]
         assert before_minor - balance(books, "paybill") == sum(one.decided for one in rows) * COST_MINOR
         assert statuses(await stub.PayRows(pay(count=count))) == ["ok"] * count
     assert before_minor - balance(books, "paybill") == count * COST_MINOR
