@@ -47,8 +47,8 @@ def test_a_commit_is_told_apart_only_when_no_entry_follows() -> None:
             node.tell(peer, AppendReply(term, 0, 0, True, node.log.last_index))
         if not number:
             before = len(node.said(Append))
-        node.clock.now += 0.6 * COMMIT_NOTICE_S
         node.propose(b"%d" % number)
+        node.clock.now += 0.6 * COMMIT_NOTICE_S
     assert all(append.entries for _, append in node.said(Append)[before:])
     node.tell("b", AppendReply(term, 0, 0, True, node.log.last_index))
     node.clock.now += 1.1 * COMMIT_NOTICE_S

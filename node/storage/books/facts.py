@@ -52,7 +52,7 @@ def profile_in(value: bytes) -> Profile:
 
 
 def _profile_value(profile: Profile) -> bytes:
-    """What json.dumps makes of [name, handles] and a language, in a quarter of its time."""
+    """What json.dumps makes of [name, handles] and a language, without its encoder for each."""
     handles = ", ".join([f"[{_quoted(key)}, {_quoted(value)}]" for key, value in profile.handles])
     language = f", {_quoted(profile.language)}" if profile.language else ""
     return f"[{_quoted(profile.name)}, [{handles}]{language}]".encode()

@@ -134,11 +134,12 @@ class ReplayedHistory:
         found = np.zeros_like(expected)
         self._snapshot.find_ids(ids, found, "payments")
         self.totals["payments"] += int((found == expected).sum())
-        payments = [int.from_bytes(key, "little") for key in self.memtable.payments]
+        keys = list(self.memtable.payments)
         for at in np.flatnonzero(found != expected).tolist():
-            if not self._came_before(payments[at], int(found[at])):
+            payment_id = int.from_bytes(keys[at], "little")
+            if not self._came_before(payment_id, int(found[at])):
                 leads = f"the index leads to {int(found[at]):#x}, not to {int(expected[at]):#x}"
-                self._problem(f"payment {payments[at]:#034x}: {leads}")
+                self._problem(f"payment {payment_id:#034x}: {leads}")
 
     def _came_before(self, payment_id: int, reference: int) -> bool:
         """Whether a batch before this window has that payment: the first one of an id stands."""
