@@ -9,6 +9,7 @@ from typing import Any
 
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
+from kibubu_process.memory import spare_bytes
 from node.consensus.contract import Consensus
 from node.ledger.history import AppliedBatch
 from node.ledger.state import CHAIN_START
@@ -149,7 +150,8 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         self._store.write_soon()
         while self._store.durable_position < applied and time.monotonic() < end_s and not is_unwanted():
             time.sleep(_POLL_S)
-        report, scrubber = self._store.verify(is_unwanted), Scrubber(self._store.database, self._journal)
+        report = self._store.verify(is_unwanted, spare_bytes())
+        scrubber = Scrubber(self._store.database, self._journal)
         try:
             for problem in self._archiver.scrubber.check(is_unwanted):
                 report.problem(problem)

@@ -110,7 +110,7 @@ async def test_the_state_hash_of_a_past_position_is_kept(served: Served) -> None
 async def test_a_proof_ends_when_its_last_caller_has_gone(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     begun, ended = threading.Semaphore(0), threading.Event()
 
-    def verify(is_unwanted: Callable[[], bool]) -> VerifyReport:
+    def verify(is_unwanted: Callable[[], bool], _spare_bytes: int) -> VerifyReport:
         begun.release()
         while not is_unwanted():
             ended.wait(0.001)

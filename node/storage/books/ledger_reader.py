@@ -441,7 +441,8 @@ class LedgerReader:
         at = position - position % self._state.hash_every
         return (at, hashes[at]) if at in hashes else (0, b"")
 
-    def verify(self, is_unwanted: Callable[[], bool] = lambda: False) -> VerifyReport:
-        """Recompute every balance and the hash chain from the stored history, up to the last checkpoint."""
+    def verify(self, is_unwanted: Callable[[], bool] = lambda: False, spare_bytes: int = 0) -> VerifyReport:
+        """Recompute every balance and the hash chain from the stored history, up to the last checkpoint. `spare_bytes`:
+        of memory, see row_scratch.py."""
         with self._db.snapshot() as snapshot:
-            return verify_history(snapshot, is_unwanted, self._db.folder, self._bound)
+            return verify_history(snapshot, is_unwanted, self._db.folder, self._bound, spare_bytes)

@@ -1,5 +1,6 @@
 """A shelf for a second table of all accounts, which `verify` builds beside the node's own: a file without a name, on
-the ledger's disk. It is made only for a ledger of more accounts than may be in memory."""
+the ledger's disk. It is made only for a ledger of more accounts than may be in memory, and on a host that has none to
+spare: where transfers go between all accounts, the whole file is written again for each poolful of rows."""
 
 from __future__ import annotations
 
@@ -20,6 +21,7 @@ from node.storage.books.row_shelf import MappedShelf
 from node.storage.disk.host import free_bytes
 
 FREE_TIMES = 2  # its size must be free on the disk: the node needs room as well
+SPARE_TIMES = 3  # without it, its size must be to spare in memory: three nodes may share a host
 _PIECE_ROWS = 1 << 14
 _log = logging.getLogger("kibubu.verify")
 
@@ -43,9 +45,10 @@ class _ScratchShelf(MappedShelf):
 class Spill:
     """Keeps the pool of an empty table, which will have so many accounts, to `held_max` rows."""
 
-    def __init__(self, rows: Rows, folder: Path, accounts: int, held_max: int) -> None:
+    def __init__(self, rows: Rows, folder: Path, accounts: int, held_max: int, spare_bytes: int) -> None:
         self._rows, self._held_max = rows, held_max
-        self._shelf = _shelf_in(folder, accounts) if accounts > held_max else None
+        is_needed = accounts > held_max and SPARE_TIMES * accounts * ROW_BYTES > spare_bytes
+        self._shelf = _shelf_in(folder, accounts) if is_needed else None
         if self._shelf is not None:
             rows.shelf = self._shelf
 

@@ -51,15 +51,17 @@ class VerifyReport:
             self.problems.append(text)
 
 
-def verify_history(snapshot: Snapshot, is_unwanted: Callable[[], bool], folder: Path, bound: RowBound) -> VerifyReport:
+def verify_history(
+    snapshot: Snapshot, is_unwanted: Callable[[], bool], folder: Path, bound: RowBound, spare_bytes: int
+) -> VerifyReport:
     """Verifies one snapshot while the node goes on writing. Once `is_unwanted` is true, the report is incomplete. Rows
-    beyond the bound go into a temporary file in `folder`."""
+    beyond the bound go into a temporary file in `folder`, unless there is memory to spare."""
     report, state = VerifyReport(), LedgerState(apply_verdicts)
     history, days = ReplayedHistory(snapshot, state, report.problem), _Days(report, snapshot, state)
     try:
         durable = snapshot.state()
         sums = np.zeros((durable.accounts_total + 1, 2), dtype=np.int64)
-        spill = Spill(state.rows, folder, durable.accounts_total, bound.most(durable.accounts_total))
+        spill = Spill(state.rows, folder, durable.accounts_total, bound.most(durable.accounts_total), spare_bytes)
         _replay(report, snapshot, history, days, sums, spill, is_unwanted)
         spill.finish()
         _compare_ends(report, state, durable)

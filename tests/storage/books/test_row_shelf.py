@@ -230,14 +230,19 @@ def test_the_disk_is_asked_only_where_a_sampled_page_is_not_in_memory(monkeypatc
     assert asked == list(range(1, row_shelf.SAMPLED_EVERY + 1))  # the row behind these is the last that is sampled
 
 
-@pytest.mark.parametrize(("less", "held"), [(0, 0), (1, ACCOUNTS)])
-def test_verify_keeps_the_bound_where_the_disk_has_room(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, less: int, held: int
+SPARE_BYTES = row_scratch.SPARE_TIMES * ACCOUNTS * 384
+
+
+@pytest.mark.parametrize(
+    ("less", "spare_bytes", "held"), [(0, SPARE_BYTES - 1, 0), (1, 0, ACCOUNTS), (0, SPARE_BYTES, ACCOUNTS)]
+)
+def test_verify_keeps_the_bound_where_the_disk_has_room_and_memory_has_none(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, less: int, spare_bytes: int, held: int
 ) -> None:
     store, found = opened(tmp_path, rows_held_min=HELD, **LAZY), []
     monkeypatch.setattr(row_scratch, "free_bytes", lambda _: row_scratch.FREE_TIMES * (ACCOUNTS + 1) * 384 - less)
     monkeypatch.setattr(row_scratch.Spill, "finish", lambda spill: found.append(spill._rows.held))
     files = sorted(tmp_path.iterdir())
-    assert store.verify().ok
+    assert store.verify(spare_bytes=spare_bytes).ok
     assert (found, sorted(tmp_path.iterdir())) == ([held], files)
     store.close()

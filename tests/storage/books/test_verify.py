@@ -89,7 +89,7 @@ def verified(folder: Path) -> VerifyReport:
         return VerifyReport(problems=[str(error)])
     try:
         with db.snapshot() as snapshot:
-            return verify_history(snapshot, lambda: False, db.folder, RowBound(0, 2))
+            return verify_history(snapshot, lambda: False, db.folder, RowBound(0, 2), 0)
     finally:
         db.close()
 
