@@ -47,7 +47,7 @@ class Table:
         self.places = {column: header.place_of(column, own_name_wins=not column.is_needed) for column in header.places}
         self.separator = separator
         self._saved = saved
-        self._decimal_marks: dict[Column, str] = {}
+        self._decimal_marks: dict[tuple[Column, str], str] = {}  # by column and currency, if its title allows that
 
     def text(self, line: Line, column: Column) -> str:
         at = self.places.get(column, len(line.cells))
@@ -66,18 +66,21 @@ class Table:
         return self.value(line, column, lambda text: self._amount_minor(text, column, letters))
 
     def _amount_minor(self, text: str, column: Column, letters: str) -> int:
+        if (decimal_mark := self._decimal_marks.get((column, letters))) is None:
+            decimal_mark = self._decimal_marks[column, letters] = self._decimal_mark(column, letters)
+        try:
+            return values.amount_minor(text, letters, decimal_mark)
+        except values.AmbiguousError as error:
+            mark = "comma" if re.search(r"[0-9]\.[0-9]", text) else "point"
+            raise ValueError(f"{error}, or for the first say --decimal-mark {mark}") from error
+
+    def _decimal_mark(self, column: Column, letters: str) -> str:
         title = self.header.titles[self.places[column]]
         unit = name_and_unit(title)[1]
         if "%" in title or (unit and letters not in currencies_named(unit)):  # (USD), ('000), (cents)
             raise ValueError(f"must be in {letters}, and the column's title is {quoted(title)}")
-        if column not in self._decimal_marks:
-            cells = {self.text(line, column) for line in self.lines}
-            self._decimal_marks[column] = self._saved.decimal_mark or values.decimal_mark_of(cells, self.separator)
-        try:
-            return values.amount_minor(text, letters, self._decimal_marks[column])
-        except values.AmbiguousError as error:
-            mark = "comma" if re.search(r"[0-9]\.[0-9]", text) else "point"
-            raise ValueError(f"{error}, or for the first say --decimal-mark {mark}") from error
+        cells = {self.text(line, column) for line in self.lines}
+        return self._saved.decimal_mark or values.decimal_mark_of(cells, self.separator)
 
     def refuse(self, line: Line, column: Column, rule: str) -> None:
         self.problems.append(Problem(line.number, column.name, rule))

@@ -18,6 +18,8 @@ AMOUNT_MINOR_MAX = 10**14
 EXPONENT = re.compile(r"[0-9]+(?:[.,][0-9]+)?[Ee][+-]?[0-9]{1,2}")
 _DIGITS = re.compile(r"[0-9](?:[0-9.,' ]*[0-9])?")
 _INVISIBLE = re.compile(r"[\x00\xad\u200b-\u200f\u202a-\u202e\u2060\u2066-\u2069\ufeff]")
+_CLEAN = re.compile(r"(?!['=])[!-~]+(?: [!-~]+)*")  # nearly every cell
+_WHOLE = re.compile(r"[0-9]{1,9}")  # and most amounts
 _KEPT_AS_TEXT = re.compile(r"""'([=+@-].*|[0-9]+)|="([^"]*)\"""")
 _DATE = re.compile(r"(\w+)[-/. ]+(\w+)[-/., ]+([0-9]{1,4})(?:[T ]0?0:00(?::00)?)?", re.ASCII)
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
@@ -29,6 +31,8 @@ class AmbiguousError(ValueError):
 
 def cleaned(cell: str) -> str:
     """One form for what looks the same, without the marks that keep a spreadsheet from calculating."""
+    if _CLEAN.fullmatch(cell):
+        return cell
     text = " ".join(unicodedata.normalize("NFC", _INVISIBLE.sub("", cell)).split())
     kept = _KEPT_AS_TEXT.fullmatch(text)
     return (kept[1] or kept[2]) if kept else text
@@ -42,7 +46,8 @@ def as_text(cell: str) -> str:
 def decimal_mark_of(cells: Iterable[str], separator: str) -> str:
     """What the numbers with only one reading agree on; "" = unknown. Without any, commas between the cells say that
     the mark is a point: a spreadsheet with decimal commas writes semicolons."""
-    numbers = (found[0] for cell in cells if (found := _DIGITS.search(cell[:AMOUNT_CHARACTERS_MAX])))
+    marked = (cell for cell in cells if not cell.isdecimal())
+    numbers = (found[0] for cell in marked if (found := _DIGITS.search(cell[:AMOUNT_CHARACTERS_MAX])))
     marks = {mark for found in map(readings, numbers) if len(found) == 1 for mark in found}
     if not marks and separator == ",":
         return "."
@@ -65,6 +70,8 @@ def number(text: str, decimal_mark: str) -> Decimal | None:
 
 def amount_minor(text: str, letters: str, decimal_mark: str) -> int:
     exponent = currency_of(letters).exponent
+    if _WHOLE.fullmatch(text):
+        return int(text) * int(10**exponent)
     units = number(without_currency(text, letters), decimal_mark)
     minor = None if units is None else whole_minor(units, exponent)
     if minor is None:

@@ -19,6 +19,7 @@ from cluster.layout import OPERATOR
 from cluster.money import money
 from cluster.vocabulary import BATCH_ROWS_MAX
 from kibubu_process.country_clock import clock_of
+from kibubu_process.small_calls import collect_seldom
 
 if TYPE_CHECKING:
     from kibubu.bulk.v1 import bulk_pb2
@@ -39,6 +40,7 @@ _AGAINST = click.option("--against", multiple=True, help="Compare with this batc
 @click.group()
 def bulk() -> None:
     """Many payments from one business: submitted by one person, approved by another."""
+    collect_seldom()  # a batch is a million objects, and no garbage
 
 
 @bulk.command()

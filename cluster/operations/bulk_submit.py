@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
@@ -29,6 +29,7 @@ class Submission:
     payer: str
     currency: str
     salaries: Salaries
+    _made: dict[int, list[bulk_pb2.SubmitBatchRequest]] = field(default_factory=dict)  # by the table's problems so far
 
     def validate(self) -> None:
         """What the leader has against single lines becomes problems of the table. Nothing is stored."""
@@ -54,22 +55,28 @@ class Submission:
     def _note(self, problems: Sequence[bulk_pb2.Problem]) -> None:
         if of_batch := {f"{one.field}: {one.rule}" for one in problems if not one.row}:
             raise TableError(sorted(of_batch))
-        good = self.salaries.good()
+        good = self.salaries.good() if problems else []
         for one in problems:
             self.salaries.table.refuse(good[one.row - 1][0], _COLUMN_OF.get(one.field) or Column(one.field), one.rule)
 
     def _pages(self) -> list[bulk_pb2.SubmitBatchRequest]:
-        pages: list[bulk_pb2.SubmitBatchRequest] = []
+        if (problems := len(self.salaries.table.problems)) not in self._made:
+            self._made[problems] = self._new_pages()
+        return self._made[problems]
+
+    def _new_pages(self) -> list[bulk_pb2.SubmitBatchRequest]:
+        pages: list[list[bulk_pb2.Row]] = []
         size = 0
         for _, row in self.salaries.good():
-            if not pages or len(pages[-1].rows) >= PAGE_ROWS_MAX or size >= PAGE_BYTES_MAX:
-                pages.append(
-                    bulk_pb2.SubmitBatchRequest(batch_id=self.batch_id, payer=self.payer, currency=self.currency)
-                )
+            if not pages or len(pages[-1]) >= PAGE_ROWS_MAX or size >= PAGE_BYTES_MAX:
+                pages.append([])
                 size = 0
-            pages[-1].rows.append(row)
+            pages[-1].append(row)
             size += row.ByteSize()
-        return pages
+        return [
+            bulk_pb2.SubmitBatchRequest(batch_id=self.batch_id, payer=self.payer, currency=self.currency, rows=rows)
+            for rows in pages
+        ]
 
     def _send(
         self, pages: Sequence[bulk_pb2.SubmitBatchRequest], *, validate_only: bool
