@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from node.ledger import layout, usage
-from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.columns import AccountFlag, Column
 from node.ledger.compiled import merged, njit
 from node.ledger.history import Int64s
 from node.ledger.statuses import PaymentKind, PinVerdict, TransferCode
@@ -29,7 +29,7 @@ FIRST_TRANSFER = 8  # the word of a record (records.PAYMENT) that has it, below 
 
 # Words of a table: what all payments of one kind, currency and bearer share. Its bands are `bands[T_FIRST:T_END]`.
 T_KIND, T_SCORED_AS, T_CODE, T_LEDGER, T_FEES, T_EXCISE, T_COMMISSIONS, T_VERSION = range(8)
-T_STOP_S, T_WAITS_S, T_STATUS, T_PAYEE_KINDS, T_MINIMUM, T_FIRST, T_END = range(8, 15)
+T_STOP_S, T_WAITS_S, T_STATUS, T_PAYER_KINDS, T_PAYEE_KINDS, T_MINIMUM, T_FIRST, T_END, T_SIGNER = range(8, 17)
 
 # What `clear` says of a payment.
 LEFT, CLEARED, CLEARED_UNLESS_REPEATED = range(3)
@@ -37,7 +37,7 @@ LEFT, CLEARED, CLEARED_UNLESS_REPEATED = range(3)
 _SAFE_MINOR = 1 << 61  # sums of two stay within a word
 _SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _CANNOT_PAY = _SHUT | int(AccountFlag.PIN_LOCKED | AccountFlag.PIN_TEMPORARY)
-_KIND, _CUSTOMER, _RIGHT = int(Column.KIND), int(AccountKind.CUSTOMER), int(PinVerdict.RIGHT)
+_KIND, _RIGHT, _NOT_CHECKED = int(Column.KIND), int(PinVerdict.RIGHT), int(PinVerdict.NOT_CHECKED)
 _FEE, _EXCISE_DUTY = int(TransferCode.FEE), int(TransferCode.EXCISE_DUTY)
 _PAYEE_FEE, _COMMISSION = int(TransferCode.PAYEE_FEE), int(TransferCode.COMMISSION)
 
@@ -78,7 +78,9 @@ def clear(
             continue
         if accounts[i, layout.FLAGS] & _CANNOT_PAY or accounts[payee, layout.FLAGS] & _SHUT:
             continue
-        if accounts[i, _KIND] != _CUSTOMER or not tables[table, T_PAYEE_KINDS] >> accounts[payee, _KIND] & 1:
+        if not tables[table, T_PAYER_KINDS] >> accounts[i, _KIND] & 1:
+            continue
+        if not tables[table, T_PAYEE_KINDS] >> accounts[payee, _KIND] & 1:
             continue
         has = accounts[i, layout.C_POSTED] - accounts[i, layout.D_POSTED] - accounts[i, layout.D_PENDING]
         if has < amount + rows[i, FEE]:  # an overdraft is for the stages
@@ -126,8 +128,9 @@ def write(
         record[0], record[1], record[2], record[3] = row[ID_LO], row[ID_HI], payer, payee
         record[4], record[5], record[6], record[7] = row[AMOUNT], row[FEE], row[EXCISE], row[HASH]
         record[FIRST_TRANSFER] = first | table[T_KIND] << 32 | (end - first) << 48
-        record[9] = table[T_STATUS] | decision << 16 | _RIGHT << 24 | scores_ppm[i] << 32
-        record[10], record[11] = model, table[T_VERSION] | table[T_LEDGER] << 32
+        verdict = _NOT_CHECKED if table[T_SIGNER] else _RIGHT  # the payer signs, or nobody
+        record[9] = table[T_STATUS] | decision << 16 | verdict << 24 | scores_ppm[i] << 32
+        record[10], record[11] = model | table[T_SIGNER] << 56, table[T_VERSION] | table[T_LEDGER] << 32
         record[12], record[13], record[14] = row[REFERENCE], row[REFERENCE + 1], row[REFERENCE + 2] | thresholds << 32
         record[15] = table[T_STOP_S] | sights[i] << 32
         firsts[i], firsts[i + 1] = first, end

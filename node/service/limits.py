@@ -39,6 +39,7 @@ BULK_SAME_ROW_S = 20 * 86_400  # ... and so soon with the same reference, too; n
 BULK_PAY_ROWS_MAX = 1_000  # in one call
 BULK_SLICE_ROWS_MAX = 100  # that are paid or shown in one turn of the event loop
 BULK_SLICES_IN_FLIGHT_MAX = 2  # of one call: while one is in the log, the next is made
+BULK_COLUMN_ROWS_MAX = 200  # that go by column in one round; they are read and told a slice at a time
 BULK_CHECKED_ROWS_MAX = 500  # that are checked or written down in one turn
 BULK_REST_S_MAX = 0.01  # between two slices, while others pay
 BULK_SHOW_ROWS_MAX = 500

@@ -14,7 +14,6 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-import numpy as np
 from kibubu.bulk.v1 import bulk_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
@@ -36,6 +35,7 @@ from node.service.payments.past import payment_id_of
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.storage.books.memtable import id_key, id_words
 
 TERMS = KINDS[int(PaymentKind.BULK_PAYOUT)]
 ID_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,31}", re.ASCII)
@@ -192,20 +192,20 @@ class Batches:
             if self._store.document(references.KIND, key) is None
         ]
 
-    def untried(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
-        """Those that correct nothing and whose first id is neither a payment's nor a transfer's: of a new batch all.
-        They are looked for together, which costs a twentieth of `tries` for each."""
-        batch_id, rows = stored.batch.batch_id, self.rows(stored)
-        ids = {number: row_id(batch_id, number) for number in numbers if not rows[number - 1].corrects}
+    def unused(self, ids: Mapping[int, int]) -> dict[int, int]:
+        """Those whose id is neither a payment's nor a transfer's. They are looked for together, which costs a twentieth
+        of `tries` for each."""
         if not ids:
             return {}
-        words = np.array([split_id(one) for one in ids.values()], dtype=np.uint64).view(np.int64)
-        as_legs, as_payments = self._store.references(words).tolist(), self._store.payment_references([*ids.values()])
-        return {
-            number: Tries(own_id, own_id, None, is_paid=False)
-            for (number, own_id), as_leg, as_payment in zip(ids.items(), as_legs, as_payments, strict=True)
-            if not (as_leg or as_payment)
-        }
+        as_legs = self._store.references(id_words(map(id_key, ids.values()))).tolist()
+        found = zip(ids.items(), as_legs, self._store.payment_references([*ids.values()]), strict=True)
+        return {key: own_id for (key, own_id), as_leg, as_payment in found if not (as_leg or as_payment)}
+
+    def untried(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
+        """Those that correct nothing and whose first id is unused: of a new batch all."""
+        batch_id, rows = stored.batch.batch_id, self.rows(stored)
+        ids = {number: row_id(batch_id, number) for number in numbers if not rows[number - 1].corrects}
+        return {number: Tries(one, one, None, is_paid=False) for number, one in self.unused(ids).items()}
 
     def tries_of(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
         untried = self.untried(stored, numbers)

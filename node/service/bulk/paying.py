@@ -12,10 +12,11 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.statuses import PaymentStatus
 from node.service.bulk.batches import TERMS, Batches, Stored, Tries
+from node.service.bulk.columns import PlainRows
 from node.service.bulk.turns import Turns
 from node.service.calls.admission import Admission
 from node.service.calls.errors import ServiceError, UnknownOutcomeError
-from node.service.limits import BULK_SLICE_ROWS_MAX, BULK_SLICES_IN_FLIGHT_MAX
+from node.service.limits import BULK_COLUMN_ROWS_MAX, BULK_SLICE_ROWS_MAX, BULK_SLICES_IN_FLIGHT_MAX
 from node.service.payments.order import Order
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.clearance import Clearance, dry_run
@@ -23,6 +24,7 @@ from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
 
 Result = payments_pb2.Outcome | ServiceError
+Told = dict[int, bulk_pb2.RowOutcome]  # by row
 _PAYABLE = (PaymentStatus.OK, TERMS.too_little)  # only money can hinder these
 _NOT_TRIED = "an earlier row has no outcome; ask again"
 
@@ -38,29 +40,46 @@ class Paying:
         self._admission = admission
         self._turns = turns
         self._time_ns = time_ns
+        self._plain = PlainRows(bulk, view, pipeline, turns)
 
     async def pay(self, stored: Stored, numbers: Sequence[int]) -> bulk_pb2.PayRowsResponse:
         """None of them where the payer has not enough for all that can be paid now."""
         if not await self._has_enough(stored, numbers):
             return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS)
-        answer = bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_OK)
-        under_way: deque[asyncio.Task[list[bulk_pb2.RowOutcome]]] = deque()
+        told: Told = {}
+        if await self._pay_by_column(stored, numbers, told):
+            await self._pay_by_stages(stored, [number for number in numbers if number not in told], told)
+        rows = [told.get(one) or self._told(stored, one, UnknownOutcomeError(_NOT_TRIED)) for one in numbers]
+        return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_OK, rows=rows)
+
+    async def _pay_by_column(self, stored: Stored, numbers: Sequence[int], told: Told) -> bool:
+        """Those that can go this way. False = one of them has no outcome."""
+        async for some in self._turns.slices(numbers, BULK_COLUMN_ROWS_MAX):
+            term = self._admission.ready_term  # before the ids are looked up
+            if (plain := await self._plain.among(stored, some)) is None:
+                continue
+            with self._turns.under_way(len(plain.ids)):
+                results = await self._pipeline.decide_cleared(plain.cleared, plain.ids, term)
+            async for places in self._turns.slices([*results], BULK_SLICE_ROWS_MAX):
+                told |= {plain.numbers[at]: self._told(stored, plain.numbers[at], results[at]) for at in places}
+            if any(isinstance(one, ServiceError) for one in results.values()):
+                return False
+        return True
+
+    async def _pay_by_stages(self, stored: Stored, numbers: Sequence[int], told: Told) -> None:
+        under_way: deque[asyncio.Task[Told]] = deque()
         try:
             async for some in self._turns.slices(numbers, BULK_SLICE_ROWS_MAX):
                 under_way.append(asyncio.create_task(self._pay_slice(stored, some)))
                 if len(under_way) >= BULK_SLICES_IN_FLIGHT_MAX:
-                    answer.rows.extend(rows := await under_way.popleft())
-                    if not all(one.decided for one in rows):
+                    told |= (rows := await under_way.popleft())
+                    if not all(one.decided for one in rows.values()):
                         break  # its caller asks again from there, and may have to find another leader first
             while under_way:
-                answer.rows.extend(await under_way.popleft())
+                told |= await under_way.popleft()
         finally:
             for task in under_way:
                 task.cancel()
-        answer.rows.extend(
-            self._told(stored, one, UnknownOutcomeError(_NOT_TRIED)) for one in numbers[len(answer.rows) :]
-        )
-        return answer
 
     async def _has_enough(self, stored: Stored, numbers: Sequence[int]) -> bool:
         """Rows are judged only where the money would not do for all of them at the highest fee."""
@@ -82,7 +101,7 @@ class Paying:
         table = tariff.tables.get(TERMS.kind) if tariff is not None else None
         return max(table.fees_minor, default=0) if table is not None else 0
 
-    async def _pay_slice(self, stored: Stored, numbers: Sequence[int]) -> list[bulk_pb2.RowOutcome]:
+    async def _pay_slice(self, stored: Stored, numbers: Sequence[int]) -> Told:
         tries = self._bulk.tries_of(stored, numbers)
         orders = self._bulk.orders(stored, {number: one for number, one in tries.items() if not one.is_paid_elsewhere})
         by_row: dict[int, Result] = {
@@ -91,7 +110,7 @@ class Paying:
         by_row |= self._refused_again(orders, tries)
         due = {number: order for number, order in orders.items() if isinstance(order, Order) and number not in by_row}
         by_row.update(zip(due, await self._decide(stored, due), strict=True))
-        return [self._told(stored, number, by_row.get(number)) for number in numbers]
+        return {number: self._told(stored, number, by_row.get(number)) for number in numbers}
 
     def _refused_again(
         self, orders: Mapping[int, Order | PaymentStatus], tries: Mapping[int, Tries]
@@ -107,11 +126,8 @@ class Paying:
                 await self._admission.submit(commands=commands)
         except ServiceError as error:  # Other slices may have been paid, and some of these rows by an earlier call.
             return [UnknownOutcomeError(str(error))] * len(due)
-        self._turns.rows_under_way += len(due)
-        try:
+        with self._turns.under_way(len(due)):
             return await self._pipeline.decide_all([(order, "") for order in due.values()])
-        finally:
-            self._turns.rows_under_way -= len(due)
 
     def _told(self, stored: Stored, number: int, result: Result | None) -> bulk_pb2.RowOutcome:
         """`result`: None = the row was paid elsewhere."""

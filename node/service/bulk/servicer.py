@@ -14,6 +14,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus
 from node.service.bulk.batches import Batches, Stored
+from node.service.bulk.columns import PlainRows
 from node.service.bulk.documents import decision_command
 from node.service.bulk.paying import Paying
 from node.service.bulk.repeats import repeats_of
@@ -54,7 +55,7 @@ class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
         self._turns = Turns(lambda: pipeline.queue_length)
         self._submissions = Submissions(view, bulk, self._put, self._turns)
         self._paying = Paying(bulk, view, pipeline, admission, self._turns, time_ns)
-        self._showing = Showing(bulk, view, self._turns, time_ns)
+        self._showing = Showing(bulk, view, PlainRows(bulk, view, pipeline, self._turns), self._turns, time_ns)
         self._allowances = Allowances(view.store, admission, time_ns)
         self._deciding = asyncio.Lock()  # of twins that are approved at once, the second must see the first
 

@@ -8,32 +8,52 @@ from collections.abc import Callable, Mapping, Sequence
 from kibubu.bulk.v1 import bulk_pb2
 
 from node.ledger.statuses import PaymentStatus
+from node.payments.by_column import FEE, PAYEE
 from node.service.bulk.batches import Batches, Stored, Tries
+from node.service.bulk.columns import PlainRows
 from node.service.bulk.paying import judged
 from node.service.bulk.turns import Turns
 from node.service.limits import BULK_SLICE_ROWS_MAX
 from node.service.payments.stages.outcome import STATUS_NAMES
 from node.service.payments.view import LedgerView
 
+_OK = STATUS_NAMES[PaymentStatus.OK]
+
 
 class Showing:
-    def __init__(self, bulk: Batches, view: LedgerView, turns: Turns, time_ns: Callable[[], int]) -> None:
+    def __init__(
+        self, bulk: Batches, view: LedgerView, plain: PlainRows, turns: Turns, time_ns: Callable[[], int]
+    ) -> None:
+        self._plain = plain
         self._bulk = bulk
         self._view = view
         self._turns = turns
         self._time_ns = time_ns
 
     async def rows(self, stored: Stored, numbers: Sequence[int], *, with_prospects: bool) -> list[bulk_pb2.RowOutcome]:
-        rows: list[bulk_pb2.RowOutcome] = []
-        async for some in self._turns.slices(numbers, BULK_SLICE_ROWS_MAX):
+        rows = await self._of_plain(stored, numbers) if with_prospects else {}
+        async for some in self._turns.slices([one for one in numbers if one not in rows], BULK_SLICE_ROWS_MAX):
             tries = self._bulk.untried(stored, some)
             if len(tries) == len(some):
                 shown = [bulk_pb2.RowOutcome(row=self._bulk.message(stored, number)) for number in some]
             else:  # their payments may have to be read from an archive
                 tries, shown = await asyncio.to_thread(self._tried, stored, some)
+            rows.update(zip(some, shown, strict=True))
             if with_prospects:
-                self._add_prospects(stored, tries, dict(zip(some, shown, strict=True)))
-            rows += shown
+                self._add_prospects(stored, tries, rows)
+        return [rows[number] for number in numbers]
+
+    async def _of_plain(self, stored: Stored, numbers: Sequence[int]) -> dict[int, bulk_pb2.RowOutcome]:
+        if (plain := await self._plain.among(stored, numbers)) is None:
+            return {}
+        names, figures = plain.cleared.payee_names, plain.cleared.rows[:, [PAYEE, FEE]].tolist()
+        rows = {}
+        async for places in self._turns.slices([*plain.ids], BULK_SLICE_ROWS_MAX):
+            for at in places:
+                row = rows[plain.numbers[at]] = bulk_pb2.RowOutcome(row=self._bulk.message(stored, plain.numbers[at]))
+                prospect = row.prospect
+                prospect.payee_name, prospect.status_name = names[at], _OK
+                prospect.payee_account, prospect.fee_minor = figures[at]
         return rows
 
     def _tried(self, stored: Stored, numbers: Sequence[int]) -> tuple[dict[int, Tries], list[bulk_pb2.RowOutcome]]:

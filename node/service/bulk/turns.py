@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import TypeVar
 
 from node.service.limits import BULK_REST_S_MAX
@@ -21,13 +22,21 @@ class Turns:
         """`queue_length`: of all payments that are being decided, rows of batches included."""
         self._queue_length = queue_length
         self._cpu_s = cpu_s
-        self.rows_under_way = 0
+        self._rows_under_way = 0
+
+    @contextmanager
+    def under_way(self, rows: int) -> Iterator[None]:
+        self._rows_under_way += rows
+        try:
+            yield
+        finally:
+            self._rows_under_way -= rows
 
     async def slices(self, items: Sequence[_Item], size: int) -> AsyncIterator[Sequence[_Item]]:
         began_s = self._cpu_s()
         for at in range(0, len(items), size):
             if at:
-                others_wait = self._queue_length() > self.rows_under_way
+                others_wait = self._queue_length() > self._rows_under_way
                 await asyncio.sleep(min(self._cpu_s() - began_s, BULK_REST_S_MAX) if others_wait else 0)
                 began_s = self._cpu_s()
             yield items[at : at + size]

@@ -38,9 +38,9 @@ class Lineup:
     def takes_row(self, row: Row) -> bool:
         """Only if it is its turn at once."""
         payment_id = row.payment_id
-        if row.payer in self._busy or payment_id in self._rows or payment_id in self._jobs:
+        if row.signer in self._busy or payment_id in self._rows or payment_id in self._jobs:
             return False
-        self._busy[row.payer], self._rows[payment_id] = [], row
+        self._busy[row.signer], self._rows[payment_id] = [], row
         return True
 
     def add(self, job: Job) -> None:
@@ -81,7 +81,7 @@ class Lineup:
 
     def finish_row(self, row: Row, answer: Answer) -> None:
         """Passes its turn, too."""
-        self.pass_turn(row.payer)
+        self.pass_turn(row.signer)
         if self._rows.pop(row.payment_id, None) is not None:
             row.seat[0].put(row.seat[1], answer)
         else:

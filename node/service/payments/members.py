@@ -39,7 +39,7 @@ class Row(Struct, frozen=True, gc=False):
     """A payment that goes by column."""
 
     payment_id: int
-    payer: int
+    signer: int
     cleared: Cleared
     number: int  # in there
     request: payments_pb2.MakePaymentRequest

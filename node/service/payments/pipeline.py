@@ -20,6 +20,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_process.trail import TRAIL
 from node.ledger.statuses import PaymentStatus
+from node.payments.by_column import PAYEE
 from node.service.calls.admission import Admission
 from node.service.calls.errors import ServiceError, UnknownOutcomeError
 from node.service.fraud.client import FraudClient
@@ -28,7 +29,8 @@ from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import PAYMENTS_IN_CALL_MAX, PAYMENTS_IN_SCORE_MAX, QUEUED_PAYMENTS_MAX
 from node.service.metrics import NodeMetrics
-from node.service.payments.calls import Answer, Arrived, Asked, Call, Seat
+from node.service.payments.calls import Answer, Arrived, Asked, Call, Seat, response_of
+from node.service.payments.columns.cleared import Cleared
 from node.service.payments.columns.reading import Reader
 from node.service.payments.kinds.own_account import pin_of_retry
 from node.service.payments.lineup import Lineup
@@ -49,6 +51,7 @@ from node.storage.disk.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
 _INTERNAL = "internal error; ask again with the same id"
+_NO_PIN, _LEFT = payments_pb2.MakePaymentRequest(), b""
 BY_COLUMN_FROM = 4  # requests in a round: with fewer, setting up the columns costs more than it saves
 
 
@@ -74,7 +77,7 @@ class PaymentPipeline:
         self._stored = StoredPayments(view)
         self._metrics = metrics
         self._loop = asyncio.get_running_loop()
-        self._reader = Reader(
+        self.reader = Reader(
             view, lambda account: self.payee_check.may_ask(account), self.rounds.bill_notes.presents_bills
         )
         self.by_column_from = BY_COLUMN_FROM
@@ -117,6 +120,28 @@ class PaymentPipeline:
         for index, (order, pin) in enumerate(signed):
             self._take_in_or_refuse(order, pin, call, index, is_known=order.payment_id in known)
         return cast("list[Result]", await call.answers())  # only what goes by column is packed
+
+    async def decide_cleared(self, cleared: Cleared, ids: Mapping[int, int], term: int) -> dict[int, Result]:
+        """Rows of a batch, in a round of their own. `ids`: of those to be paid, by their number among `cleared`; they
+        were found to be new in `term`. One whose turn it is not has no result, and is left to `decide_all`."""
+        if not term or self.queue_length + len(ids) > QUEUED_PAYMENTS_MAX:
+            return {}
+        call, members, payees = Call(len(ids)), Members([]), cleared.rows[:, PAYEE].tolist()
+        for index, (number, payment_id) in enumerate(ids.items()):
+            if self._lineup.takes_row(row := Row(payment_id, payees[number], cleared, number, _NO_PIN, (call, index))):
+                members.in_order.append(row)
+            else:
+                call.put(index, _LEFT)
+        if members.in_order:
+            members.term = term
+            self._start(self._round(members, self._pace.wake))
+        answers = dict(zip(ids, await call.answers(), strict=True))
+        items = iter(response_of([one for one in answers.values() if isinstance(one, bytes)]).items)
+        return {
+            number: next(items).outcome if isinstance(one, bytes) else one
+            for number, one in answers.items()
+            if one is not _LEFT
+        }
 
     async def answer_all(self, asked: Sequence[Asked]) -> list[Answer]:
         """The same for requests. Those that leave a trail become orders at once, for only the stages write one."""
@@ -190,7 +215,7 @@ class PaymentPipeline:
         if asked:
             self._take_in_arrived(asked, seats, members)
         if members.in_order:
-            self._start(self._round(members))
+            self._start(self._round(members, self._pace.ended))
         return bool(members.in_order)
 
     def _take_in_arrived(self, asked: Sequence[Asked], seats: Sequence[Seat], members: Members) -> None:
@@ -202,7 +227,7 @@ class PaymentPipeline:
                 call.put(index, not_leader)
             return
         try:
-            references, rows = self._reader.read(asked, seats, by_column=len(asked) >= self.by_column_from)
+            references, rows = self.reader.read(asked, seats, by_column=len(asked) >= self.by_column_from)
         except Exception as error:  # the stages find out whose request it was
             self._failure(error)
             references, rows = {}, {}
@@ -233,7 +258,7 @@ class PaymentPipeline:
         self._tasks.add(task)  # the loop itself does not keep them
         task.add_done_callback(self._tasks.discard)
 
-    async def _round(self, members: Members) -> None:
+    async def _round(self, members: Members, ended: Callable[[], None]) -> None:
         results: Sequence[Answer | None] = [UnknownOutcomeError(_INTERNAL)] * len(members.in_order)
         try:
             turn, term = members.turn()
@@ -250,7 +275,7 @@ class PaymentPipeline:
                     self._start(self._validate(member))
                 else:
                     self._lineup.finish(member, cast("Result", result))
-            self._pace.ended()
+            ended()
         if self._other_pins:
             self._judge_other_pins([member.payment_id for member in members.in_order])
 

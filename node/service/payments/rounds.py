@@ -64,6 +64,8 @@ class Rounds:
     async def run(self, turn: Turn, must_wait: Callable[[Order], bool], term: int) -> list[Decided]:
         """By place. All have different ids and different signers. An order that is cleared but `must_wait` for its
         payee goes no further, and has no outcome. In another term than `term` nothing is proposed."""
+        if turn.cleared is not None and turn.cleared.is_of_batch:
+            return await self._propose([], Columns.unscored(turn.cleared), len(turn), term)
         view, now_ns = self._view, self._view.time_ns()
         orders = [without_second_guess(view, one, now_ns) if one.signing.answer else one for one in turn.orders]
         clearances = clear_all(view, orders, price_all(view, orders, now_ns), turn.pins, now_ns)
@@ -161,7 +163,7 @@ class Rounds:
         for one in staged:
             outcome = decided[one.place] = outcomes[one.place]
             counts[one.clearance.order.terms.kind, outcome.status_name] += 1
-        self._count(counts, staged)
+        self._count(counts, staged, is_signed=columns is None or not columns.cleared.is_of_batch)
         return decided
 
     async def _submit(self, proposal: Proposal, staged: Sequence[Staged], term: int) -> Applied:
@@ -202,13 +204,13 @@ class Rounds:
             outcomes[one.place] = outcome
         return outcomes
 
-    def _count(self, counts: Counter[tuple[PaymentKind, str]], staged: Sequence[Staged]) -> None:
+    def _count(self, counts: Counter[tuple[PaymentKind, str]], staged: Sequence[Staged], *, is_signed: bool) -> None:
         """Once for a round: a labelled counter takes longer than a rule."""
         for (kind, status), count in counts.items():
             self._metrics.payments.labels(kind.name.lower(), status).inc(count)
             if status == _OPERATOR_LACKS_MONEY:
                 self._metrics.operator_lacks_money.inc(count)
-        verdicts = [PinVerdict.RIGHT] * (counts.total() - len(staged))
+        verdicts = [PinVerdict.RIGHT] * (counts.total() - len(staged) if is_signed else 0)
         verdicts += [one.clearance.pin_verdict for one in staged if one.clearance.pin_verdict]
         self.last_pins.extend(verdicts)
         self.pin_was_right |= PinVerdict.RIGHT in verdicts

@@ -45,6 +45,11 @@ class Columns:
         every = np.arange(len(turn))
         return cls(turn.cleared, np.delete(every, turn.places) if turn.places else every)
 
+    @classmethod
+    def unscored(cls, cleared: Cleared) -> Columns:
+        nothing = np.zeros(len(cleared), np.int64)
+        return cls(cleared, np.arange(len(cleared)), Passed(FraudDecision.NOT_SCORED, nothing, nothing))
+
     def staged(self, at: int) -> Staged:
         return Staged(self.places.item(at), self.cleared.clearance(at))
 

@@ -32,9 +32,10 @@ STATUS = bulk_pb2.BulkStatus
 PAYEES = ("254712000001", "254712000002", "254712000003")
 
 
-@pytest.fixture
-async def books(tmp_path: Path) -> AsyncIterator[Books]:
+@pytest.fixture(params=[1, BULK_ROWS_MAX], ids=["by column", "by stages"])
+async def books(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Books]:
     async with open_books(tmp_path) as made:
+        made.pipeline.by_column_from = request.param
         made.node.fund(made.people["paybill"], 10_000_000, made.people["issuance"])
         yield made
 

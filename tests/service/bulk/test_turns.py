@@ -22,6 +22,6 @@ async def test_rests(monkeypatch: pytest.MonkeyPatch, queue_length: int, slice_s
 
     monkeypatch.setattr(turns.asyncio, "sleep", rest)
     taking = turns.Turns(lambda: queue_length, itertools.count(0, slice_s).__next__)
-    taking.rows_under_way = 7
-    assert [some async for some in taking.slices("abcde", 2)] == ["ab", "cd", "e"]
+    with taking.under_way(7):
+        assert [some async for some in taking.slices("abcde", 2)] == ["ab", "cd", "e"]
     assert rests_s == pytest.approx([rest_s] * 2)

@@ -21,7 +21,7 @@ from node.payments.tariffs import Fee
 from node.service.calls.admission import Applied
 from node.service.calls.packing import packed_items
 from node.service.payments.columns.tables import Table
-from node.service.payments.order import OK, Order
+from node.service.payments.order import OK, Order, Posting
 from node.service.payments.stages.clearance import Clearance
 from node.service.payments.stages.outcome import STATUS_NAMES, model_name
 from node.service.payments.stages.price import Price
@@ -60,6 +60,11 @@ class Cleared:
     def __len__(self) -> int:
         return len(self.rows)
 
+    @property
+    def is_of_batch(self) -> bool:
+        """Then nobody has typed a PIN, is scored or hears a balance, and the payees' accounts take the turns."""
+        return self.tables[0].terms.only_in_batch
+
     def only(self, kept: Sequence[int]) -> Cleared:
         names, asked = [self.payee_names[at] for at in kept], [self.asked[at] for at in kept]
         return Cleared(self.rows.take(kept, axis=0), self.words, self.tables, names, asked)
@@ -74,14 +79,16 @@ class Cleared:
         """One of them as the stages have it. Nothing is looked up again: a number may name somebody else by now."""
         row = self.rows[at].tolist()
         table = self.tables[row[c.TABLE]]
+        payment_id = (row[c.ID_HI] & _LOW) << 64 | row[c.ID_LO] & _LOW
+        signer, posting, verdict = row[c.PAYER], table.posting, PinVerdict.RIGHT
+        if self.is_of_batch:
+            signer, posting, verdict = row[c.PAYEE], Posting(first_id=payment_id), PinVerdict.NOT_CHECKED
         order = Order(
-            (row[c.ID_HI] & _LOW) << 64 | row[c.ID_LO] & _LOW, table.terms, table.tariff.ledger, row[c.HASH] & _LOW,
-            row[c.PAYER], row[c.PAYER], row[c.PAYEE], self.payee_names[at], row[c.AMOUNT],
-            self.rows[at, c.REFERENCE : c.FEE].tobytes().rstrip(b"\0"), posting=table.posting,
-            question_max=max(self.asked[at].question_max, 0),
+            payment_id, table.terms, table.tariff.ledger, row[c.HASH] & _LOW, signer, row[c.PAYER], row[c.PAYEE],
+            self.payee_names[at], row[c.AMOUNT], self.rows[at, c.REFERENCE : c.FEE].tobytes().rstrip(b"\0"),
+            posting=posting, question_max=max(self.asked[at].question_max, 0),
         )  # fmt: skip
-        price = Price(Fee(*row[c.FEE :]), table.tariff.version, table.tariff.tables[table.terms.kind].stop_s)
-        return Clearance(order, price, OK, PinVerdict.RIGHT)
+        return Clearance(order, Price(Fee(*row[c.FEE :]), table.tariff.version, table.stop_s), OK, verdict)
 
     def for_the_log(self, passed: Passed) -> tuple[Int64s, Int64s, Int64s]:
         """Records and legs as words, and where the legs of each begin and the last one's end."""
@@ -103,6 +110,8 @@ class Cleared:
         c.settle(
             _words(records, PAYMENT_WORDS), numbers, _words(transfers, TRANSFER_WORDS), replies, values, went_through
         )
+        if self.is_of_batch:
+            values[:, :2] = 0
         of_tables, now_ns = self.rows[:, c.TABLE], applied.timestamp_ns
         shared = [
             (status, stop_s and now_ns + stop_s * NS, waits_s and now_ns + waits_s * NS)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 import numpy as np
+from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.phones import normalised
 from node.ledger.columns import AccountKind, Column
-from node.ledger.history import Int64s
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.ledger.tiers import NS
 from node.payments import by_column as c
@@ -44,17 +44,16 @@ class Reader:
         references = dict(zip(ids, self._view.store.payment_references(ids), strict=True))
         if not by_column:
             return references, {}
-        now_ns = self._view.time_ns()
-        tables = Tables(self._view, self._bands, now_ns)
+        tables = self.tables()
         packed, places, names = self._who(asked, [0 if references[one] else one for one in ids], tables)
         if not places:
             return references, {}
-        rows = np.frombuffer(bytearray(b"".join(packed)), np.int64).reshape(-1, c.ROW_WORDS)
-        words, bands = tables.arrays()
-        cleared = Cleared(rows, words, tables.in_order, names, [asked[at][1] for at in places])
-        payers = rows[:, c.PAYER].tolist()
-        kept = [(number, places[number]) for number in self._clear(rows, words, bands, now_ns)]
+        cleared, numbers = self.clear(packed, tables, names, [asked[at][1] for at in places])
+        payers, kept = cleared.rows[:, c.PAYER].tolist(), [(number, places[number]) for number in numbers]
         return references, {at: Row(ids[at], payers[n], cleared, n, asked[at][0], seats[at]) for n, at in kept}
+
+    def tables(self) -> Tables:
+        return Tables(self._view, self._bands, self._view.time_ns())
 
     def _who(
         self, asked: Sequence[Asked], new_ids: Sequence[int], tables: Tables
@@ -94,17 +93,22 @@ class Reader:
             names.append(payee if is_top_up else name_of(payee_account))
         return packed, places, names
 
-    def _clear(self, rows: Int64s, tables: Int64s, bands: Int64s, now_ns: int) -> list[int]:
-        """Which of the rows break no rule. They have their prices afterwards."""
+    def clear(
+        self, packed: Sequence[bytes], tables: Tables, names: Sequence[str], asked: Sequence[payments_pb2.Payment]
+    ) -> tuple[Cleared, list[int]]:
+        """All these rows, and which of them break no rule. Those have their prices."""
+        rows = np.frombuffer(bytearray(b"".join(packed)), np.int64).reshape(-1, c.ROW_WORDS)
+        (words, bands), now_ns = tables.arrays(), tables.now_ns
+        cleared = Cleared(rows, words, tables.in_order, names, asked)
         view, since_ns = self._view, now_ns - REPEAT_WINDOW_S * NS
         numbers = rows[:, c.PAYER : c.PAYEE + 1].T.flatten()
         accounts, verdicts = view.store.columns[numbers], np.empty(len(rows), np.uint8)
-        c.clear(rows, tables, bands, accounts, view.store.tiers.rows_at(now_ns), now_ns, since_ns, verdicts)
-        verdicts *= are_right(view.key_ring.all, numbers[: len(rows)], rows[:, c.PIN].copy(), accounts)
+        c.clear(rows, words, bands, accounts, view.store.tiers.rows_at(now_ns), now_ns, since_ns, verdicts)
+        if not cleared.is_of_batch:
+            verdicts *= are_right(view.key_ring.all, numbers[: len(rows)], rows[:, c.PIN].copy(), accounts)
         for at in np.flatnonzero(verdicts == c.CLEARED_UNLESS_REPEATED).tolist():
             payer, payee, amount_minor = rows[at, c.PAYER : c.AMOUNT + 1].tolist()
             verdicts[at] = view.repeats.is_surely_first(payer, payee, amount_minor, since_ns)
         for at in np.flatnonzero(accounts[len(rows) :, Column.KIND] != AccountKind.CUSTOMER).tolist():
             verdicts[at] = verdicts[at] and not self._may_ask(rows.item(at, c.PAYEE))
-        kept: list[int] = np.flatnonzero(verdicts).tolist()
-        return kept
+        return cleared, np.flatnonzero(verdicts).tolist()

@@ -1,0 +1,66 @@
+"""Rows of a batch by column (node/service/payments/columns): those that were never tried, correct nothing, have a
+reference that a record holds, and break no rule. All others are left to the stages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from kibubu.payments.v1 import payments_pb2
+
+from kibubu_process.trail import TRAIL
+from node.ledger.records import REFERENCE_BYTES_MAX
+from node.payments.by_column import NO_FEE_MAX, ROW
+from node.payments.plan import content_hash
+from node.service.bulk.batches import TERMS, Batches, Stored, row_id
+from node.service.bulk.turns import Turns
+from node.service.limits import BULK_SLICE_ROWS_MAX
+from node.service.payments.columns.cleared import Cleared
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.view import LedgerView
+
+_LOW = (1 << 64) - 1
+_NO_REQUEST = payments_pb2.Payment()
+
+
+class Plain(NamedTuple):
+    cleared: Cleared
+    numbers: Sequence[int]  # of each of those in its batch
+    ids: dict[int, int]  # of the payments that are new and break no rule, by their place among `cleared`
+
+
+class PlainRows:
+    def __init__(self, bulk: Batches, view: LedgerView, pipeline: PaymentPipeline, turns: Turns) -> None:
+        self._bulk, self._view, self._pipeline, self._turns = bulk, view, pipeline, turns
+
+    async def among(self, stored: Stored, numbers: Sequence[int]) -> Plain | None:
+        """Others have the loop while rows are read, but not between the last look at ids and rules and the return."""
+        if len(numbers) < self._pipeline.by_column_from:
+            return None
+        slices = self._turns.slices(numbers, BULK_SLICE_ROWS_MAX)
+        read = [one async for some in slices for one in self._read(stored, some)]
+        tables = self._pipeline.reader.tables()
+        if not read or tables.add(TERMS, stored.batch.currency) is None:
+            return None
+        taken, ids, packed, names = zip(*read, strict=True)
+        cleared, kept = self._pipeline.reader.clear(packed, tables, names, [_NO_REQUEST] * len(read))
+        return Plain(cleared, taken, self._bulk.unused({at: ids[at] for at in kept}))
+
+    def _read(self, stored: Stored, numbers: Sequence[int]) -> Iterator[tuple[int, int, bytes, str]]:
+        """Number, id, row of the columns and payee's name."""
+        batch_id, currency, parties = stored.batch.batch_id, stored.batch.currency, self._view.parties
+        rows, ledger = self._bulk.rows(stored), self._view.tariffs.ledger_of(currency)
+        payer = self._bulk.payer_account(stored.batch)
+        for number in numbers if payer else ():
+            phone, amount_minor, reference, corrects = rows[number - 1]
+            payee, written = parties.account(ledger, TERMS.payee_key, phone), reference.encode()
+            if corrects or payee in (0, payer) or len(written) > REFERENCE_BYTES_MAX or not reference.isprintable():
+                continue
+            own_id = row_id(batch_id, number)
+            if TRAIL.is_on and TRAIL.follows(own_id.to_bytes(16)):  # only the stages write a trail
+                continue
+            content = content_hash(TERMS.kind, stored.payer, phone, amount_minor, currency, reference)
+            row = ROW.pack(
+                own_id & _LOW, own_id >> 64, payer, payee, amount_minor, content, 0, NO_FEE_MAX, 0, 0, written
+            )
+            yield number, own_id, row, parties.name_of(payee)
