@@ -20,6 +20,7 @@ from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 
 _LOW = (1 << 64) - 1
+_TABLE = 0  # the only one of its round
 _NO_REQUEST = payments_pb2.Payment()
 
 
@@ -61,6 +62,6 @@ class PlainRows:
                 continue
             content = content_hash(TERMS.kind, stored.payer, phone, amount_minor, currency, reference)
             row = ROW.pack(
-                own_id & _LOW, own_id >> 64, payer, payee, amount_minor, content, 0, NO_FEE_MAX, 0, 0, written
+                own_id & _LOW, own_id >> 64, payer, payee, amount_minor, content, _TABLE, NO_FEE_MAX, 0, 0, written
             )
             yield number, own_id, row, parties.name_of(payee)
