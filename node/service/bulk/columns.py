@@ -9,17 +9,17 @@ from typing import NamedTuple
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_process.trail import TRAIL
-from node.ledger.records import REFERENCE_BYTES_MAX
+from node.ledger.records import split_id
 from node.payments.by_column import NO_FEE_MAX, ROW
 from node.payments.plan import content_hash
-from node.service.bulk.batches import TERMS, Batches, Stored, row_id
+from node.service.bulk.batches import TERMS, Batches, Stored
 from node.service.bulk.turns import Turns
 from node.service.limits import BULK_SLICE_ROWS_MAX
 from node.service.payments.columns.cleared import Cleared
+from node.service.payments.kinds.plain import reference_is_well_formed
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 
-_LOW = (1 << 64) - 1
 _TABLE = 0  # the only one of its round
 _NO_REQUEST = payments_pb2.Payment()
 
@@ -49,19 +49,18 @@ class PlainRows:
 
     def _read(self, stored: Stored, numbers: Sequence[int]) -> Iterator[tuple[int, int, bytes, str]]:
         """Number, id, row of the columns and payee's name."""
-        batch_id, currency, parties = stored.batch.batch_id, stored.batch.currency, self._view.parties
+        currency, parties = stored.batch.currency, self._view.parties
         rows, ledger = self._bulk.rows(stored), self._view.tariffs.ledger_of(currency)
         payer = self._bulk.payer_account(stored.batch)
-        for number in numbers if payer else ():
-            phone, amount_minor, reference, corrects = rows[number - 1]
-            payee, written = parties.account(ledger, TERMS.payee_key, phone), reference.encode()
-            if corrects or payee in (0, payer) or len(written) > REFERENCE_BYTES_MAX or not reference.isprintable():
+        for number, tries in self._bulk.untried(stored, numbers if payer else ()).items():
+            phone, amount_minor, reference, _ = rows[number - 1]
+            own_id, payee = tries.payment_id, parties.account(ledger, TERMS.payee_key, phone)
+            if payee in (0, payer) or not reference_is_well_formed(TERMS, reference):
                 continue
-            own_id = row_id(batch_id, number)
             if TRAIL.is_on and TRAIL.follows(own_id.to_bytes(16)):  # only the stages write a trail
                 continue
             content = content_hash(TERMS.kind, stored.payer, phone, amount_minor, currency, reference)
             row = ROW.pack(
-                own_id & _LOW, own_id >> 64, payer, payee, amount_minor, content, _TABLE, NO_FEE_MAX, 0, 0, written
+                *split_id(own_id), payer, payee, amount_minor, content, _TABLE, NO_FEE_MAX, 0, 0, reference.encode()
             )
             yield number, own_id, row, parties.name_of(payee)

@@ -76,6 +76,8 @@ async def story(folder, seed: int, *, by_column: bool) -> list:
     pipeline.payee_check = PickyPayee(people[30].account)
     people += town.parties([K.CUSTOMER] * 8, shillings=60_000, tier=1)
     town.set_flags(people[0].account, AccountFlag.FROZEN)
+    for one in people[10:13]:
+        town.set_flags(one.account, AccountFlag.CLOSED)  # that takes its number away
     if seed % 3 == 1:
         town.set_flags(town.system("excise", ledger), AccountFlag.FROZEN)  # only the ledger refuses that
     if seed % 5 == 2:
@@ -122,6 +124,17 @@ async def test_two_runners_at_once_pay_each_row_once(tmp_path) -> None:
     assert sum(not one.outcome.duplicate for one in first + second) == len(staff)
     assert {firm.town.balance(one.account) for one in staff} == {100_000}
     assert firm.town.node.store.applied_position - before <= 2
+
+
+async def test_rows_that_another_runner_paid_while_they_were_read_are_not_proposed(tmp_path, monkeypatch) -> None:
+    firm = Firm(tmp_path, by_column=True)
+    firm.hire(5)
+    outdated = firm.bulk.untried(firm.stored, firm.numbers)
+    first = await firm.pay()
+    position = firm.town.node.store.applied_position
+    monkeypatch.setattr(firm.bulk, "untried", lambda *_: outdated)
+    assert [one.outcome.receipt for one in await firm.pay()] == [one.outcome.receipt for one in first]
+    assert firm.town.node.store.applied_position == position
 
 
 async def test_rows_that_were_new_in_another_term_are_not_proposed(tmp_path, monkeypatch) -> None:
