@@ -7,6 +7,7 @@ UNKNOWN: leadership was lost or the node is stopping; the entry may still be app
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum
@@ -85,6 +86,9 @@ class EngineStatus(NamedTuple):
     log_bytes: int = 0
     snapshot_progress: tuple[int, int] = (0, 0)  # bytes received, bytes in all
     differing: int = 0  # other nodes that are known to have another ledger than this one
+    # The monotonic time as of which this node has applied everything that its leader had committed. It ignores a
+    # message's time in transit, and a deposed leader counts until it steps down.
+    current_at: float = -math.inf
 
 
 ProposalCallback = Callable[[ProposalOutcome], None]

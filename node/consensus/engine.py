@@ -345,6 +345,7 @@ class RaftEngine:
         """Built in each round, not on demand, so that other threads see a consistent one. By position, because keywords
         take twice as long."""
         core, raft = self.core, self.core.raft
+        is_ready = core.leader.is_ready()
         return EngineStatus(
             self._config.node_id,
             raft.role(),
@@ -356,11 +357,12 @@ class RaftEngine:
             self._state_machine.durable_position,
             core.replicator.peers_connected(),
             core.replicator.match_position() if raft.is_leader() else {},
-            core.leader.is_ready(),
+            is_ready,
             raft.is_voter(),
             _ROOM_NAMES[core.disk.room],
             self._log.base_index + 1,
             self._log.bytes_total,
             core.snapshot_receiver.progress if core.snapshot_receiver is not None else (0, 0),
             len(core.states.differing),
+            self._clock.monotonic() if is_ready else core.follower.current_at(),
         )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -33,6 +34,15 @@ class Follower:
         self._raft, self._log, self._clock = raft, log, clock
         self._disk, self._promises, self._elections, self._snapshots = disk, promises, elections, snapshots
         self._on_safe_index, self._on_promoted = on_safe_index, on_promoted
+        self._current_at = -math.inf
+        self._leader_commit = (0, -math.inf)  # the leader's commit index in its newest Append, and when that arrived
+
+    def current_at(self) -> float:
+        """Returns the arrival time of the newest Append whose commit index this node has applied."""
+        commit_index, arrived_at = self._leader_commit
+        if self._raft.applied_index() >= commit_index:
+            self._current_at = arrived_at
+        return self._current_at
 
     def on_append(self, peer: str, message: Append) -> None:
         raft = self._raft
@@ -45,6 +55,9 @@ class Follower:
             raft.is_voter(), int(self._disk.room), self._disk.sync_us,
         )  # fmt: skip
         self._promises.add(peer, reply)
+        if success and self._log.term_at(message.commit_index) == message.term:
+            # Until a new leader has committed an entry of its own term, its commit index may be out of date.
+            self._leader_commit = (message.commit_index, self._clock.monotonic())
         if success:
             raft.advance_commit(verified_commit(message.commit_index, match_index, self._log.last_index))
             self._on_safe_index(min(message.safe_index, raft.commit_index()))

@@ -3,6 +3,7 @@ of one round it gives to who was away for hours."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -54,6 +55,20 @@ def test_a_commit_is_told_apart_only_when_no_entry_follows() -> None:
     node.clock.now += 1.1 * COMMIT_NOTICE_S
     node.engine.step()
     assert [(to, m.commit_index) for to, m in node.said(Append)[-2:]] == [(to, node.log.last_index) for to in "bc"]
+
+
+def test_follower_is_current_only_as_of_a_commit_index_that_it_has_applied() -> None:
+    node = Alone()
+    assert node.engine.status().current_at == -math.inf
+    node.tell("b", Append(1, 0, 0, 0, 2, 0, entries(1, b"x", b"y")))
+    caught_up_at = node.clock.now
+    assert node.engine.status().current_at == caught_up_at
+    node.clock.now += 0.1
+    node.tell("b", Append(1, 0, 2, 1, 4, 0, entries(1, b"z")))  # one committed entry is still missing
+    node.tell("c", Append(2, 0, 3, 1, 3, 0, entries(2, b"")))  # a new leader that has committed nothing yet
+    assert node.engine.status().current_at == caught_up_at
+    node.tell("c", Append(2, 0, 4, 2, 4, 0, []))
+    assert node.engine.status().current_at == node.clock.now
 
 
 def test_search_begins_at_the_end_of_the_log() -> None:
