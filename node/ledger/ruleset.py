@@ -14,7 +14,9 @@ charge counts; only its owner's acts wake an account; a handle can be taken off 
 number; flags are changed one by one."""
 RELATIONS = 3
 """An account's row keeps the history of its relations (relations.py) and the fraud check's doubts (doubts.py)."""
-NEWEST = RELATIONS
+SAFEGUARDS = 4
+"""The rules of release 0.3.0."""
+NEWEST = SAFEGUARDS
 
 
 class UnknownRulesError(Exception):

@@ -28,9 +28,9 @@ async def test_each_version_comes_once(node: OneNode) -> None:
     node.is_leader = True
     assert await first.look()
     assert node.store.rules == ruleset.RETURNS_AND_NUMBERS
-    assert await second.look()
+    assert [await second.look(), await first.look()] == [True, True]
     assert [await first.look(), await second.look()] == [False, False]
-    assert len(node.store.document_versions(ruleset.KIND, ruleset.KEY)) == 2
+    assert len(node.store.document_versions(ruleset.KIND, ruleset.KEY)) == ruleset.NEWEST - 1
 
 
 @pytest.mark.parametrize("is_new", [True, False])
