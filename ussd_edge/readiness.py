@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 
+import grpc
+
 from kibubu_client import Client, InvalidRequestError, KibubuError
 from kibubu_process.readiness import NO_LEADER
 
@@ -16,6 +18,7 @@ async def probe(client: Client) -> str:
         await client.lookup_payment(_NOBODYS_PAYMENT)
     except InvalidRequestError as error:
         return f"the nodes refuse this edge: {error}"
-    except KibubuError:
-        return NO_LEADER
+    except KibubuError as error:
+        is_refused = getattr(error.__cause__, "code", lambda: None)() is grpc.StatusCode.PERMISSION_DENIED
+        return f"the nodes refuse this edge: {error}" if is_refused else NO_LEADER
     return ""

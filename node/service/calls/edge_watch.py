@@ -1,6 +1,11 @@
-"""How much one edge's certificate may do without people's PINs, so that a stolen one neither locks their accounts in
-masses nor reads the names of all customers. Each right PIN of another phone allows some more: a busy edge has thousands
-of them a second, a thief none. What is beyond is refused, surely not applied, until the window is over.
+"""Limits what one edge certificate may do without customers' PINs, so that a stolen certificate can neither lock many
+accounts nor read the names of all customers.
+
+Each phone that enters a correct PIN raises the limits: a busy edge has thousands a second, and a thief has none. Calls
+beyond a limit are refused, and certainly not applied, until the window ends.
+
+The public reaches these limits through an honest edge, so one calling phone adds only a few wrong PINs to them, and a
+repeated request counts once. A phone that keeps guessing other people's PINs is refused instead of the edge.
 """
 
 from __future__ import annotations
@@ -9,6 +14,7 @@ import asyncio
 import logging
 import random
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
@@ -27,6 +33,8 @@ from node.service.metrics import NodeMetrics
 
 _SLOTS = 1 << 20
 BUSY_PHONES, BUSY_SHARE = 5_000, 0.1  # with so many right PINs, one call in ten says as much as all of them
+WRONG_PINS_PER_PHONE_MAX = 3  # that one calling phone adds to its edge's count in a window
+GUESSES_PER_PHONE_MAX = 6  # wrong PINs of other people's accounts, after which the calling phone is refused
 _LOCKED = int(PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)
 _WRONG = frozenset({int(PaymentStatus.PIN_WRONG), _LOCKED})
 PERMISSION_DENIED, RESOURCE_EXHAUSTED = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.RESOURCE_EXHAUSTED
@@ -67,12 +75,27 @@ class _Distinct:
 
 
 class _Window:
-    __slots__ = ("ends_s", "is_logged", "locked", "phones", "proved", "trying", "wrong")
+    __slots__ = (
+        "counted",
+        "ends_s",
+        "guesses",
+        "is_logged",
+        "locked",
+        "phones",
+        "proved",
+        "trying",
+        "wrong",
+        "wrong_total",
+    )
 
     def __init__(self, ends_s: float) -> None:
         self.ends_s = ends_s
         self.phones, self.proved = _Distinct(), _Distinct()
-        self.wrong = self.locked = self.trying = 0
+        self.wrong: Counter[str] = Counter()  # by calling phone
+        self.guesses: Counter[str] = Counter()  # the same, at other people's accounts
+        self.locked: set[str] = set()
+        self.counted: set[int] = set()  # hashes of the requests that had a wrong PIN
+        self.wrong_total = self.trying = 0
         self.is_logged = False
 
 
@@ -94,6 +117,8 @@ class EdgeWatch:
             self._log_once(name, window, reason)
             context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
             await context.abort(PERMISSION_DENIED, f"this certificate {reason}; nothing was applied")
+        if window.guesses[_guessing_phone(request)] >= GUESSES_PER_PHONE_MAX:
+            return p.OwnAccountResponse(status=PaymentStatus.PIN_LOCKED, status_name="pin_locked")
         # Many at once are decided before the first wrong one is counted: so they become more as right ones come back.
         if tries and window.trying and window.trying + tries > self._limits.tries_at_once + window.proved.count:
             context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
@@ -118,9 +143,9 @@ class EdgeWatch:
 
     def _too_much(self, window: _Window) -> str:
         limits, proved = self._limits, window.proved.count
-        if window.locked > limits.locked + proved * limits.locked_per_pin:
+        if len(window.locked) > limits.locked + proved * limits.locked_per_pin:
             return "locked too many accounts by wrong PINs"
-        if window.wrong > limits.wrong_pins + proved * limits.wrong_pins_per_pin:
+        if window.wrong_total > limits.wrong_pins + proved * limits.wrong_pins_per_pin:
             return "sent too many wrong PINs"
         if window.phones.count > limits.phones + proved * limits.phones_per_pin:
             return "asked about too many phones"
@@ -147,8 +172,32 @@ def _note(window: _Window, request: Any, answered: asyncio.Future[Any], tries: i
         if status == 0:
             window.proved.add(phone)
         elif status in _WRONG:
-            window.wrong += 1
-            window.locked += status == _LOCKED
+            _note_wrong(window, request, phone, locks=status == _LOCKED)
+
+
+def _note_wrong(window: _Window, request: Any, phone: str, *, locks: bool) -> None:
+    """A gateway that sends whole paths repeats each wrong PIN with every later key press, so requests count once.
+    Payments need no hash, because their outcome says whether they are duplicates."""
+    if type(request) is not p.MakePaymentsRequest:
+        if (digest := hash(request.SerializeToString())) in window.counted:
+            return
+        window.counted.add(digest)
+    if guesser := _guessing_phone(request):
+        window.guesses[guesser] += 1
+        window.wrong_total += 1
+    elif window.wrong[phone] < WRONG_PINS_PER_PHONE_MAX:
+        window.wrong[phone] += 1
+        window.wrong_total += 1
+    if locks:
+        window.locked.add(phone)
+
+
+def _guessing_phone(request: Any) -> str:
+    """Return the calling phone if the request tries the PIN of another phone's account, and otherwise ""."""
+    if type(request) is not p.BlockAccountRequest or not request.from_msisdn:
+        return ""
+    caller = _one_form(request.from_msisdn, request.currency)
+    return caller if caller != _one_form(request.msisdn, request.currency) else ""
 
 
 def _of_payment(payment: p.Payment) -> tuple[str, str]:

@@ -21,6 +21,7 @@ from node.service.calls import edge_watch
 from node.service.calls.edge_watch import EdgeLimits, EdgeWatch
 from tests.service.books import Books, open_books
 from tests.service.one_node import PIN
+from ussd_edge.readiness import probe
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 PHONES = ("254712000001", "254712000002", "254712000003")
@@ -174,3 +175,47 @@ def test_every_question_of_an_edge_is_counted_or_harmless() -> None:
         customers_pb2.GetRegistrationRequest, customers_pb2.RecordIdRequest,  # no edge may call them
     }  # fmt: skip
     assert asked == {*edge_watch._PHONES_OF, *edge_watch._TRIED, *harmless}
+
+
+def block(number: int, victim: str, caller: str = "254733000009") -> payments_pb2.BlockAccountRequest:
+    return payments_pb2.BlockAccountRequest(
+        request_id=id_bytes(2**100 + number), msisdn=victim, currency="KES", pin="1357", from_msisdn=caller
+    )
+
+
+async def test_a_wrong_pin_that_a_gateway_sends_again_counts_once(books: Books) -> None:
+    books.edges._limits = EdgeLimits(wrong_pins=1)
+    async with books.client("edge") as edge:
+        for _ in range(10):
+            assert (await edge.block_account(block(1, PHONES[0]))).status_name == WRONG
+        assert await balance(edge, PHONES[1], PIN) == "ok"
+
+
+async def test_one_customer_who_mistypes_all_day_does_not_stop_the_edge(books: Books) -> None:
+    books.edges._limits = EdgeLimits(wrong_pins=edge_watch.WRONG_PINS_PER_PHONE_MAX)
+    async with books.client("edge") as edge:
+        for _ in range(5):
+            assert [await balance(edge, PHONES[0], pin) for pin in ("0000", "0001", PIN)] == [WRONG, WRONG, "ok"]
+        assert await balance(edge, PHONES[1], PIN) == "ok"
+
+
+async def test_a_phone_that_guesses_at_many_accounts_is_refused_instead_of_the_edge() -> None:
+    watch, compared = EdgeWatch(EdgeLimits(wrong_pins=edge_watch.GUESSES_PER_PHONE_MAX + 1)), []
+
+    async def wrong(request: Any, _: Any) -> Any:
+        compared.append(request.from_msisdn)
+        return payments_pb2.OwnAccountResponse(status=PaymentStatus.PIN_WRONG)
+
+    for number in range(1, 200):
+        spelling = ("254733000009", "0733000009")[number % 2]
+        answer = await watch.answer(b"edge", wrong, block(number, f"254712{number:06}", spelling), Context())
+    assert (answer.status_name, len(compared)) == ("pin_locked", edge_watch.GUESSES_PER_PHONE_MAX)
+    await watch.answer(b"edge", wrong, block(200, PHONES[0], PHONES[1]), Context())
+    assert compared[-1] == PHONES[1]
+
+
+async def test_the_health_check_says_that_the_edge_is_refused(books: Books) -> None:
+    books.edges._limits = EdgeLimits(wrong_pins=0)
+    async with books.client("edge") as edge:
+        await balance(edge, PHONES[0], "0000")
+        assert "the nodes refuse this edge" in await probe(edge)
