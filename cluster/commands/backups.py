@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 import click
 
 from cluster import confirmation, output
+from cluster.errors import CommandError
 
 
 @click.group()
@@ -26,17 +27,50 @@ def init() -> None:
 @backups.command("list")
 def list_copies() -> None:
     """The copies that were checked by restoring them, the youngest ledger first."""
+    from rich.console import Group
     from rich.table import Table
 
     from cluster.operations.backups import call_as_node
 
-    copies = call_as_node("list")["copies"]
+    listed = call_as_node("list")
+    copies, damaged = listed["copies"], listed["damaged_copies"]
     table = Table("copy", "of", "ledger ends (UTC)", "age", "transfers", "", box=None, pad_edge=False)
     for copy in copies:
         end = f"{datetime.fromtimestamp(copy['end_time_ns'] // 1_000_000_000, UTC):%Y-%m-%d %H:%M:%S}"
         remark = "given up by a restore" if copy["is_given_up"] else ""
         table.add_row(copy["id"], copy["node"], end, copy["age"], f"{copy['transfers_total']:,}", remark)
-    output.result(table if copies else "The store has no checked copy of this cluster.", copies=copies)
+    shown = table if copies else "The store has no checked copy of this cluster."
+    output.result(Group(shown, _describe_damage(damaged)) if damaged else shown, **listed)
+
+
+def _describe_damage(copy_ids: list[str]) -> str:
+    return f"These copies are damaged: {', '.join(copy_ids)}. Run `kibubu backups repair`."
+
+
+@backups.command()
+def check() -> None:
+    """Read the whole store and mark the copies that are damaged."""
+    from cluster.operations.backups import call_as_node
+
+    checked = call_as_node("check")
+    if checked["damaged_copies"]:
+        raise CommandError(_describe_damage(checked["damaged_copies"]))
+    output.result(f"Every copy can be read ({len(checked['copies'])} in all).", **checked)
+
+
+@backups.command()
+@confirmation.YES
+def repair(*, yes: bool) -> None:
+    """Delete the damaged copies, so that new backups succeed again."""
+    from cluster.operations.backups import call_as_node
+
+    confirmation.confirm("This rebuilds the store's index and deletes every copy that cannot be read.", yes=yes)
+    done = call_as_node("repair")
+    output.result(
+        f"The store is repaired. Deleted copies: {', '.join(done['deleted_copies']) or 'none'}.\n"
+        "Store a new copy now with `systemctl start kibubu-backup`.",
+        **done,
+    )
 
 
 @backups.command()

@@ -10,6 +10,7 @@ import os
 import sys
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -17,12 +18,16 @@ from typing import Any
 from kibubu_process.logs import log_refusal
 from kibubu_process.watching import begin_watching
 from node.backup import FAILURES, store_config
-from node.backups.catalog import LATEST, Catalog, Copy, Retention
+from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
+from node.backups.damage import CHECK_HOURS, check_store, is_check_due, repair_store, report_damage
 from node.backups.loss import age_of
-from node.backups.restic import Restic
+from node.backups.restic import Restic, ResticError
 from node.backups.restoring import plan_restore, restore_copy
 from node.backups.storing import Site, remove_outdated, store_copy
 from node.service.config import load_config
+from node.storage.manifest import BackupError
+
+_log = logging.getLogger("kibubu.backup")
 
 
 def main() -> int:
@@ -31,7 +36,7 @@ def main() -> int:
     parser.add_argument("--work", type=Path, required=True, help="a folder with room for two copies of the ledger")
     parser.add_argument("--copy", default=LATEST, help="plan, restore: the id of a copy")
     parser.add_argument("--join", action="store_true", help="plan, restore: go on with the first node's restore")
-    parser.add_argument("action", choices=("store", "init", "list", "plan", "restore"))
+    parser.add_argument("action", choices=("store", "init", "list", "check", "repair", "plan", "restore"))
     arguments = parser.parse_args()
     try:
         if arguments.action == "store":  # by the timer; the other actions answer a command
@@ -39,7 +44,7 @@ def main() -> int:
         config = load_config(arguments.config)
         site = Site(store_config(config), config.data_dir, arguments.work.absolute(), Restic())
         if arguments.action == "store":
-            logging.getLogger("kibubu.backup").info("%s", _store(site))
+            run_timed_backup(site, os.environ)
         else:
             print(json.dumps(_answer(site, arguments)))  # noqa: T201
     except FAILURES as error:
@@ -49,31 +54,59 @@ def main() -> int:
 
 
 def retention_in(environment: Mapping[str, str]) -> Retention:
-    counts = {}
-    for period, default in asdict(Retention()).items():
-        variable = f"KIBUBU_KEEP_{period.upper()}"
-        text = environment.get(variable, str(default))
-        if not (text.isascii() and text.isdecimal()):
-            raise ValueError(f"{variable}: must be a whole number, 0 or more; is {text!r}")
-        counts[period] = int(text)
-    return Retention(**counts)
+    defaults = asdict(Retention()).items()
+    return Retention(**{name: _count_in(environment, f"KIBUBU_KEEP_{name.upper()}", count) for name, count in defaults})
 
 
-def _store(site: Site) -> str:
-    retention = retention_in(os.environ)
-    copy = store_copy(site)
-    postponed = "" if remove_outdated(site, retention) else "; old copies stay while another host works in the store"
+def _count_in(environment: Mapping[str, str], variable: str, default: int) -> int:
+    text = environment.get(variable, str(default))
+    if not (text.isascii() and text.isdecimal()):
+        raise ValueError(f"{variable}: must be a whole number, 0 or more; is {text!r}")
+    return int(text)
+
+
+def run_timed_backup(site: Site, environment: Mapping[str, str]) -> None:
+    """Stores a copy, checks the store if that is due, and removes old copies."""
+    retention = retention_in(environment)
+    is_due = is_check_due(site, _count_in(environment, "KIBUBU_CHECK_HOURS", CHECK_HOURS))
+    try:
+        copy = store_copy(site)
+    except ResticError as error:
+        raise BackupError(f"{error}; {_diagnose(site, is_check_due=is_due)}") from error
     age = age_of(copy.end, time.time())
-    return f"copy {copy.id} is stored, restored and verified: its ledger ends at {copy.end.time}, {age} ago{postponed}"
+    _log.info("copy %s is stored, restored and verified: its ledger ends at %s, %s ago", copy.id, copy.end.time, age)
+    if is_due or report_damage(site).damaged:
+        check_store(site)
+    try:
+        if not remove_outdated(site, retention):
+            _log.info("old copies stay while another host works in the store")
+    except ResticError as error:
+        raise BackupError(f"{error}; {_diagnose(site, is_check_due=is_due)}") from error
+
+
+def _diagnose(site: Site, *, is_check_due: bool) -> str:
+    """Looks for damage after restic has failed, and returns advice for the operator."""
+    with suppress(ResticError):  # The store may be out of reach, and then the first error says more.
+        catalog = report_damage(site)
+        if is_check_due or not catalog.damaged:
+            catalog = check_store(site)
+        if catalog.damaged:
+            return catalog.describe_damage()
+    return f"if the store can be reached and this error persists, {REPAIR_ADVICE}"
 
 
 def _answer(site: Site, arguments: argparse.Namespace) -> dict[str, Any]:
     if arguments.action == "init":
         site.store.create()
         return {}
-    if arguments.action == "list":
-        catalog = site.catalog()
-        return {"copies": [_listed(copy, catalog) for copy in catalog.copies]}
+    if arguments.action in ("list", "check"):
+        catalog = check_store(site) if arguments.action == "check" else site.catalog()
+        return {
+            "copies": [_listed(copy, catalog) for copy in catalog.copies if copy.id not in catalog.damaged],
+            "damaged_copies": sorted(catalog.damaged),
+        }
+    if arguments.action == "repair":
+        return {"deleted_copies": repair_store(site)}
     plan = plan_restore(site, arguments.copy, joins=arguments.join)
     planned = {"node": site.config.node_id, "copy": plan.copy.id, "loss": plan.loss}
     if arguments.action == "plan":

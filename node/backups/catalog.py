@@ -21,6 +21,7 @@ from node.storage.manifest import BackupError
 
 FORMAT = 1
 LATEST = "latest"
+REPAIR_ADVICE = "run `kibubu backups repair` (docs/hosts/backups.md)"
 NEWEST_KEPT = 3  # however close they are to each other
 RIVAL_S = 86_400  # A ledger that ran on after a restore gave it up counts until the restored one is so much further.
 
@@ -74,14 +75,22 @@ def tag_of(record: Record) -> str:
     return urlencode({**msgspec.to_builtins(record), "format": FORMAT})
 
 
+def damage_tag_of(cluster: str, copy_id: str) -> str:
+    """The tag of a note that marks a copy as damaged. Release 0.2.0 refuses a store with a record of an unknown kind,
+    so this tag has no field `kibubu`, and that release ignores it."""
+    return urlencode({"kibubu_damaged": copy_id, "cluster": cluster})
+
+
 class Catalog:
     def __init__(self, snapshots: Sequence[Snapshot], cluster: str) -> None:
         self._cluster = cluster
         self.unreadable = ", ".join(sorted(one.id for one in snapshots if one.tag == UNREADABLE))
-        self._records = {one.id: record for one in snapshots if (record := _record_in(one, cluster))}
-        records = self._records.values()
-        copies = [one for one in records if isinstance(one, Copy) and one.id in self._records]
+        self.records = {one.id: record for one in snapshots if (record := _record_in(one, cluster))}
+        records = self.records.values()
+        copies = {one for one in records if isinstance(one, Copy) and one.id in self.records}
         self.copies = sorted(copies, key=lambda one: (one.position, one.id), reverse=True)
+        self.damage_notes = {one.id: copy_id for one in snapshots if (copy_id := _damaged_copy_in(one, cluster))}
+        self.damaged = {one.id for one in copies} & set(self.damage_notes.values())
         self.restores = [one for one in records if isinstance(one, Restore)]
         begun = {(one.generation, one.generation_behind) for one in records if not isinstance(one, Upload)}
         self.generations = sorted((parse_generation(*one) for one in begun if one[0]), reverse=True)
@@ -97,7 +106,9 @@ class Catalog:
         return None
 
     def find(self, copy_id: str) -> Copy:
-        found = next((one for one in self.copies if copy_id in (LATEST, one.id)), None)
+        """`latest` skips damaged copies. A damaged copy can still be tried by its ID."""
+        candidates = [one for one in self.copies if copy_id != LATEST or one.id not in self.damaged]
+        found = next((one for one in candidates if copy_id in (LATEST, one.id)), None)
         if found is None:
             named = "" if copy_id == LATEST else f" {copy_id!r}"
             raise BackupError(f"the store has no checked copy{named} of the cluster {self._cluster!r}")
@@ -128,11 +139,16 @@ class Catalog:
         """Ids of the snapshots that may go. An unchecked upload of another node stays: its check may be under way."""
         if self.unreadable:  # It may be the note by which a good copy counts, or is kept.
             raise BackupError(f"no old copy is removed while snapshot {self.unreadable} cannot be read")
+        if self.damaged:  # A damaged copy must not take the place of a good one among those that are kept.
+            raise BackupError(f"no old copy is removed while {self.describe_damage()}")
         dropped = {one.id for one in self.copies} - self._kept(retention)
-        unchecked = {key for key, one in self._records.items() if one == Upload(self._cluster, node)}
+        unchecked = {key for key, one in self.records.items() if one == Upload(self._cluster, node)}
         unchecked -= {one.id for one in self.copies}
-        notes = {key for key, one in self._records.items() if isinstance(one, Copy) and one.id in dropped}
+        notes = {key for key, one in self.records.items() if isinstance(one, Copy) and one.id in dropped}
         return sorted(dropped | unchecked | notes)
+
+    def describe_damage(self) -> str:
+        return f"the store has damaged copies ({', '.join(sorted(self.damaged))}): {REPAIR_ADVICE}"
 
     def _kept(self, retention: Retention) -> set[str]:
         kept = self._newest_of_each([one.position for one in self.copies], NEWEST_KEPT)
@@ -148,6 +164,11 @@ class Catalog:
         for group, copy in zip(groups, self.copies, strict=True):
             newest.setdefault(group, copy.id)
         return set(list(newest.values())[:count])
+
+
+def _damaged_copy_in(snapshot: Snapshot, cluster: str) -> str | None:
+    fields = dict(parse_qsl(snapshot.tag))
+    return fields.get("kibubu_damaged") if fields.get("cluster") == cluster else None
 
 
 def _record_in(snapshot: Snapshot, cluster: str) -> Record | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import re
+import secrets
 import subprocess
 import time
 from collections.abc import Sequence
@@ -16,11 +17,16 @@ from node.storage.manifest import BackupError
 LOCKED_PAUSE_S = 10.0
 LOCKED_TRIES_MAX = 180  # for half an hour, while another host removes old copies
 UNREADABLE = "kibubu-unreadable"  # in the place of a tag
+_LOCKED_EXIT_CODE = 11  # since restic 0.17; earlier versions say it only in words
 _SKIPPED = re.compile(r'(?:could not load snapshot |Ignoring ")([0-9a-f]{8})')
 
 
 class StoreLockedError(BackupError):
     """Another host works in the store."""
+
+
+class ResticError(BackupError):
+    """restic ran and failed, for another reason than a lock."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +53,8 @@ class Restic:
 
     def note(self, tag: str) -> None:
         """A snapshot of its own, because changing the tags of another one would lock out the other hosts."""
-        _run_in_turn("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "note", "--tag", tag, text=tag)
+        text = f"{tag}\n{secrets.token_hex(8)}"  # A note that replaces a damaged one must not share its chunk.
+        _run_in_turn("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "note", "--tag", tag, text=text)
 
     def download(self, snapshot_id: str, folder: Path) -> None:
         _run_in_turn("restore", snapshot_id, "--target", str(folder))
@@ -56,25 +63,64 @@ class Restic:
         """Raises StoreLockedError rather than wait."""
         _run_in_turn("forget", "--prune", *snapshot_ids, tries=2)
 
+    def check(self) -> str:
+        """Reads every pack once, and returns restic's errors, if any. It takes no lock, so that other hosts can go on
+        storing copies; their work can cause errors that are no damage."""
+        try:
+            _run("check", "--read-data", "--quiet", "--no-lock")
+        except ResticError as error:
+            return str(error)
+        return ""
 
-def _run_in_turn(*words: str, folder: Path | None = None, text: str = "", tries: int = LOCKED_TRIES_MAX) -> str:
+    def can_read(self, snapshot_id: str) -> bool:
+        try:
+            _run_in_turn("dump", snapshot_id, "/", output=subprocess.DEVNULL)
+        except ResticError:
+            return False
+        return True
+
+    def forget(self, snapshot_ids: Sequence[str]) -> None:
+        """Deletes the snapshots and leaves their chunks."""
+        _run_in_turn("forget", *snapshot_ids)
+
+    def rebuild_index(self) -> None:
+        """Replaces damaged index files, and drops missing and truncated packs from the index."""
+        _run_in_turn("rebuild-index")
+
+    def prune_fully(self) -> None:
+        """Deletes every unused chunk. An ordinary prune leaves some, and later copies would use them."""
+        _run_in_turn("prune", "--max-unused", "0")
+
+
+def _run_in_turn(
+    *words: str,
+    folder: Path | None = None,
+    text: str = "",
+    output: int = subprocess.PIPE,
+    tries: int = LOCKED_TRIES_MAX,
+) -> str:
     for _ in range(tries - 1):
         try:
-            return _run(*words, folder=folder, text=text).stdout
+            return _run(*words, folder=folder, text=text, output=output).stdout
         except StoreLockedError:
             _run("unlock")  # This removes only the locks of processes that have died.
             time.sleep(LOCKED_PAUSE_S)
-    return _run(*words, folder=folder, text=text).stdout
+    return _run(*words, folder=folder, text=text, output=output).stdout
 
 
-def _run(*words: str, folder: Path | None = None, text: str = "") -> subprocess.CompletedProcess[str]:
+def _run(
+    *words: str, folder: Path | None = None, text: str = "", output: int = subprocess.PIPE
+) -> subprocess.CompletedProcess[str]:
     # Without a cache, all that a check reads comes from the store.
     command = ["restic", "--no-cache", *words]
     try:
-        done = subprocess.run(command, cwd=folder, input=text, capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            command, cwd=folder, input=text, stdout=output, stderr=subprocess.PIPE, text=True, check=False
+        )
     except FileNotFoundError as error:
         raise BackupError("restic is not installed: take your distribution's package") from error
     if done.returncode:
         reason = " ".join(done.stderr.split())[-600:] or f"it ended with code {done.returncode}"
-        raise (StoreLockedError if "already locked" in done.stderr else BackupError)(f"restic {words[0]}: {reason}")
+        is_locked = done.returncode == _LOCKED_EXIT_CODE or "already locked" in done.stderr
+        raise (StoreLockedError if is_locked else ResticError)(f"restic {words[0]}: {reason}")
     return done

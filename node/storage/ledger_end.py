@@ -16,6 +16,7 @@ from node.storage.disk.files import write_durably
 from node.storage.manifest import DATA, crashes_its_reader
 
 LAST_BACKUP, LAST_CHECKED_BACKUP = "last-backup", "last-checked-backup"  # files in the node's data folder
+STORE_DAMAGED = "backup-store-damaged"  # an empty file there, while the backup store has damaged copies
 MARK_FORMAT = 1
 
 

@@ -18,6 +18,7 @@ START_S = START_NS // 10**9
 class FolderStore:
     def __init__(self, folder: Path) -> None:
         self.folder, self.tags, self.count = folder, {}, 0
+        self.damaged = set()
 
     def snapshots(self):
         return [Snapshot(*one) for one in self.tags.items()]
@@ -35,6 +36,20 @@ class FolderStore:
 
     def remove(self, snapshot_ids):
         self.tags = {key: tag for key, tag in self.tags.items() if key not in snapshot_ids}
+
+    forget = remove
+
+    def check(self):
+        return "a pack is damaged" if self.damaged else ""
+
+    def can_read(self, snapshot_id):
+        return snapshot_id not in self.damaged
+
+    def rebuild_index(self):
+        """Plain folders have no index."""
+
+    def prune_fully(self):
+        """Plain folders share no chunks."""
 
 
 def empty_site(folder: Path, store, node: str = "n1") -> Site:

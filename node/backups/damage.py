@@ -1,0 +1,81 @@
+"""Finds the copies that have been damaged in the store since they were verified, and repairs the store.
+
+restic never uploads a chunk that its index already lists. One damaged chunk therefore spoils every later copy that
+contains it, until all snapshots that use the chunk are deleted and the store is pruned. The timer only marks damaged
+copies. Deleting them is left to a person, because a copy with one bad chunk may still be worth recovering by hand.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+
+from node.backups.catalog import Catalog, Upload, damage_tag_of, tag_of
+from node.backups.storing import Site
+from node.storage.ledger_end import STORE_DAMAGED
+from node.storage.manifest import BackupError
+
+CHECK_HOURS = 24
+_LAST_CHECK = "last-store-check"  # an empty file in the work folder, whose modification time counts
+_log = logging.getLogger("kibubu.backup")
+
+
+def is_check_due(site: Site, interval_hours: int) -> bool:
+    try:
+        age_s = time.time() - (site.work_folder / _LAST_CHECK).stat().st_mtime
+    except FileNotFoundError:
+        return True
+    return not 0 <= age_s < interval_hours * 3_600
+
+
+def check_store(site: Site) -> Catalog:
+    """Reads the whole store, marks the copies that cannot be read, and unmarks those that can be read again."""
+    with site.scratch():
+        catalog = site.catalog()
+        unreadable = set()
+        if errors := site.store.check():
+            _log.warning("the store has errors, so each copy is read: %s", errors)
+            unreadable = {one.id for one in catalog.copies if not site.store.can_read(one.id)}
+        for copy_id in sorted(unreadable - catalog.damaged):
+            site.store.note(damage_tag_of(site.config.cluster_id, copy_id))
+        if obsolete := [key for key, copy_id in catalog.damage_notes.items() if copy_id not in unreadable]:
+            site.store.forget(obsolete)
+        (site.work_folder / _LAST_CHECK).touch()
+        return report_damage(site)
+
+
+def report_damage(site: Site) -> Catalog:
+    """Passes on to the node's metrics whether any host has marked a copy as damaged."""
+    catalog, flag = site.catalog(), site.data_folder / STORE_DAMAGED
+    if catalog.damaged:
+        if site.data_folder.exists():  # A new host checks the store before it has any data.
+            flag.touch()
+    else:
+        flag.unlink(missing_ok=True)
+    return catalog
+
+
+def repair_store(site: Site) -> list[str]:
+    """Deletes the snapshots that cannot be read and prunes their chunks. Returns the IDs of the deleted copies."""
+    store = site.store
+    with site.scratch():
+        catalog = site.catalog()
+        if catalog.unreadable:
+            raise BackupError(
+                f"snapshot {catalog.unreadable} cannot be loaded: delete the file with that ID from the store's "
+                "`snapshots` folder, then repair the store again"
+            )
+        store.rebuild_index()
+        suspects = [key for key in catalog.records if not store.can_read(key)]
+        # The second attempt keeps a passing network fault from costing a good copy.
+        unreadable = {key for key in suspects if not store.can_read(key)}
+        lost = [one for one in catalog.copies if one.id in unreadable]
+        lost_notes = {key for key, record in catalog.records.items() if record in lost}
+        for key in sorted(unreadable - lost_notes):
+            if not isinstance(record := catalog.records[key], Upload):
+                store.note(tag_of(record))  # A note's facts are in its tag, which is still intact.
+        if doomed := sorted(unreadable | lost_notes | set(catalog.damage_notes)):
+            store.forget(doomed)
+        store.prune_fully()
+        report_damage(site)
+    return [one.id for one in lost]

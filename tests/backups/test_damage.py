@@ -1,0 +1,153 @@
+"""Damage in the store is found, reported and repaired. The store is a real restic repository in a folder."""
+
+import os
+import random
+import shutil
+import subprocess
+import time
+from types import SimpleNamespace
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from node.backups.__main__ import run_timed_backup
+from node.backups.catalog import LATEST, Catalog, Copy, Restore, Retention, Upload, damage_tag_of, tag_of
+from node.backups.damage import check_store, is_check_due, repair_store
+from node.backups.restic import Restic, StoreLockedError
+from node.service.metrics import StorageCollector
+from node.storage.disk.room import Free, Room
+from node.storage.manifest import BackupError
+from tests.backups.sites import empty_site, go_on, running, site_with_people, stored
+
+needs_restic = pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed")
+
+
+@pytest.fixture
+def repository(tmp_path, monkeypatch):
+    monkeypatch.setenv("RESTIC_REPOSITORY", str(tmp_path / "store"))
+    monkeypatch.setenv("RESTIC_PASSWORD", "for this test")
+    Restic().create()
+    return tmp_path / "store"
+
+
+def files_in(folder):
+    return sorted((path for path in folder.rglob("*") if path.is_file()), key=lambda path: path.stat().st_size)
+
+
+def flip_byte(path):
+    data = bytearray(path.read_bytes())
+    data[40] ^= 1
+    path.chmod(0o600)
+    path.write_bytes(data)
+
+
+def truncate(path):
+    path.chmod(0o600)
+    os.truncate(path, 100)
+
+
+def damage_metric(site):
+    registry = CollectorRegistry()
+    registry.register(StorageCollector(SimpleNamespace(free=Free(7, 8, 9), room=Room.LOW), site.data_folder))
+    return registry.get_sample_value("kibubu_backup_store_damaged")
+
+
+def timed_backup(site, **environment):
+    with running(site):
+        run_timed_backup(site, environment)
+
+
+@pytest.mark.long
+@needs_restic
+def test_backups_succeed_again_after_repair_of_a_shared_chunk(repository, tmp_path, clock):
+    site = site_with_people(tmp_path / "host", Restic())
+    timed_backup(site)
+    (first,) = site.catalog().copies
+    for pack in files_in(repository / "data"):
+        flip_byte(pack)
+
+    with pytest.raises(BackupError, match=rf"damaged copies \({first.id}\): run `kibubu backups repair`"):
+        timed_backup(site)
+    assert damage_metric(site) == 1
+
+    assert repair_store(site) == [first.id]
+    timed_backup(site)
+    assert (len(site.catalog().copies), damage_metric(site), site.store.check()) == (1, 0, "")
+
+
+@pytest.mark.long
+@needs_restic
+@pytest.mark.parametrize("damage", [os.unlink, truncate])
+def test_repair_keeps_readable_copies_and_the_record_of_restores(repository, tmp_path, damage):
+    site = empty_site(tmp_path / "host", Restic())
+
+    def upload(position):
+        (tmp_path / "ledger").mkdir(exist_ok=True)
+        (tmp_path / "ledger" / "data").write_bytes(random.Random(position).randbytes(10_000 * position))
+        copy_id = site.store.upload(tmp_path / "ledger", tag_of(Upload("test", "n1")))
+        return Copy("test", "n1", copy_id, "origin", "", 0, position, position, 0)
+
+    good = upload(1)
+    intact = files_in(repository / "data")
+    bad, restore = upload(2), Restore("test", "n1", good.id, "", 0)
+    for record in (good, bad, restore):
+        site.store.note(tag_of(record))
+    for pack in set(files_in(repository / "data")) - set(intact):
+        damage(pack)
+    flip_byte(files_in(repository / "index")[0])
+
+    assert repair_store(site) == [bad.id]
+    catalog = site.catalog()
+    assert (catalog.copies, catalog.restores, site.store.check()) == ([good], [restore], "")
+
+
+def test_timer_finds_damage_in_an_old_copy_when_the_check_is_due(site):
+    timed_backup(site)
+    (old,) = site.catalog().copies
+    site.store.damaged.add(old.id)
+    go_on(site, hour=1)
+    timed_backup(site)
+    assert damage_metric(site) == 0
+
+    with pytest.raises(BackupError, match=rf"no old copy is removed .*{old.id}.*kibubu backups repair"):
+        timed_backup(site, KIBUBU_CHECK_HOURS="0")
+    assert (site.catalog().damaged, damage_metric(site)) == ({old.id}, 1)
+
+    site.store.damaged.clear()
+    timed_backup(site)
+    assert (site.catalog().damage_notes, damage_metric(site)) == ({}, 0)
+
+
+def test_latest_skips_a_damaged_copy(site):
+    older = stored(site)
+    go_on(site, hour=1)
+    newer = stored(site)
+    site.store.damaged.add(newer.id)
+    catalog = check_store(site)
+    assert (catalog.find(LATEST), catalog.find(newer.id)) == (older, newer)
+
+
+def test_repair_keeps_a_copy_whose_read_failed_once(site, monkeypatch):
+    copy, answers = stored(site), iter([False])
+    monkeypatch.setattr(site.store, "can_read", lambda _: next(answers, True))
+    assert (repair_store(site), site.catalog().copies) == ([], [copy])
+
+
+def test_damage_note_of_another_cluster_is_ignored(site):
+    copy = stored(site)
+    site.store.note(damage_tag_of("another", copy.id))
+    assert Catalog(site.store.snapshots(), "test").outdated(Retention(), "n1") == []
+
+
+@pytest.mark.parametrize(("age_hours", "is_due"), [(23, False), (25, True), (-1, True)])
+def test_check_is_due_after_its_interval_or_a_step_back_of_the_clock(site, age_hours, is_due):
+    check_store(site)
+    then = time.time() - age_hours * 3_600
+    os.utime(site.work_folder / "last-store-check", (then, then))
+    assert is_check_due(site, 24) is is_due
+
+
+def test_lock_is_recognised_by_its_exit_code(monkeypatch):
+    monkeypatch.setattr(subprocess, "run", lambda command, **_: subprocess.CompletedProcess(command, 11, "", "busy"))
+    with pytest.raises(StoreLockedError):
+        Restic().snapshots()
