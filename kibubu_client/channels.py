@@ -20,6 +20,7 @@ from kibubu_client.certificates import FRAUD as FRAUD
 from kibubu_client.certificates import NODE as NODE
 from kibubu_client.certificates import ROLES_PROVED as ROLES_PROVED
 from kibubu_client.certificates import name_of as name_of
+from kibubu_client.proxies import uses_proxy
 from kibubu_client.tls_source import Files as Files
 from kibubu_client.tls_source import TlsFiles as TlsFiles
 from kibubu_client.tls_source import TlsSource, source_of
@@ -101,7 +102,11 @@ class Shown:
 
     def options(self, callee: Callee, name: str = "") -> tuple[tuple[str, Any], ...]:
         """Channel options for the callee. `name`: what its certificate must name instead of its role."""
-        return (("grpc.ssl_target_name_override", name or server_name(self.ca, callee.role)), *callee.options.items())
+        return (
+            ("grpc.ssl_target_name_override", name or server_name(self.ca, callee.role)),
+            ("grpc.enable_http_proxy", int(uses_proxy())),
+            *callee.options.items(),
+        )
 
 
 _warned: set[str] = set()

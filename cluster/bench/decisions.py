@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import urllib.request
 from collections import Counter
 
 from prometheus_client.parser import text_string_to_metric_families
 
 from cluster.layout import Layout
+from kibubu_client.proxies import open_cluster_url
 
 DECIDED = "decided: "
 _COUNTED = {"kibubu_fraud_decisions": (DECIDED, "decision"), "kibubu_fraud_misses": ("sidecar: ", "reason")}
@@ -18,7 +18,7 @@ def decisions(layout: Layout, node_id: str) -> Counter[str]:
     """By decision, and the sidecar's misses by reason, since the node started. Raises OSError."""
     url = f"http://{layout.metrics_address(node_id)}/metrics"
     found: Counter[str] = Counter()
-    with urllib.request.urlopen(url, timeout=_TIMEOUT_S) as answer:
+    with open_cluster_url(url, timeout_s=_TIMEOUT_S) as answer:
         for family in text_string_to_metric_families(answer.read().decode()):
             word, label = _COUNTED.get(family.name, ("", ""))
             for one in family.samples:

@@ -12,7 +12,6 @@ import itertools
 import time
 import urllib.error
 import urllib.parse
-import urllib.request
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -30,6 +29,7 @@ from cluster.setup import demo
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.vocabulary import CODE_PRINCIPAL, STATUS_OK, AccountKind
 from kibubu_client import Client, InvalidRequestError, KibubuError, NotAppliedError
+from kibubu_client.proxies import open_cluster_url
 
 PEOPLE = 60
 OPENING_MINOR = 50_000_000
@@ -178,7 +178,7 @@ def _post(edge: str, msisdn: str, session: str, text: str) -> str:
     data = urllib.parse.urlencode(form).encode()
     url = f"http://{edge}/ussd/africastalking"
     try:
-        with urllib.request.urlopen(url, data, timeout=_USSD_TIMEOUT_S) as answer:
+        with open_cluster_url(url, data, timeout_s=_USSD_TIMEOUT_S) as answer:
             return str(answer.read().decode())
     except (urllib.error.URLError, OSError):
         return ""

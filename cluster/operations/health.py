@@ -6,7 +6,6 @@ import socket
 import ssl
 import time
 import urllib.error
-import urllib.request
 from collections.abc import Callable, Mapping
 from functools import partial
 
@@ -19,6 +18,7 @@ from cluster.calls import Caller, CallError
 from cluster.layout import EDGE, FRAUD, PROMETHEUS, REVIEW, SMS, Layout
 from cluster.setup.certificates import TlsPaths
 from kibubu_client.channels import COMMAND_TO_NODE, COMMAND_TO_SIDECAR, Callee, name_of
+from kibubu_client.proxies import open_cluster_url
 from kibubu_process.settings import host_and_port
 
 _PROBE_TIMEOUT_S = 1.0
@@ -62,7 +62,7 @@ def find_leader(caller: Caller, layout: Layout) -> str:
 
 def answers_http(url: str) -> bool:
     try:
-        with urllib.request.urlopen(url, timeout=_PROBE_TIMEOUT_S) as answer:
+        with open_cluster_url(url, timeout_s=_PROBE_TIMEOUT_S) as answer:
             return 200 <= int(answer.status) < 300
     except (urllib.error.URLError, OSError, ValueError):
         return False

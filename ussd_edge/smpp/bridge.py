@@ -12,6 +12,7 @@ import httpx
 from prometheus_client import CollectorRegistry, Counter, Gauge
 from smpplib import consts
 
+from kibubu_client.proxies import uses_proxy
 from ussd_edge.gateways.seam import SECRET_HEADER
 from ussd_edge.smpp import ussd
 from ussd_edge.smpp.connection import LinkError
@@ -43,6 +44,8 @@ class Bridge:
         self._http = httpx.AsyncClient(
             headers={SECRET_HEADER.decode(): secret} if secret else {}, timeout=EDGE_TIMEOUT_S,
             limits=httpx.Limits(max_connections=IN_FLIGHT_MAX),
+            # The context is made here so that SSL_CERT_FILE still counts when the proxy variables do not.
+            trust_env=uses_proxy(), verify=httpx.create_ssl_context(),
         )  # fmt: skip
         self._tasks: set[asyncio.Task[None]] = set()
         self._window = asyncio.Semaphore(settings.window)

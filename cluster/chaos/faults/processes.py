@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 import time
-import urllib.request
 
 from cluster.chaos.faults.kinds import fault
 from cluster.chaos.ground import Ground, NotRecoveredError, wait_for
 from cluster.layout import EDGE, FRAUD, NODE_IDS, PROMETHEUS
 from cluster.operations.lifecycle import ClusterError
 from cluster.operations.rolling import restart
+from kibubu_client.proxies import open_cluster_url
 
 DEAD_FOR_S = 0.5
 STOPPED_FOR_S = 2.0
@@ -106,7 +106,7 @@ def _wait_for_checkpoint(ground: Ground, node_id: str) -> None:
 
 def _metric(ground: Ground, node_id: str, name: str) -> float:
     """Read from /metrics, as Prometheus reads it; 0 when it is not there."""
-    with urllib.request.urlopen(f"http://{ground.layout.metrics_address(node_id)}/metrics", timeout=2) as answer:
+    with open_cluster_url(f"http://{ground.layout.metrics_address(node_id)}/metrics", timeout_s=2) as answer:
         found = re.search(rf"^{name}(?:{{[^}}]*}})? (\S+)$", answer.read().decode(), re.MULTILINE)
     return float(found.group(1)) if found else 0.0
 
