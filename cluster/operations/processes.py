@@ -1,7 +1,8 @@
 """Starts and stops processes, and never touches one that it did not start.
 
 A process id alone proves nothing, since the system gives it to another process later; so the file also holds when the
-process started, and both must fit before any signal is sent.
+process started, and both must fit before any signal is sent. The start is counted from the boot, because the wall-clock
+time that the system reports for it moves whenever the clock is set.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ import psutil
 STOP_GRACE_S = 10.0
 _KILL_WAIT_S = 10.0
 _START_TIME_TOLERANCE_S = 0.02  # psutil reads it in clock ticks of 10 ms
+_START_TICKS_FIELD = 19  # `starttime` is field 22 of /proc/PID/stat, and the name is field 2
 _POLL_S = 0.02
 
 
@@ -36,12 +38,14 @@ class Started:
     pid: int
     create_time_s: float
     command: tuple[str, ...]
+    boot_and_ticks: str = ""  # empty in files of release 0.2.0 and earlier, and on systems without /proc
 
 
 def read_pid_file(path: Path) -> Started | None:
     try:
         raw = json.loads(path.read_text(encoding="utf-8"))
-        return Started(str(raw["name"]), int(raw["pid"]), float(raw["create_time_s"]), tuple(raw["command"]))
+        fields = str(raw["name"]), int(raw["pid"]), float(raw["create_time_s"]), tuple(raw["command"])
+        return Started(*fields, str(raw.get("boot_and_ticks", "")))
     except (OSError, ValueError, KeyError, TypeError):
         return None
 
@@ -53,11 +57,31 @@ def find_process(path: Path) -> psutil.Process | None:
         return None
     try:
         process = psutil.Process(started.pid)
-        if abs(process.create_time() - started.create_time_s) > _START_TIME_TOLERANCE_S:
-            return None
-        return None if _is_dead(process) else process
-    except psutil.NoSuchProcess:
+        return process if _is_same(process, started) and not _is_dead(process) else None
+    except (psutil.NoSuchProcess, ProcessLookupError):
         return None
+
+
+def _is_same(process: psutil.Process, started: Started) -> bool:
+    if started.boot_and_ticks:
+        return _boot_and_ticks(process.pid) == started.boot_and_ticks
+    if abs(process.create_time() - started.create_time_s) <= _START_TIME_TOLERANCE_S:
+        return True
+    # The clock may have been set. The command names this cluster's own files, and `start` gave it its own session.
+    with contextlib.suppress(psutil.AccessDenied):
+        is_our_command = bool(started.command) and tuple(process.cmdline()) == started.command
+        return is_our_command and os.getsid(process.pid) == process.pid
+    return False
+
+
+def _boot_and_ticks(pid: int) -> str:
+    """The ID of this boot and the process's start in clock ticks since then, or "" if /proc does not have them."""
+    try:
+        boot_id = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+        fields_after_name = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except OSError:
+        return ""
+    return f"{boot_id} {int(fields_after_name[_START_TICKS_FIELD])}"
 
 
 def _is_dead(process: psutil.Process) -> bool:
@@ -93,7 +117,7 @@ def start(
         except OSError as error:
             raise ProcessError(f"{name}: {command[0]} cannot be started: {error}") from error
     create_time_s = psutil.Process(child.pid).create_time()
-    _write_pid_file(pid_file, Started(name, child.pid, create_time_s, tuple(command)))
+    _write_pid_file(pid_file, Started(name, child.pid, create_time_s, tuple(command), _boot_and_ticks(child.pid)))
     # The process outlives this object on purpose; without this the interpreter would warn about it.
     child.returncode = 0
     return True

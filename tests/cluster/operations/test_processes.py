@@ -110,6 +110,35 @@ def test_a_number_that_went_to_another_process_is_left_alone(pid_file: Path) -> 
         other.wait()
 
 
+@pytest.mark.skipif(not psutil.LINUX, reason="it moves the boot time of /proc/stat")
+@pytest.mark.parametrize("step_s", [2, -3_600])
+@pytest.mark.parametrize("is_of_older_release", [False, True])
+def test_a_process_is_stopped_after_a_step_of_the_clock(
+    pid_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step_s: int, is_of_older_release: bool
+) -> None:
+    processes.start("p", SLEEP, pid_file=pid_file, log_file=tmp_path / "log", cwd=tmp_path)
+    fields = json.loads(pid_file.read_bytes())
+    process, boot_time = psutil.Process(fields["pid"]), psutil.boot_time()
+    if is_of_older_release:
+        del fields["boot_and_ticks"]
+        pid_file.write_text(json.dumps(fields), encoding="utf-8")
+    monkeypatch.setattr("psutil._pslinux.boot_time", lambda: boot_time + step_s)
+    assert psutil.Process(process.pid).create_time() == pytest.approx(fields["create_time_s"] + step_s, abs=0.1)
+    assert processes.stop(pid_file)
+    assert not process.is_running()
+
+
+@pytest.mark.skipif(not psutil.LINUX, reason="only Linux has a boot ID")
+def test_a_pid_file_of_another_boot_or_start_is_nobody(pid_file: Path, tmp_path: Path) -> None:
+    processes.start("p", SLEEP, pid_file=pid_file, log_file=tmp_path / "log", cwd=tmp_path)
+    fields = json.loads(pid_file.read_bytes())
+    boot_id, ticks = fields["boot_and_ticks"].split()
+    for other in (f"another {ticks}", f"{boot_id} {int(ticks) - 1}"):
+        (tmp_path / "stale").write_text(json.dumps(fields | {"boot_and_ticks": other}), encoding="utf-8")
+        assert processes.find_process(tmp_path / "stale") is None
+    assert processes.stop(pid_file)
+
+
 @pytest.mark.parametrize("content", ["", "{}", "[1]", '{"pid": "x"}', "null", "\0"])
 def test_a_damaged_pid_file_is_nobody(pid_file: Path, content: str) -> None:
     pid_file.parent.mkdir(parents=True)
