@@ -77,6 +77,9 @@ services:
       GF_AUTH_DISABLE_LOGIN_FORM: "true"
       GF_AUTH_BASIC_ENABLED: "false"
       GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
+      GF_ANALYTICS_CHECK_FOR_PLUGIN_UPDATES: "false"
+      GF_PLUGINS_PREINSTALL_DISABLED: "true"
     volumes:
       - ./grafana/datasource.yaml:/etc/grafana/provisioning/datasources/kibubu.yaml:ro
       - ./grafana/dashboards.yaml:/etc/grafana/provisioning/dashboards/kibubu.yaml:ro

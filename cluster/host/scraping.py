@@ -28,7 +28,8 @@ def files_of(plan: Plan) -> dict[Path, bytes]:
 
 
 def _job(plan: Plan, service: Service) -> str:
-    lines = [f"  - job_name: {service.job}", "    static_configs:"]
+    # Each job has its own interval, so that it keeps it when it is copied into another Prometheus.
+    lines = [f"  - job_name: {service.job}", "    scrape_interval: 5s", "    static_configs:"]
     for host in plan.hosts_of(service.name):
         lines.append(f'      - targets: ["{plan.address(host, service.name, "metrics")}"]')
         if service is NODE:

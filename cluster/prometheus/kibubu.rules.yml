@@ -1,23 +1,26 @@
 # Recording rules and alerts. Every node counts every applied transfer, so the cluster's rate is the greatest of them.
+#
+# A rate needs two samples in its window. Each window shorter than three minutes therefore falls back to one of three
+# minutes (`rate(x[1m]) or rate(x[3m])`), so that the rules also work at Prometheus' default scrape interval of 60 s.
 groups:
   - name: kibubu-rates
     rules:
       - record: kibubu:transfers:rate10s
-        expr: max(sum by (node) (rate(kibubu_transfers_total{outcome="ok"}[10s])))
+        expr: max(sum by (node) (rate(kibubu_transfers_total{outcome="ok"}[10s]) or rate(kibubu_transfers_total{outcome="ok"}[3m])))
       - record: kibubu:transfers:rate1m
-        expr: max(sum by (node) (rate(kibubu_transfers_total{outcome="ok"}[1m])))
+        expr: max(sum by (node) (rate(kibubu_transfers_total{outcome="ok"}[1m]) or rate(kibubu_transfers_total{outcome="ok"}[3m])))
       - record: kibubu:payments:rate1m
-        expr: sum by (kind, outcome) (rate(kibubu_payments_total[1m]))
+        expr: sum by (kind, outcome) (rate(kibubu_payments_total[1m]) or rate(kibubu_payments_total[3m]))
       - record: kibubu:ussd_steps:rate1m
-        expr: sum by (gateway, outcome) (rate(kibubu_ussd_steps_total[1m]))
+        expr: sum by (gateway, outcome) (rate(kibubu_ussd_steps_total[1m]) or rate(kibubu_ussd_steps_total[3m]))
       - record: kibubu:ussd_step_seconds:p99
-        expr: histogram_quantile(0.99, sum by (gateway, le) (rate(kibubu_ussd_step_seconds_bucket[1m])))
+        expr: histogram_quantile(0.99, sum by (gateway, le) (rate(kibubu_ussd_step_seconds_bucket[1m]) or rate(kibubu_ussd_step_seconds_bucket[3m])))
       - record: kibubu:commit_seconds:p50
-        expr: histogram_quantile(0.5, sum by (stage, le) (rate(kibubu_commit_seconds_bucket[1m])))
+        expr: histogram_quantile(0.5, sum by (stage, le) (rate(kibubu_commit_seconds_bucket[1m]) or rate(kibubu_commit_seconds_bucket[3m])))
       - record: kibubu:commit_seconds:p99
-        expr: histogram_quantile(0.99, sum by (stage, le) (rate(kibubu_commit_seconds_bucket[1m])))
+        expr: histogram_quantile(0.99, sum by (stage, le) (rate(kibubu_commit_seconds_bucket[1m]) or rate(kibubu_commit_seconds_bucket[3m])))
       - record: kibubu:sms_texts:rate1m
-        expr: sum by (outcome) (rate(kibubu_sms_texts_total[1m]))
+        expr: sum by (outcome) (rate(kibubu_sms_texts_total[1m]) or rate(kibubu_sms_texts_total[3m]))
   - name: kibubu-alerts
     rules:
       - alert: KibubuNodeDown
@@ -89,13 +92,15 @@ groups:
             servers certificates that name their role, demand it, and restart it
           runbook: "Follow 'servers prove their role' in docs/upgrading.md, during working hours"
       - alert: KibubuTermsChangeOften
-        expr: changes(max(kibubu_raft_term)[5m:10s]) > 5
+        expr: >-
+          changes(max(kibubu_raft_term)[5m:10s]) > 3
+          and max(kibubu_raft_term) - min_over_time(max(kibubu_raft_term)[5m:10s]) > 5
         labels: {severity: warning}
         annotations:
           summary: "The leader changes again and again: look at the disks and the network between the nodes"
           runbook: "Find the host with a slow disk, a full processor or lost packets; if both other nodes are well, stop its node until that is mended"
       - alert: KibubuQueueFills
-        expr: max_over_time(kibubu_queue_entries[30s]) / kibubu_queue_limit_entries > 0.75
+        expr: (max_over_time(kibubu_queue_entries[30s]) or kibubu_queue_entries) / kibubu_queue_limit_entries > 0.75
         for: 30s
         labels: {severity: warning}
         annotations:
@@ -118,7 +123,7 @@ groups:
           summary: "The fraud sidecar does not answer: small payments pass on rules alone, large ones are held"
           runbook: "Read `journalctl -u kibubu-fraud` and start it; then have analysts decide what was held meanwhile: `kibubu fraud queue`"
       - alert: KibubuFraudCheckMisses
-        expr: sum(rate(kibubu_fraud_misses_total[1m])) > 0.1
+        expr: sum(rate(kibubu_fraud_misses_total[1m]) or rate(kibubu_fraud_misses_total[3m])) > 0.1
         for: 30s
         labels: {severity: warning}
         annotations:
@@ -302,7 +307,7 @@ groups:
             payments
           runbook: "Read its log and the leader's: a snapshot may lack room on either disk. Restart no other node meanwhile"
       - alert: KibubuQueueRefuses
-        expr: sum by (queue) (increase(kibubu_queue_refusals_total{queue!~"pin|same_payment|pay_requests|validations|resends|reports"}[1m])) > 0
+        expr: sum by (queue) (increase(kibubu_queue_refusals_total{queue!~"pin|same_payment|pay_requests|validations|resends|reports"}[1m]) or increase(kibubu_queue_refusals_total{queue!~"pin|same_payment|pay_requests|validations|resends|reports"}[3m])) > 0
         for: 10s
         labels: {severity: critical}
         annotations:
@@ -310,7 +315,7 @@ groups:
           runbook: "Nothing that was refused has happened. If commits are slow, look at the nodes' disks; otherwise slow down the caller who sends most"
       - alert: KibubuSmsHearsNoNode
         expr: |
-          time() - kibubu_sms_feed_heard_timestamp_seconds > 30
+          timestamp(kibubu_sms_feed_heard_timestamp_seconds) - kibubu_sms_feed_heard_timestamp_seconds > 30
             unless kibubu_sms_queue_length >= kibubu_sms_queue_limit_entries
         for: 30s
         labels: {severity: critical}
@@ -320,7 +325,7 @@ groups:
             log, its certificate and the network
           runbook: "If `kibubu status` is well, read `journalctl -u kibubu-sms`, and check that its host reaches the nodes' port"
       - alert: KibubuSmsNotOneSender
-        expr: round(sum(kibubu_sms_sending_info), 0.01) != 1
+        expr: round(sum(kibubu_sms_sending_info) or 0 * count(up{job="sms"}), 0.01) != 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -332,6 +337,13 @@ groups:
         annotations:
           summary: "Texts were too old to be sent; they are kept for a week, and sent if the outbox's age_s_max is raised"
           runbook: "Mend the gateway first. If customers should still get them, raise age_s_max and restart the outbox that kept them"
+      - alert: KibubuSmppDown
+        expr: up{job="smpp"} == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The SMPP bridge does not answer: its phones get no menu"
+          runbook: "Read `journalctl -u kibubu-smpp` and start the bridge"
       - alert: KibubuSmppUnbound
         expr: kibubu_smpp_bound == 0 or time() - kibubu_smpp_heard_timestamp_seconds > 120
         for: 30s
@@ -356,6 +368,16 @@ groups:
   - name: kibubu-days  # what is seen over days is looked at once a minute
     interval: 1m
     rules:
+      # With service discovery, a process that is gone loses its `up` series instead of setting it to 0.
+      - alert: KibubuServiceHasNoTarget
+        expr: >-
+          count by (job) (last_over_time(up{job=~"node|fraud|ussd_edge|api_edge|sms|smpp|review"}[6h]))
+          unless count by (job) (up)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus no longer finds any process of the job {{ $labels.job }}"
+          runbook: "Start the service, or correct Prometheus' service discovery. If you removed the service, silence this alert for six hours"
       - alert: KibubuPaymentsFall
         expr: |
           (sum(rate(kibubu_payments_total{outcome="ok"}[15m])) or vector(0))
@@ -394,10 +416,16 @@ groups:
         annotations:
           summary: "No copy that was checked by restoring it holds the last three hours of the ledger"
           runbook: "Read `journalctl -u kibubu-backup`; `kibubu status` shows a node that lags (docs/hosts/backups.md)"
+      - alert: KibubuBackupStoreDamaged
+        expr: max(kibubu_backup_store_damaged) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup store has copies that cannot be read, and new backups may fail"
+          runbook: "Run `kibubu backups list` and `kibubu backups repair` on a node's host (docs/hosts/backups.md)"
   - name: kibubu-api
     rules:
       - record: kibubu:api_requests:rate1m
-        expr: sum by (dialect, outcome) (rate(kibubu_api_requests_total[1m]))
+        expr: sum by (dialect, outcome) (rate(kibubu_api_requests_total[1m]) or rate(kibubu_api_requests_total[3m]))
       - alert: KibubuApiFails
         expr: >-
           sum by (dialect) (kibubu:api_requests:rate1m{outcome=~"unavailable|unknown_outcome|older_release|fault"})
@@ -425,7 +453,7 @@ groups:
     interval: 1m
     rules:
       - alert: KibubuCallbacksWithoutEdge
-        expr: sum(kibubu_callback_queue_length) > 0 and sum(increase(kibubu_callback_claims_total[2m])) == 0
+        expr: sum(kibubu_callback_queue_length) > 0 and sum(increase(kibubu_callback_claims_total[2m]) or increase(kibubu_callback_claims_total[3m])) == 0
         for: 2m
         labels: {severity: critical}
         annotations:

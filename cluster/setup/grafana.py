@@ -61,4 +61,7 @@ org_role = Viewer
 reporting_enabled = false
 check_for_updates = false
 check_for_plugin_updates = false
+
+[plugins]
+preinstall_disabled = true
 '''

@@ -3,6 +3,7 @@ should and only then."""
 
 from __future__ import annotations
 
+import json
 import re
 import shutil
 import subprocess
@@ -10,9 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from cluster.host.services import SERVICES
 from cluster.layout import PROMETHEUS, Layout
 from cluster.packages import ensure_packages
 from cluster.setup.config_files import PROMETHEUS_SOURCES, prepare
+from cluster.setup.grafana import DASHBOARD
+from tests.cluster.grafana.dashboard import NEVER
 
 RULES = PROMETHEUS_SOURCES / "kibubu.rules.yml"
 ALERT_TESTS = Path(__file__).parent / "prometheus"
@@ -110,6 +114,91 @@ def test_wrong_rules_are_found_and_named(promtool: str, tmp_path: Path) -> None:
     failures = "\n".join(re.findall(r"(?m)^ *(?:alertname|expr): .*", done.stdout + done.stderr))
     assert [name for name in WRONG_RULES if name not in failures] == [], failures
     assert "kibubu:payments:rate1m" not in failures
+
+
+def firing(promtool: str, folder: Path, series: dict[str, str]) -> dict[str, str]:
+    """The severity of each alert that fires after ten minutes, at Prometheus' default intervals of 60 seconds. Rules
+    are evaluated twice between two scrapes, so that they also see samples that are not fresh."""
+    series = {'kibubu_raft_role{role="leader",job="node",node="n1"}': "1x12"} | series
+    test = {
+        "interval": "60s",
+        "input_series": [{"series": name, "values": values} for name, values in series.items()],
+        "promql_expr_test": [{"expr": 'ALERTS{alertstate="firing"}', "eval_time": "10m50s", "exp_samples": []}],
+    }
+    file = folder / "firing.yml"
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "10s", "tests": [test]}))
+    done = run(promtool, "test", "rules", file)
+    found = dict(re.findall(r'alertname="(\w+)".*?severity="(\w+)"', done.stdout + done.stderr))
+    assert bool(found) == bool(done.returncode), done.stdout + done.stderr
+    return found
+
+
+@pytest.mark.parametrize("job", [service.job for service in SERVICES.values()])
+def test_an_alert_fires_when_a_service_is_gone(promtool: str, tmp_path: Path, job: str) -> None:
+    found = firing(promtool, tmp_path, {f'up{{job="{job}"}}': "1x3 0x9"})
+    assert found
+    assert re.search(rf'last_over_time\(up{{job=~"[^"]*\b{job}\b', RULES.read_text(encoding="utf-8"))
+    if job not in ("node", "review"):  # Payments go on without one node, and without the console.
+        assert "critical" in found.values()
+
+
+def test_alerts_fire_at_the_default_scrape_interval(promtool: str, tmp_path: Path) -> None:
+    rising = "0+600x12"
+    series = {
+        'kibubu_api_requests_total{dialect="daraja",outcome="unavailable"}': rising,
+        'kibubu_api_requests_total{dialect="daraja",outcome="unauthenticated"}': rising,
+        'kibubu_queue_refusals_total{queue="payments"}': rising,
+        'kibubu_commit_seconds_bucket{stage="total",le="1"}': "0x12",
+        'kibubu_commit_seconds_bucket{stage="total",le="+Inf"}': rising,
+        "kibubu_fraud_misses_total": rising,
+        "kibubu_raft_term": "0+4x12",
+        "kibubu_queue_entries": "9x12",
+        "kibubu_queue_limit_entries": "10x12",
+        "kibubu_callback_queue_length": "1x12",
+        "kibubu_callback_claims_total": "0x12",
+        "kibubu_sms_feed_heard_timestamp_seconds": "0x12",
+    }
+    assert set(firing(promtool, tmp_path, series)) == {
+        "KibubuApiFails", "KibubuQueueRefuses", "KibubuSlowCommits", "KibubuFraudCheckMisses", "KibubuTermsChangeOften",
+        "KibubuQueueFills", "KibubuCallbacksWithoutEdge", "KibubuSmsHearsNoNode",
+    }  # fmt: skip
+
+
+def test_healthy_processes_are_quiet_at_the_default_scrape_interval(promtool: str, tmp_path: Path) -> None:
+    series = {
+        "kibubu_sms_feed_heard_timestamp_seconds": "-2+60x12",
+        "kibubu_smpp_heard_timestamp_seconds": "-30+60x12",
+        "kibubu_sms_sending_info": "1x12",
+        'up{job="sms"}': "1x12",
+    }
+    assert firing(promtool, tmp_path, series) == {}
+
+
+@pytest.mark.parametrize(("newest_s", "shown"), [(0, NEVER), (40, 20)])
+def test_dashboard_shows_the_age_of_the_last_backup_or_never(
+    promtool: str, tmp_path: Path, newest_s: int, shown: int
+) -> None:
+    (panel,) = [one for one in json.loads(DASHBOARD.read_bytes())["panels"] if one["title"] == "Since the last backup"]
+    values = {"n1": 0, "n2": newest_s}
+    test = {
+        "interval": "60s",
+        "input_series": [
+            {"series": f'kibubu_backup_timestamp_seconds{{node="{node}"}}', "values": f"{value}x2"}
+            for node, value in values.items()
+        ],
+        "promql_expr_test": [
+            {"expr": panel["targets"][0]["expr"], "eval_time": "60s", "exp_samples": [{"labels": "{}", "value": shown}]}
+        ],
+    }
+    (tmp_path / "test.yml").write_text(json.dumps({"tests": [test]}))
+    done = run(promtool, "test", "rules", tmp_path / "test.yml")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_every_short_window_has_a_fallback() -> None:
+    windows = re.findall(r"\[(\d+s|[12]m)\]\)( or )?", RULES.read_text(encoding="utf-8"))
+    assert windows
+    assert [window for window, fallback in windows if not fallback] == []
 
 
 def test_every_metric_that_a_rule_names_is_one_that_we_serve() -> None:

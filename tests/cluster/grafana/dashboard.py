@@ -23,6 +23,7 @@ SOURCE = looks.DataSourceRef(type_val="prometheus", uid="${datasource}")
 OURS = 'job=~"node|fraud|ussd_edge|api_edge|sms|smpp|review"'
 FIRING = 'ALERTS{alertname=~"Kibubu.*",alertstate="firing"}'
 PAID = 'kibubu_payments_total{outcome="ok"}'
+NEVER = -1  # the value of a light whose event has never happened
 
 
 def rules() -> list[dict[str, Any]]:
@@ -43,11 +44,12 @@ def light(title: str, expression: str, unit: str, colour: str, *steps: tuple[flo
     thresholds = [model.Threshold(value=value, color=name) for value, name in ((None, colour), *steps)]
     unknown = model.ValueMappingResult(text="no data", color="gray")
     options = model.DashboardSpecialValueMapOptions(match=model.SpecialValueMatch.NULL_AND_NAN, result=unknown)
+    never = model.ValueMap(options={str(NEVER): model.ValueMappingResult(text="never", color="red")})
     return (
         stat.Panel().title(title).datasource(SOURCE).span(4).height(4).unit(unit)
         .with_target(prometheus.Dataquery().ref_id("A").expr(expression).instant())
         .thresholds(dashboard.ThresholdsConfig().mode(model.ThresholdsMode.ABSOLUTE).steps(thresholds))
-        .mappings([model.SpecialValueMap(options=options)])
+        .mappings([model.SpecialValueMap(options=options), never])
         .reduce_options(common.ReduceDataOptions().calcs(["last"]))
         .color_mode(looks.BigValueColorMode.BACKGROUND).graph_mode(looks.BigValueGraphMode.NONE)
     )  # fmt: skip
@@ -85,10 +87,12 @@ def alerts() -> table.Panel:
 def lights() -> list[Any]:
     answers = "sum(rate(kibubu_payment_answers_total%s[5m]))"
     failing = answers % '{fault="operator"}' + f" / clamp_min({answers % ''}, 1e-9)"
+    paid_a_minute = f"60 * sum(rate({PAID}[1m]) or rate({PAID}[3m]))"
     leaders = 'sum(kibubu_raft_role{role="leader"}) or vector(0)'
-    backup_age = "time() - max(kibubu_backup_timestamp_seconds)"
+    newest_backup = "max(kibubu_backup_timestamp_seconds)"
+    backup_age = f"time() - ({newest_backup} > 0) or ({newest_backup} == 0) + {NEVER}"
     return [
-        light("Payments a minute", f"60 * sum(rate({PAID}[1m]))", "short", "orange", (0.5, "green")).decimals(0),
+        light("Payments a minute", paid_a_minute, "short", "orange", (0.5, "green")).decimals(0),
         light("Failing by our fault", failing, "percentunit", "green", (0.01, "orange"), (0.05, "red")),
         light("Leaders", leaders, "none", "red", (1, "green"), (2, "orange")),
         light("Processes down", f"sum(1 - up{{{OURS}}})", "none", "green", (1, "red")),

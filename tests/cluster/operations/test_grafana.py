@@ -56,6 +56,8 @@ def test_it_is_installed_provisioned_started_once_and_stopped(
         assert grafana.up(layout, lines.append) == f"http://{layout.grafana_address}/d/kibubu"
     lifecycle.down(layout, lines.append)
     assert lines == ["installed", "started grafana", "stopped grafana", "stopped prometheus"]
+    (settings,) = layout.home.glob("config/**/*.ini")
+    assert "[plugins]\npreinstall_disabled = true\n" in settings.read_text(encoding="utf-8")
     boards, sources = (json.loads(one.read_bytes()) for one in sorted(layout.home.glob("config/grafana/*/*.yaml")))
     assert list(Path(boards["providers"][0]["options"]["path"]).glob("*.json")) == [DASHBOARD]
     assert sources["datasources"][0]["url"] == f"http://{layout.prometheus_address}"

@@ -66,3 +66,24 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "No copy that was checked by restoring it holds the last three hours of the ledger"
+
+  - name: the backup store is damaged, and service discovery loses the only USSD edge
+    interval: 5m
+    input_series:
+      - {series: 'kibubu_backup_store_damaged{node="n1"}', values: '0x24 1x24'}
+      - {series: 'up{job="ussd_edge",instance="a"}', values: '1x24 stale'}
+      - {series: 'up{job="fraud",instance="a"}', values: '1x24 stale'}
+      - {series: 'up{job="fraud",instance="b"}', values: '_x24 1x24'}
+    alert_rule_test:
+      - {eval_time: 1h, alertname: KibubuBackupStoreDamaged}
+      - {eval_time: 1h, alertname: KibubuServiceHasNoTarget}
+      - eval_time: 4h
+        alertname: KibubuBackupStoreDamaged
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "The backup store has copies that cannot be read, and new backups may fail"}
+      - eval_time: 4h
+        alertname: KibubuServiceHasNoTarget
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ussd_edge}
+            exp_annotations: {summary: "Prometheus no longer finds any process of the job ussd_edge"}

@@ -174,3 +174,16 @@ tests:
       - {series: 'kibubu_sms_sending_info{instance="b"}', values: "0.6666666x10"}
     alert_rule_test:
       - {eval_time: 90s, alertname: KibubuSmsNotOneSender}
+
+  - name: the SMPP bridge dies, and its own gauge disappears with it
+    interval: 10s
+    input_series:
+      - {series: 'up{job="smpp"}', values: '1x3 0x9'}
+      - {series: 'kibubu_smpp_bound{job="smpp"}', values: '1x3 stale'}
+    alert_rule_test:
+      - {eval_time: 50s, alertname: KibubuSmppDown}
+      - eval_time: 90s
+        alertname: KibubuSmppDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: smpp}
+            exp_annotations: {summary: "The SMPP bridge does not answer: its phones get no menu"}
