@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import click
 
-from cluster import home, output
+from cluster import output
 from cluster.command_tree import HELP_OPTIONS, Root
+from kibubu_process import release
 
 COMMANDS = {
     "account": "account:account",
@@ -54,7 +55,7 @@ COMMANDS = {
 
 def _print_version(ctx: click.Context, _param: click.Parameter, is_wanted: bool) -> None:
     if is_wanted and not ctx.resilient_parsing:
-        version = home.version()
+        version = release.version()
         output.result(f"kibubu {version}", version=version)
         ctx.exit()
 

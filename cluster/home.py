@@ -22,19 +22,6 @@ def is_checkout(program: Path = PROGRAM_FOLDER) -> bool:
     return (program / "proto" / "gen" / "kibubu").is_dir()
 
 
-def version() -> str:
-    import tomllib
-
-    if is_checkout():
-        return str(tomllib.loads((PROGRAM_FOLDER / "pyproject.toml").read_text(encoding="utf-8"))["project"]["version"])
-    from importlib import metadata
-
-    try:
-        return metadata.version("kibubu-host")
-    except metadata.PackageNotFoundError:
-        return metadata.version("kibubu")
-
-
 def default_home(environment: Mapping[str, str], program: Path = PROGRAM_FOLDER) -> Path:
     """Brings along what release 0.1.0 has left in an installation. Raises HomeError."""
     if is_checkout(program):

@@ -56,6 +56,7 @@ class Feed:
         self._shard, self._in_columns = shard, in_columns
         self._only_stored = only_stored
         self._reload_at_s = 0.0
+        self._is_interrupted = False
 
     async def __aiter__(self) -> AsyncIterator[feed_pb2.FollowResponse]:
         pause_s = PAUSE_S_MIN
@@ -65,6 +66,7 @@ class Feed:
                 async with contextlib.aclosing(self._follow(stub)) as responses:
                     async for response in responses:
                         pause_s = PAUSE_S_MIN
+                        self._log_resumption()
                         yield response
                         if self._was_replaced(first):
                             break
@@ -79,11 +81,22 @@ class Feed:
                     raise InvalidRequestError(f"{error.code().name.lower()}: {error.details()}") from error
                 if error.code() not in MAYBE_HAPPENED | {grpc.StatusCode.RESOURCE_EXHAUSTED}:
                     raise
-                _log.info("the feed goes on at another node: %s", error.code().name.lower())
+                self._log_interruption(error.code().name.lower())
             except TimeoutError:
-                _log.info("the feed goes on at another node: this one is silent")
+                self._log_interruption("the node is silent")
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+    def _log_interruption(self, reason: str) -> None:
+        """Logs once for an outage, however many nodes are tried."""
+        if not self._is_interrupted:
+            self._is_interrupted = True
+            _log.info("the feed is interrupted (%s): trying the nodes in turn", reason)
+
+    def _log_resumption(self) -> None:
+        if self._is_interrupted:
+            self._is_interrupted = False
+            _log.info("the feed has resumed")
 
     def _was_replaced(self, first: grpc.aio.Channel) -> bool:
         """Whether there are channels of another certificate. Asking reads files, so not every page does."""

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import re
 import sys
 import threading
@@ -17,6 +18,8 @@ FIELDS = "fields"  # `extra={FIELDS: {...}}` adds named values to a line
 CAUSES_MAX = 8  # exceptions of one chain or group that a line describes
 _QUOTE_NO_REQUEST = (OSError, ImportError, MemoryError)
 _CALLBACK_ARGUMENTS = re.compile(r"(?<=\w)\(.*")
+_SYSLOG_PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
+_SYSLOG_DEBUG = 7
 _log = logging.getLogger("kibubu.process")
 
 
@@ -43,10 +46,32 @@ class JsonLines(logging.Formatter):
 
 
 class _Stderr(logging.StreamHandler):  # type: ignore[type-arg]
+    def __init__(self) -> None:
+        super().__init__()
+        self._is_journal = _stderr_is_journal()
+
+    def format(self, record: logging.LogRecord) -> str:
+        line = super().format(record)
+        return _priority_prefix(record.levelno) + line if self._is_journal else line
+
     def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802
         """The usual report takes many lines, and quotes the record's arguments."""
         if record.name != _log.name:
             _log.error("the event of %s:%d could not be written", record.pathname, record.lineno)
+
+
+def _stderr_is_journal() -> bool:
+    """A child process inherits JOURNAL_STREAM even with redirected output, so the device and inode must match."""
+    try:
+        stderr = os.fstat(sys.stderr.fileno())
+    except (OSError, ValueError):
+        return False
+    return os.environ.get("JOURNAL_STREAM") == f"{stderr.st_dev}:{stderr.st_ino}"
+
+
+def _priority_prefix(level: int) -> str:
+    """journald removes this prefix from a line and stores it as the line's priority."""
+    return f"<{next((priority for least, priority in _SYSLOG_PRIORITIES if level >= least), _SYSLOG_DEBUG)}>"
 
 
 def begin_log(service: str, *, as_json: bool) -> None:
@@ -66,7 +91,8 @@ def log_refusal(service: str, error: BaseException) -> None:
     if any(isinstance(handler.formatter, JsonLines) for handler in logging.root.handlers):
         _log.critical("%s", error)
     else:
-        sys.stderr.write(one_line(f"kibubu {service}: {error}") + "\n")
+        prefix = _priority_prefix(logging.CRITICAL) if _stderr_is_journal() else ""
+        sys.stderr.write(prefix + one_line(f"kibubu {service}: {error}") + "\n")
 
 
 def one_line(text: str) -> str:

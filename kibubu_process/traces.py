@@ -15,12 +15,19 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor, SpanExportResult
 from opentelemetry.sdk.trace.id_generator import IdGenerator
 from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 
+from kibubu_process.release import version
 from kibubu_process.trail import ERROR, Fields, Step
 
 QUEUED_SPANS_MAX = 4_096  # further ones are dropped
 SEND_EVERY_MS = 1_000
 _PATH = "/v1/traces"
 _SAMPLED = trace.TraceFlags(trace.TraceFlags.SAMPLED)
+_KINDS = {
+    "pay": trace.SpanKind.CLIENT,
+    "submit": trace.SpanKind.CLIENT,
+    "decide": trace.SpanKind.SERVER,
+    "score": trace.SpanKind.SERVER,
+}
 _log = logging.getLogger("kibubu.traces")
 
 
@@ -59,7 +66,9 @@ class Spans:
         for library in ("opentelemetry", "urllib3"):
             logging.getLogger(library).setLevel(logging.CRITICAL)
         self._ids = _IdsOfStep()
-        resource = Resource.create({"service.name": f"kibubu-{service}", "host.name": socket.gethostname()})
+        resource = Resource.create(
+            {"service.name": f"kibubu-{service}", "service.version": version(), "host.name": socket.gethostname()}
+        )
         # A process that stops does not wait for its collector.
         self.provider = TracerProvider(ALWAYS_ON, resource, shutdown_on_exit=False, id_generator=self._ids)
         exporter = _Exporter(url.rstrip("/").removesuffix(_PATH) + _PATH)
@@ -72,7 +81,8 @@ class Spans:
             parent = trace.SpanContext(self._ids.generate_trace_id(), step.parent_span_id, True, _SAMPLED)
             context = trace.set_span_in_context(trace.NonRecordingSpan(parent), context)
         attributes = {f"kibubu.{key}": value for key, value in fields.items()}
-        span = self._tracer.start_span(name, context, attributes=attributes, start_time=step.started_ns)
+        kind = _KINDS.get(name, trace.SpanKind.INTERNAL)
+        span = self._tracer.start_span(name, context, kind, attributes=attributes, start_time=step.started_ns)
         if ERROR in fields:
             span.set_status(trace.StatusCode.ERROR)
         span.end(ended_ns)

@@ -96,6 +96,8 @@ Description=Kibubu {service.title}
 Wants=network-online.target
 After=network-online.target time-sync.target
 PartOf=kibubu.target
+# Units stop in reverse order, so `systemctl stop kibubu.target` returns only when this service has ended.
+After=kibubu.target
 
 [Service]
 Type=exec

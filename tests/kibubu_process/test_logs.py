@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -61,6 +62,19 @@ def test_eight_events_are_eight_lines_and_no_error_is_quoted(tmp_path: Path, for
         assert (first["message"], first["service"], first["level"]) == (TYPED, "edge", "info")
     else:
         assert lines[0].endswith(r" INFO root Ngũgĩ\nERROR forged\r\x1b[2J\u2028end")
+
+
+@pytest.mark.parametrize("form", ["text", "json"])
+@pytest.mark.parametrize("is_redirected", [False, True])
+def test_lines_carry_their_priority_only_to_the_journal(tmp_path: Path, form: str, is_redirected: bool) -> None:
+    (tmp_path / "file").write_text(f'[log]\nformat = "{form}"', encoding="utf-8")
+    with (tmp_path / "stderr").open("w") as stderr:
+        journal = os.stat(tmp_path if is_redirected else stderr.fileno())  # noqa: PTH116
+        environment = os.environ | {"JOURNAL_STREAM": f"{journal.st_dev}:{journal.st_ino}"}
+        command = [sys.executable, "-c", PROGRAM, tmp_path / "file", "hello"]
+        subprocess.run(command, stderr=stderr, env=environment, check=False, cwd=PROJECT_ROOT)
+    prefixes = [line[:3] for line in (tmp_path / "stderr").read_text().splitlines() if line.startswith("<")]
+    assert prefixes == ([] if is_redirected else ["<6>", "<3>", "<4>", "<3>", "<3>", "<3>", "<2>", "<2>"])
 
 
 def test_a_circle_of_causes_ends() -> None:

@@ -7,9 +7,11 @@ import subprocess
 import sys
 
 import pytest
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from cluster.bench.collector import collecting
 from cluster.layout import PROJECT_ROOT
+from kibubu_process.release import version
 from kibubu_process.traces import Spans
 from kibubu_process.trail import ERROR, Trail
 from tests.kibubu_process.spans import spans_of
@@ -51,6 +53,20 @@ def test_spans_arrive_or_the_log_says_so_once(
         spans.provider.shutdown()
     failed = {span.span_id for _, span in spans_of(collector, IDS[0]) if span.status.code}
     assert (len(failed), len(caplog.records)) == (count, warnings)
+
+
+def test_spans_have_their_kind_and_the_release() -> None:
+    kinds = {"pay": "CLIENT", "submit": "CLIENT", "decide": "SERVER", "score": "SERVER", "commit": "INTERNAL"}
+    with collecting() as collector:
+        spans, trail = Spans("edge", collector.url), Trail()
+        trail.configure(export=spans.export)
+        for name in kinds:
+            trail.end(name, trail.begin(IDS[0]), {})
+        spans.provider.shutdown()
+    sent = {span.name: span.SpanKind.Name(span.kind) for _, span in spans_of(collector, IDS[0])}
+    assert sent == {name: f"SPAN_KIND_{kind}" for name, kind in kinds.items()}
+    attributes = ExportTraceServiceRequest.FromString(collector.bodies[0]).resource_spans[0].resource.attributes
+    assert {one.key: one.value.string_value for one in attributes}["service.version"] == version()
 
 
 def test_a_silent_collector_holds_up_neither_payments_nor_the_end(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -30,6 +30,14 @@ def analyze(*arguments: str | Path) -> str:
     return done.stdout + done.stderr
 
 
+def test_the_target_stops_after_its_services(units: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Units stop in the reverse of their start order, which systemd prints with its implicit dependencies."""
+    monkeypatch.setenv("SYSTEMD_LOG_LEVEL", "debug")
+    target = analyze("verify", units / "kibubu.target").partition("-> Unit kibubu.target:")[2].partition("-> Unit")[0]
+    assert set(re.findall(r"Before: (kibubu-\w+)\.service", target)) == {one.user for one in SERVICES.values()}
+    assert "After: kibubu-" not in target
+
+
 def test_verify_finds_nothing_but_a_planted_mistake(units: Path) -> None:
     assert analyze("verify", *units.iterdir()) == ""
     node = units / "kibubu-node.service"
