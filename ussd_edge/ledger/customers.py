@@ -87,5 +87,7 @@ async def _block(holder: Holder, ids: StepIds, ask: AskBlock) -> Answer:
         from_msisdn=holder.msisdn,
     )  # fmt: skip
     response = await holder.client.block_account(request)
-    status = "cannot_be_blocked_here" if response.status_name == "pin_locked" else response.status_name
+    status = response.status_name
+    if status == "pin_locked":  # the account's PIN is locked, or the calling phone has no tries left
+        status = "blocked_already" if response.is_locked else "cannot_be_blocked_here"
     return Answer(status, tries_left=response.pin_tries_left)

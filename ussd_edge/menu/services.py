@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from kibubu_client.amounts import typed_minor
 from ussd_edge.menu import account_texts, consents, listings, paying, pins, registering
 from ussd_edge.menu import journeys as j
-from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.answers import NOT_APPLIED, Answer
 from ussd_edge.menu.asks import (
     Ask,
     AskBalance,
@@ -84,6 +84,8 @@ def _done(at: Walk, ask: Ask, sentence: str) -> Asking[Mark]:
     answer = yield ask
     if answer.status == "payer_not_found" and isinstance(ask, AskBlock | AskForPayment):  # the number that was typed
         return Turn(refused(at.words, answer), at.accepted[: -len(at.place.given)])
+    if answer.status == NOT_APPLIED and isinstance(ask, AskBlock):
+        return at.end(N_("The account is NOT locked. The service is busy. Try again now. {care}"), NOT_APPLIED)
     if answer.status != "ok":
         return at.failed(answer)
     return at.done(sentence) if isinstance(ask, AskForPayment) else at.end(sentence)  # the rest can be done only once

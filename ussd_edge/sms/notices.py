@@ -29,6 +29,12 @@ _CHANGES = {
     feed_pb2.ACCOUNT_CHANGE_BLOCKED: N_(
         "Your {brand} account was locked on {date} at {time}. Nothing can be paid from it. Want it opened? {help}"
     ),
+    feed_pb2.ACCOUNT_CHANGE_BLOCK_TRIED: N_(
+        "Somebody tried to lock your {brand} account from another phone, with a wrong PIN. Not you? {help}"
+    ),
+    feed_pb2.ACCOUNT_CHANGE_PIN_LOCKED: N_(
+        "Your {brand} PIN was locked on {date} at {time} after three wrong tries. Need a new PIN? {help}"
+    ),
     # Without a name: the agent may have mistyped the number.
     feed_pb2.ACCOUNT_CHANGE_REGISTERED: N_(
         "An agent registered you with {brand}. Before {day} {time} dial {menu}, give your ID number and choose a PIN. "

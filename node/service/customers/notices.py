@@ -5,8 +5,18 @@ from __future__ import annotations
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
 
-from node.service.customers.records import Answer, decoded
+from node.ledger.currencies import BY_NUMBER
+from node.service.customers.decisions import putting
+from node.service.customers.records import Answer, Notice, decoded
 from node.service.payments.view import LedgerView
+
+
+def notice_command(request_id: int, change: int, account: int, ledger: int) -> raft_pb2.Command:
+    """Returns a command that only notifies an account's owner. Older nodes put it into the feed at the same offset."""
+    currency = BY_NUMBER[ledger].letters if ledger in BY_NUMBER else ""
+    command = putting(f"{request_id:032x}", Answer(0, notice=Notice(change, currency, "", account)))
+    command.request_id = request_id.to_bytes(16, "big")
+    return command
 
 
 def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.AccountEvent | None:

@@ -6,12 +6,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
+from kibubu.feed.v1.feed_pb2 import ACCOUNT_CHANGE_PIN_LOCKED
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.history import Int64s
 from node.ledger.records import PAYMENT, TRANSFER
+from node.ledger.statuses import PaymentStatus
 from node.payments.by_column import FIRST_TRANSFER
+from node.payments.plan import derived_id
 from node.service.business.bills.keys import BillNotes
+from node.service.customers.notices import notice_command
 from node.service.customers.pin_origin import note_of_change
 from node.service.payments.order import OK
 from node.service.payments.stages.clearance import Clearance
@@ -20,6 +24,7 @@ from node.service.payments.stages.risk import NOT_SCORED, Risk
 from node.storage.books.ledger_store import LedgerStore
 
 NO_CHAIN, _NO_LEGS = Chain(OK), slice(0, 0)
+_NOW_LOCKED = PaymentStatus.PIN_WRONG_AND_NOW_LOCKED
 
 
 @dataclass(slots=True)
@@ -53,6 +58,9 @@ class Proposal:
             commands.append(command)
             if command is order.signing.if_right and command.HasField("set_pin_verifier"):
                 commands.append(note_of_change(self._store, order.payer_account))
+        if clearance.refusal is _NOW_LOCKED:
+            number = derived_id(order.payment_id, "pin-locked")
+            commands.append(notice_command(number, ACCOUNT_CHANGE_PIN_LOCKED, order.signer_account, order.ledger))
         if not chain.transfers and (noting := order.signing.if_refused) is not None:
             commands += filter(None, [noting(chain.status)])
         if order.posting.command is not None and chain.transfers:

@@ -233,6 +233,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             is_refused = response.status in (PaymentStatus.PIN_LOCKED, PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)
             if is_refused and blocks.is_locked(store, account) and not blocks.is_blocked(store, account):
                 await self._admission.submit(commands=[blocks.mark_of(store, account)])
+            response.is_locked = blocks.is_locked(store, account)
             return response
 
     async def _own_account(
@@ -246,13 +247,15 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         order = own_account.change(self._view, request_id, request.msisdn, request.currency, command, problem)
         if isinstance(order, PaymentStatus):
             return payments_pb2.OwnAccountResponse(status=order, status_name=order.name.lower())
-        is_from_another = isinstance(request, payments_pb2.BlockAccountRequest) and _is_from_another(request)
-        if is_from_another:
-            order = own_account.from_other_phone(self._view, order)
+        caller = _other_phone(request) if isinstance(request, payments_pb2.BlockAccountRequest) else ""
+        if caller:
+            order = own_account.from_other_phone(self._view, order, caller)
         outcome = await self._pipeline.decide(order, request.pin)
         status, tries_left = PaymentStatus(outcome.status), outcome.pin_tries_left
-        if is_from_another and status is PaymentStatus.PIN_WRONG:
-            tries_left = own_account.other_phones_tries_left(self._view, order.signer_account)
+        if caller and status is PaymentStatus.PIN_WRONG:
+            if warnings := own_account.warnings_to_owner(self._view, order):
+                await self._admission.submit(commands=warnings)
+            tries_left = own_account.callers_tries_left(self._view, order.ledger, caller)
             status = status if tries_left else PaymentStatus.PIN_LOCKED
         return payments_pb2.OwnAccountResponse(
             status=status, status_name=status.name.lower(), pin_tries_left=tries_left, position=outcome.position
@@ -301,6 +304,7 @@ _OF_COMMAND = {
 }
 
 
-def _is_from_another(request: payments_pb2.BlockAccountRequest) -> bool:
+def _other_phone(request: payments_pb2.BlockAccountRequest) -> str:
+    """Returns the calling phone's number, or an empty string if the account's own phone calls."""
     caller, owner = (normalised(number, request.currency) for number in (request.from_msisdn, request.msisdn))
-    return bool(request.from_msisdn) and caller != owner
+    return "" if caller == owner else caller or request.from_msisdn

@@ -3,12 +3,12 @@ as payments, so that each PIN is compared, counted and logged alike."""
 
 from __future__ import annotations
 
+from kibubu.feed.v1.feed_pb2 import ACCOUNT_CHANGE_BLOCK_TRIED
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
 from kibubu_client.phones import normalised
-from node.ledger.columns import Column
 from node.ledger.commands import content_of
 from node.ledger.currencies import clock_of_ledger
 from node.ledger.statuses import PaymentStatus
@@ -16,6 +16,7 @@ from node.payments import pin as pin_rules
 from node.payments.kinds import CHECK_BALANCE, OF_OWN_ACCOUNT, PIN_ALONE
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.plan import content_hash, derived_id
+from node.service.customers.notices import notice_command
 from node.service.payments.order import OK, Order, Signing
 from node.service.payments.requests import PayRequests
 from node.service.payments.view import LedgerView
@@ -81,24 +82,38 @@ def change(
     return replace(order, terms=OF_OWN_ACCOUNT, content_hash=content, signing=signing)
 
 
-def from_other_phone(view: LedgerView, order: Order) -> Order:
-    """Somebody who has lost a phone blocks the account from any other. So anybody can try PINs there, and three wrong
-    ones must not lock the owner out: they are counted apart, a few a day, and then no more are compared."""
-    account, left = order.signer_account, other_phones_tries_left(view, order.signer_account)
-    if not left:
+def from_other_phone(view: LedgerView, order: Order, caller: str) -> Order:
+    """Counts wrong PINs against the calling phone when it tries to block another phone's account.
+
+    They must not count against the account, or a stranger could lock its PIN or use up its owner's tries. A caller has
+    a few tries a day, for all accounts together. A right guess blocks the account and so makes that PIN useless.
+    """
+    ids = _try_ids(view, order.ledger, caller)
+    number = PIN_TRIES_MAX - callers_tries_left(view, order.ledger, caller)
+    if number == PIN_TRIES_MAX:
         return order.refused(PaymentStatus.PIN_LOCKED)
-    number = PIN_TRIES_MAX - left
-    note = raft_pb2.NoteWrongSecret(payment_id=account.to_bytes(16, "big"), number=number)
-    command = raft_pb2.Command(request_id=_try_id(view, account, number), note_wrong_secret=note)
-    # Alone, or two would be compared under one number.
-    return replace(order, signing=replace(order.signing, if_wrong=command, alone_on=account))
+    note = raft_pb2.NoteWrongSecret(payment_id=order.signer_account.to_bytes(16, "big"), number=number)
+    command = raft_pb2.Command(request_id=ids[number], note_wrong_secret=note)
+    # One try of a caller is decided at a time, or two would be compared under one number.
+    return replace(order, signing=replace(order.signing, if_wrong=command, alone_on=derived_id(0, f"caller {caller}")))
 
 
-def other_phones_tries_left(view: LedgerView, account: int) -> int:
-    """Each wrong one is a command whose id has its day and number."""
-    return sum(view.store.remembered(_try_id(view, account, number)) is None for number in range(PIN_TRIES_MAX))
+def callers_tries_left(view: LedgerView, ledger: int, caller: str) -> int:
+    return sum(view.store.remembered(one) is None for one in _try_ids(view, ledger, caller))
 
 
-def _try_id(view: LedgerView, account: int, number: int) -> bytes:
-    day = clock_of_ledger(int(view.store.columns[account, Column.LEDGER])).day_number(view.time_ns())
-    return derived_id(account, "other-phone", day * PIN_TRIES_MAX + number).to_bytes(16, "big")
+def warnings_to_owner(view: LedgerView, order: Order) -> list[raft_pb2.Command]:
+    """Returns the command for an SMS about a wrong PIN from another phone, at most once a day for an account."""
+    number = derived_id(order.signer_account, "block-tried", _today(view, order.ledger))
+    command = notice_command(number, ACCOUNT_CHANGE_BLOCK_TRIED, order.signer_account, order.ledger)
+    return [command] if view.store.remembered(command.request_id) is None else []
+
+
+def _try_ids(view: LedgerView, ledger: int, caller: str) -> list[bytes]:
+    """Returns the request IDs under which today's wrong PINs of this caller are logged."""
+    first = _today(view, ledger) * PIN_TRIES_MAX
+    return [derived_id(0, f"caller {caller}", first + number).to_bytes(16, "big") for number in range(PIN_TRIES_MAX)]
+
+
+def _today(view: LedgerView, ledger: int) -> int:
+    return clock_of_ledger(ledger).day_number(view.time_ns())

@@ -67,7 +67,7 @@ async def test_wrong_pins_do_not_stop_a_key_and_a_block_does(shop: Shop) -> None
             guess = own_account.check_balance(view, shop.town.new_id(), party.phone, "KES")
             assert isinstance(guess, Order)
             await shop.leader.pipeline.decide(
-                own_account.from_other_phone(view, guess) if is_stranger else guess, "0000"
+                own_account.from_other_phone(view, guess, "254799000001") if is_stranger else guess, "0000"
             )
         assert blocks.is_locked(shop.store, party.account) != is_stranger
         assert ending(await shop.run(pay(shop.till, shop.friend))) == "completed"

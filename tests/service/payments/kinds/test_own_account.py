@@ -246,10 +246,14 @@ async def test_nobody_locks_an_account_with_wrong_pins_from_another_phone(books:
         assert [(one.status_name, one.pin_tries_left) for one in told[:3]] == [
             ("pin_wrong", 2), ("pin_wrong", 2), ("pin_wrong", 1),
         ]  # fmt: skip
-        assert [one.status_name for one in told[3:]] == ["pin_locked"] * 2  # for those phones, today
+        assert [one.status_name for one in told[3:]] == ["pin_locked"] * 2  # for that phone, today
         assert await check(edge) == "ok"
         at_once = await asyncio.gather(
-            *(edge.block_account(ask("1357", msisdn="254712000002")) for _ in range(20)), return_exceptions=True
+            *(
+                edge.block_account(ask("1357", msisdn=f"25471200000{n % 2 + 1}", from_msisdn="0799000001"))
+                for n in range(20)
+            ),
+            return_exceptions=True,
         )
         assert sum(getattr(one, "status_name", "") == "pin_wrong" for one in at_once) <= 2
         books.now_ns += 24 * 3_600 * 10**9

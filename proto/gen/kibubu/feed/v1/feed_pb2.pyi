@@ -41,6 +41,10 @@ class _AccountChangeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Account
     ACCOUNT_CHANGE_PIN_RESET_ASKED: _AccountChange.ValueType  # 12
     """by ID number; until the new PIN is chosen it can be cancelled"""
     ACCOUNT_CHANGE_PIN_RESET_CANCELLED: _AccountChange.ValueType  # 13
+    ACCOUNT_CHANGE_BLOCK_TRIED: _AccountChange.ValueType  # 14
+    """another phone tried to block it with a wrong PIN; at most once a day"""
+    ACCOUNT_CHANGE_PIN_LOCKED: _AccountChange.ValueType  # 15
+    """by the third wrong PIN"""
 
 class AccountChange(_AccountChange, metaclass=_AccountChangeEnumTypeWrapper): ...
 
@@ -57,6 +61,10 @@ ACCOUNT_CHANGE_OPENED: AccountChange.ValueType  # 11
 ACCOUNT_CHANGE_PIN_RESET_ASKED: AccountChange.ValueType  # 12
 """by ID number; until the new PIN is chosen it can be cancelled"""
 ACCOUNT_CHANGE_PIN_RESET_CANCELLED: AccountChange.ValueType  # 13
+ACCOUNT_CHANGE_BLOCK_TRIED: AccountChange.ValueType  # 14
+"""another phone tried to block it with a wrong PIN; at most once a day"""
+ACCOUNT_CHANGE_PIN_LOCKED: AccountChange.ValueType  # 15
+"""by the third wrong PIN"""
 Global___AccountChange: _TypeAlias = AccountChange  # noqa: Y015
 
 class _PaymentState:

@@ -1759,7 +1759,7 @@ class BlockAccountRequest(_message.Message):
     currency: _builtins.str
     pin: _builtins.str
     from_msisdn: _builtins.str
-    """the phone that is used; wrong PINs of another one do not lock the account"""
+    """the phone that is used; wrong PINs count against that phone, three a day, not against the account"""
     def __init__(
         self,
         *,
@@ -1785,11 +1785,14 @@ class OwnAccountResponse(_message.Message):
     STATUS_NAME_FIELD_NUMBER: _builtins.int
     PIN_TRIES_LEFT_FIELD_NUMBER: _builtins.int
     POSITION_FIELD_NUMBER: _builtins.int
+    IS_LOCKED_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     """PaymentStatus"""
     status_name: _builtins.str
     pin_tries_left: _builtins.int
     position: _builtins.int
+    is_locked: _builtins.bool
+    """BlockAccount only: the account is locked now, by this call or earlier"""
     def __init__(
         self,
         *,
@@ -1797,10 +1800,11 @@ class OwnAccountResponse(_message.Message):
         status_name: _builtins.str = ...,
         pin_tries_left: _builtins.int = ...,
         position: _builtins.int = ...,
+        is_locked: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["pin_tries_left", b"pin_tries_left", "position", b"position", "status", b"status", "status_name", b"status_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_locked", b"is_locked", "pin_tries_left", b"pin_tries_left", "position", b"position", "status", b"status", "status_name", b"status_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
