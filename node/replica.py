@@ -18,6 +18,7 @@ from node.consensus.transport import GrpcTransport
 from node.service.config import NodeConfig
 from node.service.documents.refused_certificates import RefusedCertificates
 from node.service.metrics import NodeMetrics
+from node.storage.books.row_shelf import StaleRowError
 from node.storage.data_folder import DataFolder
 from node.storage.disk.damage import DAMAGE, mark_damaged
 from node.storage.disk.kept_away import keep_away
@@ -69,6 +70,9 @@ def die(config: NodeConfig, error: BaseException) -> None:
         with contextlib.suppress(OSError):
             mark_damaged(config.data_dir, reason)
             start_anew(f"damaged data ({reason})")
+    if isinstance(error, StaleRowError):
+        with contextlib.suppress(OSError):
+            start_anew(f"the account rows must be rebuilt ({reason})")
     if isinstance(error, StateDiffersError):
         try:
             keep_away(config.data_dir, reason)

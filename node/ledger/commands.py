@@ -64,13 +64,17 @@ def content_of(written: bytes) -> bytes:
     return hashlib.blake2b(written, digest_size=16).digest()
 
 
+def is_request_id(request_id: bytes) -> bool:
+    return len(request_id) == 16 and any(request_id)
+
+
 def apply_command(
     accounts: Accounts, history: History, facts: Facts, written: bytes, position: int, timestamp_ns: int
 ) -> CommandOutcome:
     """Once per request id; a retry gets the first account number, a reused id is refused."""
     command = raft_pb2.Command.FromString(written)
     request_id = command.request_id
-    if not any(request_id) or len(request_id) != 16:
+    if not is_request_id(request_id):
         return CommandOutcome(C.REQUEST_ID_MUST_NOT_BE_ZERO, 0, position, timestamp_ns)
     content_hash = content_of(written)
     before = history.remembered(request_id)

@@ -43,15 +43,23 @@ def put_document(
     version = before.version if before else 0
     if put.replaces_version != version and put.HasField("replaces_version"):
         return C.DOCUMENT_VERSION_DIFFERS, version
-    if kind == tiers.KIND:
-        try:
-            readers.tiers = tiers_in(key, body, readers.tiers)
-        except TierError:
-            return C.DOCUMENT_BREAKS_ITS_RULES, version
-    if kind == ruleset.KIND:
-        readers.tiers = replace(readers.tiers, rules=ruleset.parse_version(body), _at=None)
+    if kind == ruleset.KIND and key != ruleset.KEY:  # a start would not find it
+        return C.DOCUMENT_BREAKS_ITS_RULES, version
+    try:
+        readers.tiers = tiers_after(kind, key, body, readers.tiers)
+    except TierError:
+        return C.DOCUMENT_BREAKS_ITS_RULES, version
     facts.set_document(Document(kind, key, version + 1, body, author, position, timestamp_ns))
     return C.OK, version + 1
+
+
+def tiers_after(kind: str, key: str, body: bytes, before: Tiers) -> Tiers:
+    """Returns the tiers and rules in force after this document. Raises TierError or UnknownRulesError."""
+    if kind == tiers.KIND:
+        return tiers_in(key, body, before)
+    if kind == ruleset.KIND:
+        return replace(before, rules=ruleset.parse_version(body), _at=None)
+    return before
 
 
 def tiers_in(key: str, body: bytes, before: Tiers) -> Tiers:

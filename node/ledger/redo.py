@@ -1,12 +1,14 @@
 """Account rows brought up to date from the history. Rows are stored some at a time, each group as of a position of its
 own (node/storage/books/row_chunks.py); what the entries behind that position did to a row is done to it again.
 
-No rule is judged again: what was decided is stored beside each transfer. All that an entry does to a row looks at that
-row alone, so rows as of different positions can be brought up to date side by side.
+No rule is judged again: the status of each transfer is stored with its batch, and the status of each executed command
+under its request ID. All that an entry does to a row looks at that row alone, so rows as of different positions can be
+brought up to date side by side. The result is checked against the checkpoint's state digest (row_redo.py).
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any, Protocol
 
 import numpy as np
@@ -14,11 +16,12 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import doubts, layout
 from node.ledger.columns import CHANGED
-from node.ledger.commands import CHANGES
+from node.ledger.commands import CHANGES, is_request_id
 from node.ledger.compiled import inlined, njit
+from node.ledger.documents import tiers_after
 from node.ledger.entry import Entry, decode_entry
 from node.ledger.features import is_bookkeeping, note_payee, note_payer, relate_payee, relate_payer
-from node.ledger.history import AppliedBatch, Int64s, Profile, Remembered, Reservation
+from node.ledger.history import AppliedBatch, BrokenHistoryError, Int64s, Profile, Remembered, Reservation
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_row
 from node.ledger.records import OFFSET_BITS
 from node.ledger.rows import Rows
@@ -45,10 +48,6 @@ class Past(Protocol):
         ...
 
     def remembered(self, request_id: bytes) -> Remembered | None: ...
-
-    def tiers_at(self, position: int) -> Tiers:
-        """In force once this position was applied; asked for positions that grow."""
-        ...
 
 
 @njit
@@ -136,12 +135,14 @@ def _transfers_again(
 
 class Redo:
     """Takes batch after batch of the stored history. `known`: of each `chunk_rows` rows the position as of which they
-    were stored."""
+    were stored. `tiers`: the tiers and rules in force before the first batch."""
 
-    def __init__(self, rows: Rows, known: Int64s, chunk_rows: int, past: Past, apply_verdicts: ApplyVerdicts) -> None:
+    def __init__(
+        self, rows: Rows, known: Int64s, chunk_rows: int, tiers: Tiers, past: Past, apply_verdicts: ApplyVerdicts
+    ) -> None:
         self.accounts_total = rows.accounts_total
         self.row = rows.row
-        self.tiers = Tiers()
+        self.tiers = tiers
         self._rows, self._known, self._chunk_rows, self._past = rows, known, chunk_rows, past
         self._apply_verdicts = apply_verdicts
         self._before: Int64s = np.zeros(BEFORE_FIELDS, dtype=np.int64)
@@ -155,7 +156,6 @@ class Redo:
             ends = np.array([self._past.reservation(reference) for reference in batch.expired], dtype=np.int64)
             sides = self._lagging(ends[:, :2], batch.position)
             _release_all(self._rows.pool, sides, ends, self._rows.marks, self._before)
-        self.tiers = self._past.tiers_at(batch.position)
         if entry.commands:
             self._commands(entry.commands, batch)
         if len(entry.payments):
@@ -199,20 +199,34 @@ class Redo:
                 self._rows.touch(payer)
 
     def _commands(self, packed: bytes, batch: AppliedBatch) -> None:
+        """Repeats the successful commands in order, so that each sees the tiers and rules that it saw when applied."""
+        for command in self._successful(packed, batch.position):
+            kind = command.WhichOneof("action") or ""
+            action = getattr(command, kind)
+            if kind == "put_document":
+                self.tiers = tiers_after(action.kind, action.key, action.body, self.tiers)
+            elif kind in CHANGES and self._known[action.account_number // self._chunk_rows] < batch.position:
+                CHANGES[kind](self, _NOTHING_ELSE, _NOTHING_ELSE, action, batch.timestamp_ns)
+                self._rows.touch(action.account_number)
+
+    def _successful(self, packed: bytes, position: int) -> Iterator[raft_pb2.Command]:
+        """Yields the commands of an entry that were executed with status OK.
+
+        Only the first command that ever had a request ID is executed, whatever its kind. The status stored under the
+        ID is that command's. Every later command with the ID is a retry or is refused, and changes nothing."""
         seen: set[bytes] = set()
         for command in raft_pb2.Commands.FromString(packed).commands:
-            kind = command.WhichOneof("action") or ""
-            change = CHANGES.get(kind)
-            if change is None or command.request_id in seen:
+            request_id = command.request_id
+            if request_id in seen or not is_request_id(request_id):
                 continue
-            seen.add(command.request_id)
-            action = getattr(command, kind)
-            first = self._past.remembered(command.request_id)
-            if first is None or (first.outcome.position, first.outcome.status) != (batch.position, CommandStatus.OK):
-                continue
-            if self._known[action.account_number // self._chunk_rows] < batch.position:
-                change(self, _NOTHING_ELSE, _NOTHING_ELSE, action, batch.timestamp_ns)
-                self._rows.touch(action.account_number)
+            seen.add(request_id)
+            if command.HasField("create_account"):
+                continue  # A checkpoint always stores new rows, so there is nothing to look up.
+            stored = self._past.remembered(request_id)
+            if stored is None or stored.outcome.position > position:
+                raise BrokenHistoryError(f"the status of request {request_id.hex()} at position {position} is missing")
+            if stored.outcome.position == position and stored.outcome.status is CommandStatus.OK:
+                yield command
 
 
 class _NothingElse:

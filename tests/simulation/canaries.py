@@ -193,15 +193,16 @@ def _rows_without_day_limits(tiers: Tiers, timestamp_ns: int) -> Any:
 _TIER_ROWS = Tiers._rows
 
 
-def _no_pending(store: LedgerStore) -> list[tuple[int, bytes]]:
-    return []
-
-
 _write = LedgerDb.write
 
 
+def _write_without_pending(database: LedgerDb, checkpoint: Any) -> None:
+    _write(database, replace(checkpoint, pending={}))
+
+
 def _write_without_rows(database: LedgerDb, checkpoint: Any) -> None:
-    _write(database, replace(checkpoint, rows=checkpoint.rows[:-1]))
+    rows = checkpoint.rows
+    _write(database, replace(checkpoint, rows=replace(rows, numbers=rows.numbers[:-1], rows=rows.rows[:-1])))
 
 
 def _only_lives_count(member: Member, peer: str, seen: Seen) -> bool:
@@ -263,7 +264,7 @@ PATCHES: dict[str, Patch] = {
     "read_at_once": _patched(ReadBarrier, "__call__", _read_at_once),
     "ids_forgotten_at_checkpoint": _patched(LedgerStore, "find_ids", _find_in_memory_only),
     "own_clock_in_apply": _patched(LedgerState, "apply", _apply_with_own_clock),
-    "checkpoint_without_pending": _patched(LedgerStore, "_waiting_pending", _no_pending),
+    "checkpoint_without_pending": _patched(LedgerDb, "write", _write_without_pending),
     "checkpoint_without_a_row": _patched(LedgerDb, "write", _write_without_rows),
     "day_limits_not_judged": _patched(Tiers, "_rows", _rows_without_day_limits),
     "held_is_another_content": _patched(retries, "is_same", _same_bytes),

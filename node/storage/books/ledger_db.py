@@ -1,7 +1,8 @@
 """The ledger's LMDB environment: what is where, and the one transaction of a checkpoint.
 
 meta       cluster, node, format; state: position, timestamp, accounts, transfers, hashes of chain and commands;
-           rows: the position that all account rows are stored as of, or later; the archive's catalog
+           rows: the position that all account rows are stored as of, or later; the archive's catalog;
+           digest: a position and the state hash there (releases up to 0.2.0 neither read nor update it)
 batches    position (8, big-endian) -> stored batch           appended in order; old ones: node/storage/archive
 ids, runs  transfer id -> reference, in sorted runs           see node/storage/books/id_runs
 payment_ids, payment_runs      the same for payment ids; the first payment of an id stands
@@ -91,6 +92,8 @@ CHECKED_BATCHES_MAX = 65_536
 T = TypeVar("T")
 _STATE = struct.Struct("<QqQQ32s32s")
 _ROWS_POSITION = b"rows"
+_DIGEST_KEY = b"digest"  # needs a new name if the definition of the state hash ever changes
+_DIGEST = struct.Struct("<Q32s")
 
 
 class ForeignDataError(Exception):
@@ -116,6 +119,7 @@ class Checkpoint:
     rows: row_chunks.RowChanges
     rows_position: int
     pending: dict[int, bytes]  # reference -> id words and fields
+    state_hash: bytes
     has_later_rules: bool = False
 
 
@@ -177,6 +181,12 @@ class Snapshot:
         value = self._txn.get(_ROWS_POSITION, db=self._db["meta"])
         return int.from_bytes(unseal("meta", _ROWS_POSITION, value), "little") if value is not None else 0
 
+    def state_digest(self) -> bytes | None:
+        """Returns the state hash of the last checkpoint, or None if an older release wrote that checkpoint."""
+        value = self.get("meta", _DIGEST_KEY)
+        position, digest = _DIGEST.unpack(value) if value is not None else (None, None)
+        return digest if position == self.state().position else None
+
     def reservation(self, reference: int) -> Reservation | None:
         """What an ended pending transfer had reserved; None also if it ended under an older format."""
         body = self.get("ended", number_key(reference)) or b""
@@ -218,7 +228,7 @@ class LedgerDb:
         self._db = {name.decode(): self._env.open_db(name) for name in DATABASES}
         self._indexes = {name: _index(self._db, name) for name in _INDEXES}
         self._checked_batches: set[int] = set()
-        self.shelf = ChunkShelf(partial(_check_chunk, self._env, self._db["rows"]))
+        self.shelf = ChunkShelf(partial(_check_chunk, self._env, self._db["rows"]), path)
         self._check_identity(cluster_id, node_id)
         with self._env.begin(buffers=True) as txn:
             self._runs = {name: id_runs.load(txn, index) for name, index in self._indexes.items()}
@@ -499,7 +509,24 @@ class LedgerDb:
             numbers = (state.position, state.timestamp_ns, state.accounts_total, state.transfers_total)
             packed = _STATE.pack(*numbers, state.chain_hash, state.commands_hash)
             txn.put(b"state", seal(b"state", packed), db=self._db["meta"])
+            put_all("meta", [(_DIGEST_KEY, _DIGEST.pack(state.position, checkpoint.state_hash))])
         self._runs = runs
+
+    def replace_chunks(self, chunks: Iterable[tuple[int, bytes]]) -> None:
+        """Stores rebuilt chunks of rows in one transaction. The shelf's addresses are invalid afterwards."""
+        with self._env.begin(write=True, db=self._db["rows"]) as txn:
+            for chunk, value in chunks:
+                txn.put(number_key(chunk), seal(number_key(chunk), value))
+
+    def finish_rebuild(self, position: int, pending: dict[int, bytes], state_hash: bytes) -> None:
+        """Stores the rest of a rebuilt state, after every chunk has been replaced as of `position`."""
+        items = [("pending", number_key(reference), value) for reference, value in pending.items()]
+        items.append(("meta", _ROWS_POSITION, position.to_bytes(8, "little")))
+        items.append(("meta", _DIGEST_KEY, _DIGEST.pack(position, state_hash)))
+        with self._env.begin(write=True) as txn:
+            txn.drop(self._db["pending"], delete=False)
+            for db, key, value in items:
+                txn.put(key, seal(key, value), db=self._db[db])
 
     def write_day(self, items: Iterable[tuple[bytes, bytes]]) -> None:
         """Store a day that no checkpoint has written, atomically."""

@@ -16,25 +16,24 @@ from typing import Protocol
 
 import numpy as np
 
-from node.ledger import generation, layout, ruleset, tiers
+from node.ledger import generation, ruleset
 from node.ledger.columns import Column
 from node.ledger.counting import by_kind_and_outcome
 from node.ledger.currencies import clock_of_ledger
 from node.ledger.history import CommandOutcome
 from node.ledger.records import Records, reference_of
 from node.ledger.row_reader import RowReader
-from node.ledger.state import STATE_HASH_EVERY, LedgerState
-from node.ledger.tiers import Tiers, parse_tiers
-from node.payments.pin_tries import apply_verdicts
+from node.ledger.state import STATE_HASH_EVERY
+from node.ledger.tiers import Tiers
 from node.storage.books import closings
 from node.storage.books.checkpoint_times import BUSY_TIMES, BusyMoments
-from node.storage.books.ledger_db import Checkpoint, DurableState, LedgerDb, Snapshot
+from node.storage.books.ledger_db import Checkpoint, DurableState, LedgerDb
 from node.storage.books.ledger_reader import LedgerReader, UnknownReferenceError
 from node.storage.books.memtable import Memtable
+from node.storage.books.recovery import pending_items, recovered_state
 from node.storage.books.replies import StoredPayment, StoredTransfer, replies_of
 from node.storage.books.row_bound import HELD_PERCENT, HELD_ROWS_MIN, RowBound
 from node.storage.books.row_chunks import REDO_BYTES, ROWS_WRITTEN_MIN, RowSweep
-from node.storage.books.row_redo import load_rows
 from node.storage.disk.host import SYSTEM_HOST, Background, Host
 
 _NOTED_AT_ONCE = 1 << 16  # accounts
@@ -83,10 +82,18 @@ class LedgerStore(LedgerReader):
         self._config = config
         self._host = host
         self._db = LedgerDb(path, config.cluster_id, config.node_id, config.map_bytes, host)
-        self._state = LedgerState(apply_verdicts, self._db.shelf)
         self._bound = RowBound(config.rows_held_percent, config.rows_held_min)
+        self._state = recovered_state(self._db, self._bound)
         self._state.hash_every = config.state_hash_every
-        self._durable = self._load()
+        with self._db.snapshot() as snapshot:
+            self._durable, rows_position = snapshot.state(), snapshot.rows_position()
+        self._sweep = RowSweep(
+            rows_position,
+            self._durable.accounts_total + 1,
+            rows_written_min=config.rows_written_min,
+            redo_bytes=config.redo_bytes,
+            bound=self._bound,
+        )
         self._held_at_checkpoint = self._state.rows.held
         self._has_stored_rows = False  # that the last checkpoint has taken, and that are still in memory
         self._transfers_total = self._durable.transfers_total
@@ -112,30 +119,6 @@ class LedgerStore(LedgerReader):
     def _note_generations(self) -> None:
         begun = self.document_versions(generation.KIND, generation.KEY)
         self._generations = tuple(generation.generation_in(document.body) for document in begun)
-
-    def _load(self) -> DurableState:
-        with self._db.snapshot() as snapshot:
-            return self._load_from(snapshot)
-
-    def _load_from(self, snapshot: Snapshot) -> DurableState:
-        durable, state = snapshot.state(), self._state
-        load_rows(snapshot, self._db.shelf, state.rows)
-        state.position, state.timestamp_ns = durable.position, durable.timestamp_ns
-        state.chain_hash, state.commands_hash = durable.chain_hash, durable.commands_hash
-        self._sweep = RowSweep(
-            snapshot.rows_position(),
-            durable.accounts_total + 1,
-            rows_written_min=self._config.rows_written_min,
-            redo_bytes=self._config.redo_bytes,
-            bound=self._bound,
-        )
-        for _, keys, fields in snapshot.pending():
-            state.add_pending(keys, fields)
-        found = self._db.document(tiers.KIND, tiers.KEY)
-        rules = self._db.document(ruleset.KIND, ruleset.KEY)
-        before = Tiers(rules=ruleset.parse_version(rules.body) if rules is not None else ruleset.FIRST)
-        state.tiers = parse_tiers(found.body, before) if found is not None else before
-        return durable
 
     # --- what others read -----------------------------------------------------------------------------------------
 
@@ -278,6 +261,8 @@ class LedgerStore(LedgerReader):
 
     def tick(self, now_ns: int) -> None:
         self._raise_writer_error()
+        if self._db.shelf.stale is not None:  # A reader on another thread may have found it.
+            raise self._db.shelf.stale
         self._drop_stored_rows()
         due = self._host.monotonic() - self._last_checkpoint_at >= self._config.checkpoint_interval_s
         is_busy = self._busy_moments.has_come(now_ns, self._active.bytes_held) or self._share_full() >= 0.5
@@ -308,7 +293,8 @@ class LedgerStore(LedgerReader):
         state = self._state
         with self._applying:
             rows, rows_position = self._sweep.take(state.rows, state.position, self._active.bytes_held, share)
-        references = dict(self._waiting_pending())
+            state_hash = state.state_hash()
+        references = pending_items(state, reference_of(self._durable.position + 1, 0))  # older ones are stored already
         checkpoint = Checkpoint(
             DurableState(
                 state.position,
@@ -322,6 +308,7 @@ class LedgerStore(LedgerReader):
             rows,
             rows_position,
             references,
+            state_hash,
             has_later_rules=state.tiers.rules > ruleset.FIRST or bool(self._generations),
         )
         self._flushing = self._active
@@ -330,14 +317,6 @@ class LedgerStore(LedgerReader):
         self._active = Memtable(state.ids)
         self._last_checkpoint_at = self._host.monotonic()
         self._writer = self._host.start(lambda: self._write(checkpoint), "kibubu-checkpoint")
-
-    def _waiting_pending(self) -> list[tuple[int, bytes]]:
-        """Pending transfers made since the last checkpoint; older ones are stored already."""
-        rows, keys = self._state.pending_rows, self._state.pending_keys
-        since = reference_of(self._durable.position + 1, 0)
-        fresh = np.flatnonzero(rows[:, layout.P_REF] >= since)  # a row is a cache line, and most are older
-        waits = fresh[rows[fresh, layout.P_STATE] == layout.ACTIVE]
-        return [(int(rows[at, layout.P_REF]), keys[at].tobytes() + rows[at].tobytes()) for at in waits]
 
     def _write(self, checkpoint: Checkpoint) -> None:
         try:

@@ -98,11 +98,11 @@ def chunks_of(rows: int) -> int:
     return (rows + CHUNK_ROWS - 1) // CHUNK_ROWS
 
 
-def chunk_values(rows: Int64s, position: int) -> list[tuple[int, bytes]]:
-    """All of a table as of one position."""
+def chunk_values(rows: Int64s, position: int, first_chunk: int = 0) -> list[tuple[int, bytes]]:
+    """Returns (chunk, value) for consecutive rows as of one position. The rows begin at the start of `first_chunk`."""
     head = position.to_bytes(_POSITION_BYTES, "little")
     return [
-        (chunk, head + rows[chunk * CHUNK_ROWS : (chunk + 1) * CHUNK_ROWS].tobytes())
+        (first_chunk + chunk, head + rows[chunk * CHUNK_ROWS : (chunk + 1) * CHUNK_ROWS].tobytes())
         for chunk in range(chunks_of(len(rows)))
     ]
 

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import numpy as np
 
 from node.ledger import ruleset, tiers
-from node.ledger.history import BrokenHistoryError, Document, Remembered, Reservation
+from node.ledger.documents import tiers_after
+from node.ledger.history import BrokenHistoryError, Remembered, Reservation
 from node.ledger.redo import Redo
 from node.ledger.rows import Rows
-from node.ledger.tiers import Tiers, parse_tiers
+from node.ledger.state import LedgerState
+from node.ledger.tiers import Tiers
 from node.payments.pin_tries import apply_verdicts
 from node.storage.books import row_chunks
 from node.storage.books.batch_codec import decode_batch
@@ -21,11 +21,6 @@ from node.storage.books.row_shelf import ChunkShelf
 class _StoredPast:
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
-        versions = [*snapshot.document_versions(tiers.KIND, tiers.KEY)]
-        versions += snapshot.document_versions(ruleset.KIND, ruleset.KEY)
-        self._versions: Iterator[Document] = iter(sorted(versions, key=lambda document: document.position))
-        self._next = next(self._versions, None)
-        self._tiers = Tiers()
 
     def reservation(self, reference: int) -> Reservation:
         found = self._snapshot.reservation(reference)
@@ -36,14 +31,28 @@ class _StoredPast:
     def remembered(self, request_id: bytes) -> Remembered | None:
         return self._snapshot.remembered(request_id)
 
-    def tiers_at(self, position: int) -> Tiers:
-        while self._next is not None and self._next.position <= position:
-            if self._next.kind == ruleset.KIND:
-                self._tiers = Tiers(self._tiers.by_number, ruleset.parse_version(self._next.body))
-            else:
-                self._tiers = parse_tiers(self._next.body, self._tiers)
-            self._next = next(self._versions, None)
-        return self._tiers
+
+def tiers_at(snapshot: Snapshot, position: int) -> Tiers:
+    """Returns the tiers and rules in force once this position was applied. Raises UnknownRulesError."""
+    in_force = Tiers()
+    for kind, key in ((ruleset.KIND, ruleset.KEY), (tiers.KIND, tiers.KEY)):
+        if (found := snapshot.document_before(kind, key, position + 1)) is not None:
+            in_force = tiers_after(kind, key, found.body, in_force)
+    return in_force
+
+
+def load_state(snapshot: Snapshot, shelf: ChunkShelf) -> LedgerState:
+    """Returns the state of the last checkpoint. Raises BrokenHistoryError if it does not match the stored digest."""
+    durable, state = snapshot.state(), LedgerState(apply_verdicts, shelf)
+    state.tiers = tiers_at(snapshot, durable.position)
+    load_rows(snapshot, shelf, state.rows)
+    state.position, state.timestamp_ns = durable.position, durable.timestamp_ns
+    state.chain_hash, state.commands_hash = durable.chain_hash, durable.commands_hash
+    for _, keys, fields in snapshot.pending():
+        state.add_pending(keys, fields)
+    if snapshot.state_digest() not in (None, state.state_hash()):
+        raise BrokenHistoryError(f"the stored state does not match the digest of checkpoint {durable.position}")
+    return state
 
 
 def load_rows(snapshot: Snapshot, shelf: ChunkShelf, rows: Rows) -> None:
@@ -57,6 +66,7 @@ def load_rows(snapshot: Snapshot, shelf: ChunkShelf, rows: Rows) -> None:
     if rows.accounts_total != state.accounts_total:
         raise BrokenHistoryError(f"{rows.accounts_total} account rows are stored, {state.accounts_total} should be")
     if first <= state.position:
-        redo = Redo(rows, np.array(positions, dtype=np.int64), shelf.chunk_rows, _StoredPast(snapshot), apply_verdicts)
+        known, in_force = np.array(positions, dtype=np.int64), tiers_at(snapshot, first - 1)
+        redo = Redo(rows, known, shelf.chunk_rows, in_force, _StoredPast(snapshot), apply_verdicts)
         for _, value in snapshot.batches(first):
             redo.take(decode_batch(value))

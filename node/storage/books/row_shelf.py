@@ -9,8 +9,10 @@ is copied: that is the last chunk at most.
 
 from __future__ import annotations
 
+import contextlib
 import mmap
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, NoReturn
 
 import numpy as np
@@ -22,12 +24,18 @@ from node.ledger.row_kernels import ROW_BYTES, address_of, is_shelved
 from node.ledger.row_memory import reserved
 from node.ledger.rows import ROWS_MAX, Int32s
 from node.storage.books import row_chunks
+from node.storage.disk.files import write_durably
 
+REBUILD_MARK = "rebuild-rows"  # a file in the ledger's folder
 OWN_PAGES_FROM_BYTES = 32 << 10  # LMDB's largest page
 SAMPLED_EVERY = 16  # rows, behind the first so many: asking whether a page is in memory costs more than its row
 _PAGE_BYTES, _WILL_NEED = mmap.PAGESIZE, mmap.MADV_WILLNEED
 _mincore: Any = types.ExternalFunction("mincore", types.intc(types.intp, types.intp, types.intp))
 _madvise: Any = types.ExternalFunction("madvise", types.intc(types.intp, types.intp, types.intc))
+
+
+class StaleRowError(BrokenHistoryError):
+    """A stored row has a valid checksum but is not the version that was written last, as after a lost write."""
 
 
 @njit
@@ -72,9 +80,12 @@ class MappedShelf:
 
 
 class ChunkShelf(MappedShelf):
-    """`check` reads a chunk under its checksum, and raises DamagedDataError."""
+    """`check` reads a chunk under its checksum, and raises DamagedDataError. A stale row is recorded in `folder`, if
+    one is given, so that the next start rebuilds the rows."""
 
-    def __init__(self, check: Callable[[int], object]) -> None:
+    def __init__(self, check: Callable[[int], object], folder: Path | None = None) -> None:
+        self.stale: StaleRowError | None = None
+        self._folder = folder
         self.chunk_rows = row_chunks.CHUNK_ROWS
         self.addresses = reserved((row_chunks.chunks_of(ROWS_MAX),), np.int64)
         self._check = check
@@ -106,7 +117,12 @@ class ChunkShelf(MappedShelf):
     def complain(self, number: int) -> NoReturn:
         """Only a wrong checksum is damage, for which a node sets its data aside."""
         self._check(number // self.chunk_rows)
-        raise BrokenHistoryError(f"the stored row of account {number} is not what was written, under a right checksum")
+        error = StaleRowError(f"the stored row of account {number} is not what was written, under a right checksum")
+        if self._folder is not None and self.stale is None:
+            with contextlib.suppress(OSError):  # The next start also compares the state digest.
+                write_durably(self._folder / REBUILD_MARK, str(error).encode())
+            self.stale = error
+        raise error
 
 
 def use_kernels() -> None:

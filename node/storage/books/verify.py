@@ -4,7 +4,7 @@ is bounded by the accounts, whatever the length of the history (see replayed.py 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -12,7 +12,7 @@ import numpy as np
 
 from node.ledger import layout
 from node.ledger.columns import Column
-from node.ledger.history import AppliedBatch, Int64s
+from node.ledger.history import AppliedBatch, BrokenHistoryError, Int64s
 from node.ledger.row_reader import RowReader
 from node.ledger.rows import Rows
 from node.ledger.state import LedgerState
@@ -57,21 +57,17 @@ def verify_history(
     """Verifies one snapshot while the node goes on writing. Once `is_unwanted` is true, the report is incomplete. Rows
     beyond the bound go into a temporary file in `folder`, unless there is memory to spare."""
     report, state = VerifyReport(), LedgerState(apply_verdicts)
-    history, days = ReplayedHistory(snapshot, state, report.problem), _Days(report, snapshot, state)
+    days = _Days(report, snapshot, state)
     try:
-        durable = snapshot.state()
-        sums = np.zeros((durable.accounts_total + 1, 2), dtype=np.int64)
-        spill = Spill(state.rows, folder, durable.accounts_total, bound.most(durable.accounts_total), spare_bytes)
-        _replay(report, snapshot, history, days, sums, spill, is_unwanted)
-        spill.finish()
-        _compare_ends(report, state, durable)
+        spill = _spill(snapshot, state, folder, bound, spare_bytes)
+        history, sums = _replay(report, snapshot, state, days.before, spill, is_unwanted)
         if not report.problems:
             _compare_rows(report, snapshot, state, sums)
-            _compare_ids(report, snapshot, "transfers", history.totals["ids"])
-            _compare_ids(report, snapshot, "payments", history.totals["payments"])
             _compare_pending(report, snapshot, state)
-            _compare_facts(report, snapshot, history)
+            _compare_indexes(report, snapshot, history)
             days.compare_total()
+        if not report.problems and snapshot.state_digest() not in (None, state.state_hash()):
+            report.problem("the state digest of the checkpoint is not what the history leads to")
     except Exception as error:
         # Whatever a flipped bit leads to is a finding, not a crash of the check.
         report.problem(f"after position {state.position}: {type(error).__name__}: {error}")
@@ -80,28 +76,56 @@ def verify_history(
     return report
 
 
+def state_from_history(snapshot: Snapshot, folder: Path, bound: RowBound) -> LedgerState:
+    """Returns the state that the whole history leads to, without reading stored rows or pending transfers.
+
+    Raises BrokenHistoryError if the replay does not reproduce the stored outcomes, hashes and indexes."""
+    report, state = VerifyReport(), LedgerState(apply_verdicts)
+    spill = _spill(snapshot, state, folder, bound, 0)
+    history, _ = _replay(report, snapshot, state, lambda _: None, spill, lambda: False)
+    if report.ok:
+        _compare_indexes(report, snapshot, history)
+    if not report.ok:
+        raise BrokenHistoryError(report.problems[0])
+    return state
+
+
+def _spill(snapshot: Snapshot, state: LedgerState, folder: Path, bound: RowBound, spare_bytes: int) -> Spill:
+    accounts = snapshot.state().accounts_total
+    return Spill(state.rows, folder, accounts, bound.most(accounts), spare_bytes)
+
+
 def _replay(
     report: VerifyReport,
     snapshot: Snapshot,
-    history: ReplayedHistory,
-    days: _Days,
-    sums: Int64s,
+    state: LedgerState,
+    before_batch: Callable[[AppliedBatch], None],
     spill: Spill,
     is_unwanted: Callable[[], bool],
-) -> None:
+) -> tuple[ReplayedHistory, Int64s]:
+    """Applies every batch to an empty state. Returns the history and each account's sums of debits and credits."""
+    history, durable = ReplayedHistory(snapshot, state, report.problem), snapshot.state()
+    sums: Int64s = np.zeros((durable.accounts_total + 1, 2), dtype=np.int64)
+    for stored in _batches(report, snapshot, history):
+        if is_unwanted():
+            break
+        before_batch(stored)
+        again = state.apply(stored.position, stored.entry, history, history.memtable)
+        history.applied(again)
+        spill.keep_bound()
+        _compare(report, stored, again)
+        _add_up(history, stored, sums)
+        report.batches += 1
+        report.transfers += len(stored.outcomes)
+    spill.finish()
+    _compare_ends(report, state, durable)
+    return history, sums
+
+
+def _batches(report: VerifyReport, snapshot: Snapshot, history: ReplayedHistory) -> Iterator[AppliedBatch]:
     for window in windows_of(snapshot, report.problem):
         history.begin(window)
-        for stored in window:
-            if is_unwanted():
-                return
-            days.before(stored)
-            again = history.state.apply(stored.position, stored.entry, history, history.memtable)
-            history.applied(again)
-            spill.keep_bound()
-            _compare(report, stored, again)
-            _add_up(history, stored, sums)
-            report.batches += 1
-            report.transfers += len(stored.outcomes)
+        yield from window
         history.settle()
 
 
@@ -177,6 +201,12 @@ def _compare_rows(report: VerifyReport, snapshot: Snapshot, state: LedgerState, 
         of_ledger = by_kind[by_kind[:, SUM_LEDGER] == ledger]
         if of_ledger[:, SUM_DEBITS].sum() != of_ledger[:, SUM_CREDITS].sum():
             report.problem(f"ledger {ledger}: debits and credits differ")
+
+
+def _compare_indexes(report: VerifyReport, snapshot: Snapshot, history: ReplayedHistory) -> None:
+    _compare_ids(report, snapshot, "transfers", history.totals["ids"])
+    _compare_ids(report, snapshot, "payments", history.totals["payments"])
+    _compare_facts(report, snapshot, history)
 
 
 def _compare_ids(report: VerifyReport, snapshot: Snapshot, index: str, expected: int) -> None:

@@ -221,20 +221,16 @@ def test_the_folder_of_another_cluster_or_node_is_refused(tmp_path: Path, cluste
     store.close()
 
 
-@pytest.mark.parametrize("name", ["rows", "pending"])
-def test_rows_that_do_not_fit_the_state_are_refused_at_the_start(tmp_path: Path, name: str) -> None:
+def test_pending_transfer_with_a_wrong_checksum_is_refused_at_the_start(tmp_path: Path) -> None:
     store = opened(tmp_path)
     write(store, transfers_entry([transfer(1, 1, 2, 5, flags=TransferFlag.PENDING)]))
     store.close()
     with lmdb.open(str(tmp_path), max_dbs=20, map_size=1 << 28) as env:
-        database = env.open_db(name.encode())
+        database = env.open_db(b"pending")
         with env.begin(write=True, db=database) as txn, txn.cursor() as cursor:
             cursor.first()
-            if name == "rows":
-                cursor.delete()
-            else:
-                txn.put(cursor.key(), cursor.value()[:-8])
-    with pytest.raises(BrokenHistoryError, match=r"stored|checksum"):
+            txn.put(cursor.key(), cursor.value()[:-8])
+    with pytest.raises(BrokenHistoryError, match="checksum"):
         open_store(tmp_path)
 
 
