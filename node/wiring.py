@@ -291,7 +291,7 @@ class Node:
         engine, store = self._engine, self._store
         work = [
             VoucherPayer(engine, store, view, pipeline, engine.time_ns).run(),
-            RulesRunner(engine, store, admission, engine.rules_known).run(),
+            RulesRunner(engine, store, admission, engine.rules_known, lambda: view.pin_key).run(),
             StopRunner(engine, store, admission, engine.time_ns).run(),
             PinKeyRunner(
                 engine, store, admission, self._key_watch, self._all_have_the_key, lambda: pipeline.rounds.pin_was_right

@@ -45,7 +45,7 @@ def plan_restore(site: Site, copy_id: str, *, joins: bool) -> RestorePlan:
     loss = loss_of(copy.end, others, time.time())
     if generation := catalog.given_up_by(copy):
         loss += f"\nIt brings back payments that the restore of {generation.time} gave up, and loses all made since."
-    beginnings = [LedgerEnd(one.position) for one in catalog.generations if one != begun]
+    beginnings = [LedgerEnd(one.position, one.restored_at_s * 10**9) for one in catalog.generations if one != begun]
     return RestorePlan(copy, begun, (*others.values(), *beginnings), loss)
 
 

@@ -19,6 +19,7 @@ from enum import IntFlag
 import numpy as np
 from msgspec import Struct
 
+from node.ledger import ruleset
 from node.ledger.records import BATCH_TRANSFERS_MAX, PAYMENT, TRANSFER, Records
 
 MAGIC = 0x3145424B  # 'KBE1'
@@ -26,6 +27,7 @@ VERSION = 1
 HEADER = struct.Struct("<IHHqIIIII28x")
 COMMANDS_BYTES_MAX = 1 << 20
 BATCH_PAYMENTS_MAX = 2_048
+PAYMENT_TICK_NS = 2_500  # of the ledger's time, which each payment has to itself; receipts are made of it
 ENTRY_BYTES_MAX = HEADER.size + COMMANDS_BYTES_MAX + BATCH_PAYMENTS_MAX * 128 + BATCH_TRANSFERS_MAX * 128
 
 
@@ -75,6 +77,13 @@ def encode_entry(
 def payments_in(data: bytes | memoryview) -> int:
     """How many there are in a frame that decode_entry has taken."""
     return int(HEADER.unpack_from(data)[5])
+
+
+def timestamp_of(data: bytes | memoryview, previous_ns: int, rules: int) -> int:
+    """Return an entry's time in the ledger: the leader's stamp, unless that is too close to the entry before."""
+    _, _, _, stamp_ns, _, payments, *_ = HEADER.unpack_from(data)
+    ticks_ns = payments * PAYMENT_TICK_NS if rules >= ruleset.SAFEGUARDS else 0
+    return int(max(stamp_ns, previous_ns + (ticks_ns or 1)))
 
 
 def decode_entry(data: bytes | memoryview) -> Entry:

@@ -3,8 +3,8 @@ and programs were told of it. So nothing that follows from a place in the log ma
 the change feed, ids of texts.
 
 A restored log therefore goes on where none of this cluster's logs can have been: at the seconds since 1970, times
-ENTRIES_PER_S. What stands there is the only entry that leaves positions out, and begins the generation: a document,
-whose versions are the history of restores.
+POSITIONS_PER_S, or later if a known log has got that far (node/storage/backup.py). What stands there is the only entry
+that leaves positions out, and begins the generation: a document, whose versions are the history of restores.
 """
 
 from __future__ import annotations
@@ -21,14 +21,11 @@ from node.ledger.entry import decode_entry, encode_entry
 
 KIND = KEY = "generation"  # of the document
 AUTHOR = "kibubu"
-ENTRIES_PER_S = 442  # that a log grows by, at most, all day: as many as receipts tell apart (node/payments/receipts.py)
+FORM = 2  # of new generations; releases up to 0.2.0 know only form 1, and refuse this one
+POSITIONS_PER_S_BY_FORM = {1: 442, 2: 16_384}
+POSITIONS_PER_S = POSITIONS_PER_S_BY_FORM[FORM]  # far more than a log grows by, and references hold it until 2242
 _TIME = "%Y%m%dT%H%M%SZ"
-_FORM = re.compile(r"\d{8}T\d{6}Z-[0-9a-f]{16}", re.ASCII)
-
-
-def first_position_from(time_s: int) -> int:
-    """Of a log that is restored then."""
-    return time_s * ENTRIES_PER_S
+_TEXT = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-f]{16})(?:-(2))?", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -38,11 +35,12 @@ class Generation:
     restored_at_s: int = 0
     mark: str = ""  # half of it random, half of it from the backup's hash chain: no two restores have the same
     behind: int = field(default=0, compare=False)  # the position that the backup ends with
+    form: int = field(default=FORM, compare=False)
 
     @property
     def position(self) -> int:
         """Of the entry that begins it."""
-        return first_position_from(self.restored_at_s)
+        return self.restored_at_s * POSITIONS_PER_S_BY_FORM[self.form]
 
     @property
     def time(self) -> str:
@@ -50,17 +48,18 @@ class Generation:
 
     def __str__(self) -> str:
         """As people hand it on from node to node; "" of the first one."""
-        return f"{datetime.fromtimestamp(self.restored_at_s, UTC):{_TIME}}-{self.mark}" if self.mark else ""
+        form = f"-{self.form}" if self.form > 1 else ""
+        return f"{datetime.fromtimestamp(self.restored_at_s, UTC):{_TIME}}-{self.mark}{form}" if self.mark else ""
 
 
 def parse_generation(text: str, behind: int = 0) -> Generation:
     """Raises ValueError."""
     if not text:
         return Generation()
-    if not _FORM.fullmatch(text):
-        raise ValueError(f"a generation is written like 20261124T140322Z-0123456789abcdef, not {text[:40]!r}")
-    time, _, mark = text.partition("-")
-    return Generation(int(datetime.strptime(time, _TIME).replace(tzinfo=UTC).timestamp()), mark, behind)
+    if not (parts := _TEXT.fullmatch(text)):
+        raise ValueError(f"a generation is written like 20261124T140322Z-0123456789abcdef-2, not {text[:40]!r}")
+    time, mark, form = parts.groups("1")
+    return Generation(int(datetime.strptime(time, _TIME).replace(tzinfo=UTC).timestamp()), mark, behind, int(form))
 
 
 def entry_of(generation: Generation) -> bytes:

@@ -15,7 +15,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger import doubts, kernel, layout, retries, ruleset
 from node.ledger.commands import apply_command
 from node.ledger.counting import count_transfers, new_counts
-from node.ledger.entry import Entry, decode_entry
+from node.ledger.entry import Entry, decode_entry, timestamp_of
 from node.ledger.generation import may_follow
 from node.ledger.history import (
     AppliedBatch,
@@ -197,7 +197,7 @@ class LedgerState:
             raise BrokenHistoryError(f"entry {position} does not follow {self.position}")
         if data:
             entry = decode_entry(data)
-            timestamp_ns = max(entry.timestamp_ns, self.timestamp_ns + 1)
+            timestamp_ns = timestamp_of(data, self.timestamp_ns, self.tiers.rules)
             batch = self._apply_entry(position, timestamp_ns, entry, history, facts)
         else:
             batch = AppliedBatch(

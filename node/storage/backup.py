@@ -13,10 +13,11 @@ import shutil
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from node.ledger.generation import ENTRIES_PER_S, Generation, entry_of
+from node.ledger.generation import POSITIONS_PER_S, Generation, entry_of
 from node.storage.archive.copies import copy_archive
 from node.storage.books.ledger_db import adopt_copy, copy_ledger, read_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
@@ -189,7 +190,7 @@ def restore(
     shutil.rmtree(making, ignore_errors=True)
     try:
         check_room(data_folder, found.size)
-        generation = _prepare(backup, found, making, config, begun)
+        generation = _prepare(backup, found, making, config, begun or _next_generation(found, known))
         for end in known:
             _check_is_later(generation, end)
         for name in (LAST_BACKUP, LAST_CHECKED_BACKUP):
@@ -208,16 +209,31 @@ def _mark_of(node_id: str, salt: str) -> str:
     return salt + hashlib.blake2b(f"{salt}{node_id}".encode(), digest_size=2).hexdigest()
 
 
+def _next_generation(found: Manifest, known: Sequence[LedgerEnd]) -> Generation:
+    """Return a generation without its mark. It begins now, or behind the furthest log if one has outrun the clock."""
+    ends = [LedgerEnd(found.position, found.timestamp_ns), *known]
+    now_s = int(time.time())
+    if now_s < found.timestamp_ns // 1_000_000_000 - CLOCK_BEHIND_S_MAX:
+        raise _younger_than(Generation(now_s))
+    for end in known:
+        _check_is_later(Generation(now_s), replace(end, position=0))
+    return Generation(max(now_s, *(end.position // POSITIONS_PER_S + 1 for end in ends)))
+
+
+def _younger_than(generation: Generation) -> BackupError:
+    return BackupError(f"the backup is younger than {generation.time}: is the clock of this machine right?")
+
+
 def _check_is_later(generation: Generation, end: LedgerEnd) -> None:
-    earliest = Generation(max(end.position // ENTRIES_PER_S + 1, end.time_s - CLOCK_BEHIND_S_MAX))
-    if generation.restored_at_s < earliest.restored_at_s:
+    earliest = Generation(max(end.position // POSITIONS_PER_S + 1, end.time_s - CLOCK_BEHIND_S_MAX))
+    if generation.restored_at_s < earliest.restored_at_s or generation.position <= end.position:
         raise BackupError(
             f"a log of this cluster has been further than one that begins at {generation.time}, so receipts could be "
             f"given twice. Set the clock right, or wait until {earliest.time}; then restore anew from the first node on"
         )
 
 
-def _prepare(backup: Path, found: Manifest, making: Path, config: StoreConfig, begun: Generation | None) -> Generation:
+def _prepare(backup: Path, found: Manifest, making: Path, config: StoreConfig, begun: Generation) -> Generation:
     """All that the next start installs, as it installs a snapshot."""
     incoming = making / "incoming"
     incoming.mkdir(parents=True, mode=0o700)
@@ -231,7 +247,7 @@ def _prepare(backup: Path, found: Manifest, making: Path, config: StoreConfig, b
     return generation
 
 
-def _begin(ledger: Path, config: StoreConfig, position: int, begun: Generation | None) -> Generation:
+def _begin(ledger: Path, config: StoreConfig, position: int, begun: Generation) -> Generation:
     """The generation that goes on with this ledger, written behind its last entry."""
     adopt_copy(ledger, position, config.cluster_id, config.node_id, config.map_bytes)
     with closing(LedgerStore(ledger, config)) as store:
@@ -243,14 +259,13 @@ def _begin(ledger: Path, config: StoreConfig, position: int, begun: Generation |
     return generation
 
 
-def _generation_behind(store: LedgerStore, begun: Generation | None, node_id: str) -> Generation:
+def _generation_behind(store: LedgerStore, begun: Generation, node_id: str) -> Generation:
     history = store.chain_hash.hex()[:8]
-    restored_at_s = begun.restored_at_s if begun is not None else int(time.time())
-    mark = begun.mark if begun is not None else _mark_of(node_id, os.urandom(2).hex()) + history
-    generation = Generation(restored_at_s, mark, store.applied_position)
+    mark = begun.mark or _mark_of(node_id, os.urandom(2).hex()) + history
+    generation = replace(begun, mark=mark, behind=store.applied_position)
     if not mark.endswith(history):
         raise BackupError(f"generation {generation} began with another backup; restore that one at every node")
-    behind_s = store.last_timestamp_ns // 1_000_000_000 - restored_at_s
+    behind_s = store.last_timestamp_ns // 1_000_000_000 - generation.restored_at_s
     if behind_s > CLOCK_BEHIND_S_MAX or generation.position <= store.applied_position:
-        raise BackupError(f"the backup is younger than {generation.time}: is the clock of this machine right?")
+        raise _younger_than(generation)
     return generation

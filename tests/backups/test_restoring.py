@@ -6,8 +6,6 @@ from pathlib import Path
 import pytest
 
 from node.backups.restoring import plan_restore, restore_copy
-from node.ledger.generation import ENTRIES_PER_S
-from node.payments.receipts import receipt_of
 from node.storage.data_folder import open_data_folder
 from node.storage.ledger_end import LAST_CHECKED_BACKUP, end_of
 from node.storage.manifest import BackupError
@@ -45,18 +43,18 @@ def test_it_says_what_is_lost_and_keeps_the_data_of_before(site):
     assert "brings back payments" in plan_restore(site, newer.id, joins=False).loss
 
 
-def test_the_same_copy_twice_on_new_hosts_gives_no_receipt_again(site, tmp_path, clock):
-    def receipts_of_a_busy_minute(first):
-        return {receipt_of(first + step, 0, clock.now_s * 10**9, 404) for step in range(60 * ENTRIES_PER_S)}
+def test_the_same_copy_twice_on_new_hosts_uses_no_position_again(site, tmp_path, clock):
+    def positions_of_a_busy_minute(first):
+        return set(range(first, first + 60 * 8_000))
 
-    given = receipts_of_a_busy_minute(stored(site).position)
+    given = positions_of_a_busy_minute(stored(site).position)
     for attempt in ("first", "second"):
         one, other = (empty_site(tmp_path / attempt / node, site.store, node) for node in ("n1", "n2"))
         with pytest.raises(BackupError, match=r"no restore to join|is over for n2"):
             restored(other, joins=True)
         assert restored(one) == restored(other, joins=True)
         assert start(one) == start(other)
-        anew = receipts_of_a_busy_minute(start(one)[0])
+        anew = positions_of_a_busy_minute(start(one)[0])
         assert not anew & given
         given |= anew
         clock.now_s += 60

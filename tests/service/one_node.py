@@ -20,7 +20,9 @@ from node.ledger import ruleset
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER
+from node.payments import keyed_receipts
 from node.payments import pin as pin_rules
+from node.service.runners.rules import receipt_key_command
 from node.storage.books.ledger_store import EntryResult, LedgerStore, StoreConfig
 
 PIN_KEY = b"k" * 32
@@ -195,6 +197,12 @@ class OneNode:
     def put_rules(self, version: int = ruleset.NEWEST) -> None:
         put = raft_pb2.PutDocument(kind=ruleset.KIND, key=ruleset.KEY, body=str(version).encode(), author="kibubu")
         self.command(put_document=put)
+        if version >= ruleset.SAFEGUARDS:
+            self.put_receipt_key()
+
+    def put_receipt_key(self) -> None:
+        if self.store.document(keyed_receipts.KIND, keyed_receipts.KEY) is None:
+            self.command(put_document=receipt_key_command(self.store, PIN_KEY).put_document)
 
     def put_rate(self, pair: str, rate: str) -> None:
         put = raft_pb2.PutDocument(kind="rates", key=pair, body=f'rate = "{rate}"'.encode(), author="amina")

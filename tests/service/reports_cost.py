@@ -20,7 +20,7 @@ import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import COLUMN_COUNT, Column
-from node.ledger.entry import encode_entry
+from node.ledger.entry import encode_entry, timestamp_of
 from node.ledger.records import TRANSFER, Records
 from node.ledger.rows import Rows
 from node.service.transfers.statements import balance_at, statement_page
@@ -68,7 +68,7 @@ def midnight() -> None:
         timed("the end of a day, 250,000 accounts of which 100,000 moved",
               lambda: len(closings.closed(rows, 250_000, 10_800, 1, 150_001, 250_000)))  # fmt: skip
     data = encode_entry(START_NS)
-    timed("100,000 entries looked at", lambda: sum(closings.timestamp_in(data) < 0 for _ in range(100_000)))
+    timed("100,000 entries looked at", lambda: sum(timestamp_of(data, 0, 0) < 0 for _ in range(100_000)))
 
 
 def fill(store: LedgerStore, options: Any) -> None:

@@ -10,7 +10,7 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import InvalidRequestError, id_bytes, new_id
-from node.payments.receipts import POSITIONS, receipt_of
+from node.payments.receipts import POSITIONS
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from tests.service.books import Books, open_books
 
@@ -67,6 +67,7 @@ async def test_what_is_nobody_s_receipt(books: Books) -> None:
     outcome = await books.pay(1)
     refused = await books.pay(2, amount_minor=20_000_000)
     assert (refused.status_name, refused.receipt) == ("insufficient_funds", "")
+    receipt_of = books.node.store.receipts.of
     of_other_day = receipt_of(outcome.position, 0, outcome.timestamp_ns - 9 * 86_400 * 10**9, 404)
     of_no_position = receipt_of(outcome.position + 5, 0, outcome.timestamp_ns, 404)
     of_the_refused = receipt_of(refused.position, 0, refused.timestamp_ns, 404)
@@ -87,7 +88,7 @@ async def test_a_receipt_is_found_beyond_the_first_round_of_positions(
     books: Books, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With few positions in a round, many are tried; the day says which."""
-    for module in ("node.payments.receipts", "node.service.payments.stored"):
+    for module in ("node.payments.receipts", "node.storage.books.ledger_reader"):
         monkeypatch.setattr(f"{module}.POSITIONS", 3)
     assert POSITIONS > 3
     receipts = {}

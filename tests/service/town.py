@@ -78,6 +78,7 @@ class Town:
             self.node.put_rate(pair, "28")
         # All that this release knows of the ledger's rules; where none has a version, a document that nobody reads.
         self.document("rules", "rules", str(ruleset.NEWEST).encode())
+        self.node.put_receipt_key()
 
     def system(self, name: str, ledger: int = KES) -> int:
         """An account of the operator."""

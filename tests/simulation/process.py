@@ -165,7 +165,7 @@ class Process:
         )
         expiry = Expiry(WatchedConsensus(self, self.engine, "expire"), lambda: self.store.next_expiry_ns, time_ns)
         self.loop.create_task(expiry.run())
-        runner = RulesRunner(consensus, self.store, admission, self._rules_known_by_all)
+        runner = RulesRunner(consensus, self.store, admission, self._rules_known_by_all, lambda: PIN_KEY)
         self.loop.create_task(runner.run())
 
     def _rules_known_by_all(self) -> int:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from node.ledger.generation import ENTRIES_PER_S, Generation, parse_generation
+from node.consensus.contract import LogEntry
+from node.ledger.generation import POSITIONS_PER_S, Generation, entry_of, parse_generation
 from node.storage.backup import restore, take
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
@@ -90,11 +92,11 @@ def test_each_restore_begins_a_generation_of_its_own(
     monkeypatch.setattr("node.storage.backup.time.time", lambda: now_s)
     first = restore(backup, tmp_path / "first", config())
     assert parse_generation(str(first)) == first > Generation()
-    assert first.position == now_s * ENTRIES_PER_S
+    assert first.position == now_s * POSITIONS_PER_S
     now_s += 86_400
     second = restore(backup, tmp_path / "second", config())
     assert second > first
-    assert second.position - first.position == 86_400 * ENTRIES_PER_S
+    assert second.position - first.position == 86_400 * POSITIONS_PER_S
     now_s = START_NS // 10**9 - 61
     with pytest.raises(BackupError, match="is the clock of this machine right"):
         restore(backup, tmp_path / "third", config())
@@ -118,11 +120,34 @@ def test_no_generation_begins_where_a_known_log_has_been(
 ) -> None:
     now_s = START_NS // 10**9 + 600
     monkeypatch.setattr("node.storage.backup.time.time", lambda: now_s)
-    for end in (LedgerEnd(now_s * ENTRIES_PER_S), LedgerEnd(50, (now_s + 61) * 10**9)):
-        with pytest.raises(BackupError, match="or wait until 2026-11-24 06:10:01 UTC"):
-            restore(backup, tmp_path / "new", config(), known=[end])
-        assert not any((tmp_path / "new").iterdir())
-    restore(backup, tmp_path / "new", config(), known=[LedgerEnd(now_s * ENTRIES_PER_S - 1, (now_s + 60) * 10**9)])
+    with pytest.raises(BackupError, match="or wait until 2026-11-24 06:10:01 UTC"):
+        restore(backup, tmp_path / "new", config(), known=[LedgerEnd(50, (now_s + 61) * 10**9)])
+    assert not any((tmp_path / "new").iterdir())
+    far = LedgerEnd((now_s + 86_400) * POSITIONS_PER_S, (now_s + 60) * 10**9)
+    begun = restore(backup, tmp_path / "new", config(), known=[far])
+    assert begun.position == far.position + POSITIONS_PER_S
+    with pytest.raises(BackupError, match="a log of this cluster has been further"):
+        restore(backup, tmp_path / "other", config(node_id="n2"), begun, known=[LedgerEnd(begun.position)])
+
+
+@pytest.mark.parametrize("form", [1, 2])
+def test_backup_of_a_log_that_has_outrun_the_clock_is_restored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: int
+) -> None:
+    now_s = START_NS // 10**9 + 600
+    monkeypatch.setattr("node.storage.backup.time.time", lambda: now_s)
+    with closing(LedgerStore(tmp_path / "fast" / "ledger", config())) as store:
+        ahead = Generation(now_s + 86_400, "0123456789abcdef", form=form)
+        store.apply([LogEntry(ahead.position, 1, entry_of(ahead))])
+    take(tmp_path / "fast", tmp_path / "copy", config())
+    begun = restore(tmp_path / "copy", tmp_path / "new", config())
+    assert begun.position > begun.behind == ahead.position
+
+
+def test_generations_of_earlier_releases_keep_their_positions() -> None:
+    old = parse_generation("20261124T140322Z-0123456789abcdef")
+    assert (str(old), old.position) == ("20261124T140322Z-0123456789abcdef", 1_795_529_002 * 442)
+    assert parse_generation(f"{old}-2").position == 1_795_529_002 * 16_384
 
 
 def test_a_restored_ledger_bears_what_it_has_left_out(backup: Path, tmp_path: Path) -> None:
@@ -140,7 +165,7 @@ def test_a_restored_ledger_bears_what_it_has_left_out(backup: Path, tmp_path: Pa
     assert store.position_at(store.last_timestamp_ns + 1) == position + 1
     store.close()
     take(tmp_path / "new", tmp_path / "again", config())
-    later = parse_generation(f"20270101T000000Z-{store.chain_hash.hex()[:8] * 2}")
+    later = parse_generation(f"20270101T000000Z-{store.chain_hash.hex()[:8] * 2}-2")
     restore(tmp_path / "again", tmp_path / "later", config(), later)
     store = open_data_folder(tmp_path / "later", config(), alone=False).store
     assert store.verify().ok

@@ -7,7 +7,7 @@ from kibubu.business.v1 import operations_pb2 as pb
 
 from node.ledger import layout
 from node.ledger.statuses import PaymentStatus
-from node.payments.receipts import POSITIONS, place_of
+from node.payments.receipts import place_of
 from node.service.business.parties import party_of
 from node.service.business.refusals import RefusedError, refused_by
 from node.service.payments.past import receipt_text
@@ -25,9 +25,9 @@ class Transactions:
         place = place_of(receipt)
         if place is None:
             return None
-        found = self._view.store.payments_within(place.span_ns, place.first_position_from, POSITIONS, place.offset)
+        found = self._view.store.payments_at(place)
         made = (one for one in found if len(one.legs) and not one.legs["status"].any())
-        return next((one for one in made if receipt_text(one) == receipt.strip().upper()), None)
+        return next((one for one in made if receipt_text(self._view.store, one) == receipt.strip().upper()), None)
 
     def settle(self, operation: pb.Operation, payment: StoredPayment) -> None:
         """Completes the operation, or has it wait while the money is reserved. Raises RefusedError if it has failed."""

@@ -93,7 +93,8 @@ class Causes:
     def _incoming(self, stored: StoredPayment, account: int) -> Incoming:
         kind = int(stored.record["kind"])
         incoming = incoming_between(self._view, int(self._view.past.paid_by(stored).record["payer_account"]), account)
-        incoming.payment_id, incoming.receipt = asked_id(stored.record).to_bytes(16, "big"), receipt_text(stored)
+        incoming.payment_id = asked_id(stored.record).to_bytes(16, "big")
+        incoming.receipt = receipt_text(self._view.store, stored)
         incoming.amount_minor = int((stored.transfers[-1] if kind == _ABROAD else stored.record)["amount_minor"])
         incoming.reference = "" if kind in _WITHOUT_REFERENCE else whole_reference(self._store, stored)
         incoming.payee_reference = VERDICT.read(self._store, incoming.payment_id.hex()).payee_reference

@@ -16,7 +16,6 @@ from node.ledger.currencies import BY_NUMBER
 from node.ledger.records import PAYMENT, PAYMENT_WORDS, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS
-from node.payments.receipts import receipt_of
 from node.service.bulk.references import CUT_BYTES_MIN
 from node.service.limits import FEED_EVENTS_IN_PAGE_MAX
 from node.storage.books.batch_codec import OpenBatch
@@ -75,6 +74,7 @@ def payment_rows(
 def brief_payments(store: LedgerStore, opened: OpenBatch, offsets: list[int]) -> Iterator[feed_pb2.Event | None]:
     """One for each of these payments, with the fields that FollowRequest.brief names."""
     position, timestamp_ns = opened.batch.position, opened.batch.timestamp_ns
+    receipt_of = store.receipts.of
     for row in payment_rows(store, opened, offsets, _PAYMENT_FIELDS):
         if row is None:
             yield None

@@ -16,7 +16,6 @@ from node.ledger.layout import O_CREDIT_AVAILABLE, O_DEBIT_BALANCE
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KINDS, Agent, KindTerms, Signer
 from node.payments.pin_tries import PIN_TRIES_MAX
-from node.payments.receipts import receipt_of
 from node.service.feed.plain import payment_rows
 from node.service.payments.stages.outcome import model_name
 from node.service.payments.view import LedgerView
@@ -40,7 +39,7 @@ _PIN_TRIES, _DONE = int(Column.PIN_TRIES), feed_pb2.PAYMENT_STATE_DONE
 def payments(view: LedgerView, opened: OpenBatch, offsets: list[int]) -> Iterator[feed_pb2.Event | None]:
     """One for each of these payments, without what the payer can still send; None = it is not plain."""
     position, timestamp_ns, all_legs = opened.batch.position, opened.batch.timestamp_ns, _legs_of(opened)
-    profile_of, columns = view.parties.profile_of, view.store.columns
+    profile_of, columns, receipt_of = view.parties.profile_of, view.store.columns, view.store.receipts.of
     for row in payment_rows(view.store, opened, offsets, _FIELDS + _VERDICT_FIELDS):
         if row is None:
             yield None
@@ -80,6 +79,7 @@ def rows(view: LedgerView, opened: OpenBatch, offsets: list[int]) -> Iterator[Ro
     """One for each of these payments; None = it is not plain."""
     position, timestamp_ns, all_legs = opened.batch.position, opened.batch.timestamp_ns, _legs_of(opened)
     profile_of, currency_of = view.parties.profile_of, cache(view.tariffs.currency_of)
+    receipt_of = view.store.receipts.of
     for row in payment_rows(view.store, opened, offsets, _FIELDS):
         if row is None:
             yield None

@@ -18,7 +18,6 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCod
 from node.ledger.usage import TIER, TIER_MASK
 from node.payments.limits import available_minor
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
-from node.payments.receipts import receipt_of
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 REVERSALS_OF_A_PAYMENT_MAX = 64
@@ -40,8 +39,8 @@ def reference_text(stored: StoredPayment) -> str:
     return bytes(stored.record["reference"]).rstrip(b"\0").decode("utf-8", "replace")
 
 
-def receipt_text(stored: StoredPayment) -> str:
-    return receipt_of(stored.position, stored.offset, stored.timestamp_ns, int(stored.record["ledger"]))
+def receipt_text(store: LedgerStore, stored: StoredPayment) -> str:
+    return store.receipts.of(stored.position, stored.offset, stored.timestamp_ns, int(stored.record["ledger"]))
 
 
 def id_as_reference(payment_id: int) -> bytes:

@@ -98,8 +98,8 @@ class Repeats:
                 return
 
     def _described(self, stored: StoredPayment) -> payments_pb2.EarlierPayment:
-        waits = self._past.end(stored) == layout.ACTIVE
-        return payments_pb2.EarlierPayment(receipt=receipt_text(stored), pay_time_ns=stored.timestamp_ns, waits=waits)
+        receipt, waits = receipt_text(self._store, stored), self._past.end(stored) == layout.ACTIVE
+        return payments_pb2.EarlierPayment(receipt=receipt, pay_time_ns=stored.timestamp_ns, waits=waits)
 
     def _same(self, order: Order, since_ns: int, known_until_ns: int = 0) -> Iterator[StoredPayment]:
         """Newest first."""

@@ -89,7 +89,7 @@ class PaymentReturns:
             other_number=number,
             expire_time_ns=decide_by_ns(stored),
             is_disputed=disputes.time_ns(self._store, stored) > 0,
-            receipt=receipt_text(stored),
+            receipt=receipt_text(self._store, stored),
         )
 
 

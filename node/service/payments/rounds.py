@@ -153,7 +153,7 @@ class Rounds:
             applied = await self._submit(proposal, staged, term)
             if columns is not None:
                 packed, refused = columns.cleared.outcomes(
-                    columns.passed, applied, proposal.records, proposal.transfers, numbers
+                    columns.passed, applied, proposal.records, proposal.transfers, numbers, self._view.store.receipts
                 )
                 for place, one_packed in zip(columns.places.tolist(), packed, strict=True):
                     decided[place] = one_packed
@@ -192,11 +192,11 @@ class Rounds:
         """By place."""
         if not logged:
             return {}
-        store, outcomes = self._view.store, {}
+        store, receipts, outcomes = self._view.store, self._view.store.receipts, {}
         legs = Legs.of(applied.replies, np.frombuffer(proposal.transfers, TRANSFER), self._view.past)
         for one in logged:
             order = one.clearance.order
-            outcome = outcome_of(one.clearance, one.risk, one.chain, applied, one.number, legs, one.part)
+            outcome = outcome_of(one.clearance, one.risk, one.chain, applied, one.number, legs, one.part, receipts)
             if outcome.gsma_code:
                 add_limit(outcome, store.columns[order.payer_account], store.tiers, applied.timestamp_ns)
                 self._stored.correct_already_paid(outcome, order.payment_id)

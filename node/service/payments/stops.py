@@ -89,7 +89,7 @@ class PaymentStops:
         record, payment_id = stored.record, id_of(stored)
         return payments_pb2.Stoppable(
             payment_id=asked_id(record).to_bytes(16, "big"),
-            receipt=receipt_text(stored),
+            receipt=receipt_text(self._store, stored),
             payee_name=self._parties.name_of(int(record["payee_account"])),
             amount_minor=int(record["amount_minor"]),
             fee_minor=int(record["fee_minor"]),

@@ -14,7 +14,7 @@ from node.ledger.records import Records, TransferFlag, asked_id
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.payments.kinds import KINDS, Agent, KindTerms, Signer, terms_of
 from node.payments.pin_tries import PIN_TRIES_MAX
-from node.payments.receipts import POSITIONS, Place
+from node.payments.receipts import Place
 from node.service.bulk.references import whole_reference
 from node.service.payments.order import Order
 from node.service.payments.past import id_of, original_of, reference_text
@@ -120,7 +120,7 @@ class StoredPayments:
         )  # fmt: skip
         self.correct_already_paid(outcome, id_of(stored))
         add_question(outcome, int(record["question"]))
-        add_receipt(outcome, stored.offset, int(record["ledger"]))
+        add_receipt(outcome, self._store.receipts, stored.offset, int(record["ledger"]))
         add_stop_time(outcome, int(record["stop_s"]))
         add_limit(outcome, self._store.columns[payer_account], self._store.tiers, stored.timestamp_ns)
         return outcome
@@ -153,7 +153,7 @@ class StoredPayments:
 
     def lookup_receipt(self, place: Place, receipt: str) -> payments_pb2.LookupPaymentResponse:
         """Of the payments that the receipt may mean, the one that has it."""
-        for stored in self._store.payments_within(place.span_ns, place.first_position_from, POSITIONS, place.offset):
+        for stored in self._store.payments_at(place):
             found = self.described(stored)
             if found.outcome.receipt == receipt:
                 return found

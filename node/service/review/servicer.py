@@ -232,7 +232,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         reserved = [one for one in past.reversals_of(past.paid_out(original)) if past.end(one)]
         waiting = [one for one in reserved if past.end(one) == layout.ACTIVE]
         if len(waiting) > 1:
-            receipts = ", ".join(map(receipt_text, waiting))
+            receipts = ", ".join(receipt_text(self._view.store, one) for one in waiting)
             raise InvalidRequestError(f"payment_id: several reversals of this payment wait; name one of {receipts}")
         return (waiting or reserved)[-1] if reserved else None
 

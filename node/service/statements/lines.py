@@ -13,9 +13,8 @@ from node.ledger import layout
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KindTerms, terms_of
-from node.payments.receipts import receipt_of
 from node.service.bulk.references import whole_reference
-from node.service.payments.past import PaymentPast, reference_as_id
+from node.service.payments.past import PaymentPast, receipt_text, reference_as_id
 from node.service.statements.moves import Move
 from node.service.statements.names import Names, Party
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
@@ -100,7 +99,7 @@ class Lines:
             words = _OF_ISSUE if move.code == TransferCode.ISSUE else _OF_TRANSFER
             other = self._names.of_account(int(move.leg.record["credit_account" if pays else "debit_account"]))
         else:
-            line.kind, line.receipt = int(payment.record["kind"]), _receipt(payment)
+            line.kind, line.receipt = int(payment.record["kind"]), receipt_text(self._store, payment)
             line.reference = self._reference(payment)
             words = WORDS.get(line.kind, _OF_TRANSFER)
             other = self._payee(payment) if pays else self._payer(payment)
@@ -128,7 +127,7 @@ class Lines:
             if original is None:
                 return ""
             sent = self._past.paid_by(original)  # a voucher's sender knows it by the receipt of the sending
-            return _receipt(sent if int(sent.record["payer_account"]) == self._account else original)
+            return receipt_text(self._store, sent if int(sent.record["payer_account"]) == self._account else original)
         return "" if terms.reference_is_payee else whole_reference(self._store, payment)
 
 
@@ -142,7 +141,3 @@ def _payees_share_minor(move: Move) -> int:
 
 def _terms(payment: StoredPayment) -> KindTerms:
     return terms_of(int(payment.record["kind"]), int(payment.record["signer"]))
-
-
-def _receipt(payment: StoredPayment) -> str:
-    return receipt_of(payment.position, payment.offset, payment.timestamp_ns, int(payment.record["ledger"]))

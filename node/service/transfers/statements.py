@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from kibubu.ledger.v1 import ledger_pb2
 
 from node.ledger.records import OFFSET_BITS, reference_of
-from node.payments.receipts import receipt_of
+from node.service.payments.past import receipt_text
 from node.storage.books.ledger_store import LedgerStore, StoredTransfer
 from node.storage.books.past import newest_move_before
 
@@ -61,8 +61,7 @@ class Receipts:
         group = int(stored.record["group_id_hi"]) << 64 | int(stored.record["group_id_lo"])
         if group not in self._known:
             paid = self._store.lookup_payment(group)
-            place = (paid.position, paid.offset, paid.timestamp_ns, int(paid.record["ledger"])) if paid else None
-            self._known[group] = receipt_of(*place) if place else "", int(paid.record["kind"]) if paid else 0
+            self._known[group] = (receipt_text(self._store, paid), int(paid.record["kind"])) if paid else ("", 0)
         return self._known[group]
 
 

@@ -22,7 +22,6 @@ import numpy as np
 
 from kibubu_process.country_clock import HOME, Clock
 from node.ledger.currencies import CURRENCIES, clock_of_ledger
-from node.ledger.entry import HEADER
 from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.records import reference_of
 from node.ledger.rows import Rows
@@ -85,11 +84,6 @@ def ended_between(before_ns: int, after_ns: int) -> Iterator[tuple[int, int]]:
 
 def day_start_ns(day: int, offset_s: int) -> int:
     return Clock(offset_s // 60).day_start_ns(day)
-
-
-def timestamp_in(data: bytes) -> int:
-    """The entry's timestamp, as its leader wrote it; 0 = it has none."""
-    return int(HEADER.unpack_from(data)[3]) if len(data) >= HEADER.size else 0
 
 
 def posted_now(rows: Rows) -> Int64s:

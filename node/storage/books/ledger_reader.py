@@ -14,12 +14,16 @@ from blake3 import blake3
 
 from node.ledger import layout
 from node.ledger.columns import Column
+from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.generation import Generation
 from node.ledger.history import AppliedBatch, BrokenHistoryError, Document, FirstSeen, Int64s, Profile, Remembered
 from node.ledger.layout import ID_HI
 from node.ledger.records import OFFSET_BITS, TRANSFER_WORDS, TransferFlag, answered_id, reference_of, split_id
 from node.ledger.state import LedgerState
 from node.ledger.statuses import PaymentStatus
+from node.payments import keyed_receipts
+from node.payments.keyed_receipts import Receipts
+from node.payments.receipts import POSITIONS, Place
 from node.storage.books import closings
 from node.storage.books.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
 from node.storage.books.debits import Step, steps_in
@@ -53,6 +57,14 @@ class LedgerReader:
     _active: Memtable
     _flushing: Memtable | None
     _generations: tuple[Generation, ...]  # after the first one
+    _receipts: Receipts | None  # once the log has their key
+
+    @property
+    def receipts(self) -> Receipts:
+        """Makes the receipts of all payments that are applied by now."""
+        if self._receipts is None and (key := self.document(keyed_receipts.KIND, keyed_receipts.KEY)) is not None:
+            self._receipts = Receipts(key, self._generations)
+        return self._receipts or Receipts()
 
     @property
     def generation(self) -> Generation:
@@ -315,7 +327,17 @@ class LedgerReader:
                 references = [found or known.get(key, 0) for found, key in zip(references, keys, strict=True)]
         return references
 
-    def payments_within(
+    def payments_at(self, place: Place) -> Iterator[StoredPayment]:
+        """Yield the payments that a receipt may name, keyed or unkeyed. The caller compares their receipts."""
+        tick = self.receipts.tick_of(place)
+        if tick is not None and (position := self.position_at(tick * PAYMENT_TICK_NS)) <= self._applied_position:
+            offset = self.timestamp_at(position) // PAYMENT_TICK_NS - tick
+            opened = self._open_or_none(position) if 0 <= offset < BATCH_PAYMENTS_MAX else None
+            if opened is not None and offset < len(opened.entry.payments):
+                yield stored_payment(opened, offset)
+        yield from self._payments_within(place.span_ns, place.first_position_from, POSITIONS, place.offset)
+
+    def _payments_within(
         self, span_ns: tuple[int, int], first_from: Callable[[int], int], step: int, offset: int
     ) -> Iterator[StoredPayment]:
         """The payments at `offset` of every `step`th entry of a span of time, the first at `first_from(position)`."""

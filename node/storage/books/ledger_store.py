@@ -20,6 +20,7 @@ from node.ledger import generation, ruleset
 from node.ledger.columns import Column
 from node.ledger.counting import by_kind_and_outcome
 from node.ledger.currencies import clock_of_ledger
+from node.ledger.entry import HEADER, timestamp_of
 from node.ledger.history import CommandOutcome
 from node.ledger.records import Records, reference_of
 from node.ledger.row_reader import RowReader
@@ -119,6 +120,7 @@ class LedgerStore(LedgerReader):
     def _note_generations(self) -> None:
         begun = self.document_versions(generation.KIND, generation.KEY)
         self._generations = tuple(generation.generation_in(document.body) for document in begun)
+        self._receipts = None
 
     # --- what others read -----------------------------------------------------------------------------------------
 
@@ -201,9 +203,10 @@ class LedgerStore(LedgerReader):
     def _apply_one(self, position: int, term: int, data: bytes) -> EntryResult:
         if self._share_full() >= 1.0 or self._has_too_many_rows():
             self.checkpoint(wait=False, block=True)
-        timestamp_ns = max(closings.timestamp_in(data), self._state.timestamp_ns + 1)
-        if data and timestamp_ns >= self._day_ends_ns:
-            self._close_days(timestamp_ns)
+        if len(data) >= HEADER.size:  # a shorter one is a no-op, or is refused below
+            timestamp_ns = timestamp_of(data, self._state.timestamp_ns, self.rules)
+            if timestamp_ns >= self._day_ends_ns:
+                self._close_days(timestamp_ns)
         documents_set, handles_dropped = self._active.documents_set, self._active.handles_dropped
         profiles_set = self._active.profiles_set
         leaves_out = position != self._applied_position + 1

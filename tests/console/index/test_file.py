@@ -5,7 +5,7 @@ import pytest
 
 from console.index.file import FORMAT, IndexFile, place_of, position_and_offset
 from console.web.refusals import RefusedError
-from node.ledger.generation import first_position_from
+from node.ledger.generation import Generation
 
 
 @pytest.fixture
@@ -85,6 +85,6 @@ def test_without_a_folder_there_is_no_index():
 
 
 def test_a_place_in_a_log_that_is_restored_in_2200_fits_sqlite():
-    position = first_position_from(7_300_000_000)
+    position = Generation(7_300_000_000).position
     assert position_and_offset(place_of(position, 70_000)) == (position, 70_000)
     assert place_of(position, 0) < 1 << 63

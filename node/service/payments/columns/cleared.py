@@ -15,8 +15,8 @@ from node.ledger.records import PAYMENT_WORDS, REPLY_WORDS, TRANSFER_WORDS
 from node.ledger.statuses import PaymentKind, PinVerdict
 from node.ledger.tiers import NS
 from node.payments import by_column as c
+from node.payments.keyed_receipts import Receipts
 from node.payments.pin_tries import PIN_TRIES_MAX
-from node.payments.receipts import receipts_of
 from node.payments.tariffs import Fee
 from node.service.calls.admission import Applied
 from node.service.calls.packing import packed_items
@@ -101,8 +101,9 @@ class Cleared:
         return records, legs, firsts
 
     def outcomes(
-        self, passed: Passed, applied: Applied, records: bytearray, transfers: bytearray, numbers: Int64s
-    ) -> tuple[list[Packed], list[int]]:
+        self, passed: Passed, applied: Applied, records: bytearray, transfers: bytearray, numbers: Int64s,
+        receipts: Receipts,
+    ) -> tuple[list[Packed], list[int]]:  # fmt: skip
         """`numbers`: which of the round's records are these. Returns outcomes as if the ledger had taken all, and the
         rows of which it has not."""
         values, went_through = np.zeros((len(self), len(_NUMBERS)), np.int64), np.empty(len(self), np.bool_)
@@ -127,7 +128,7 @@ class Cleared:
         texts = (
             [status_names[table] for table in of_tables.tolist()],
             [name.encode() for name in self.payee_names],
-            receipts_of(applied.position, offsets, now_ns, ledgers),
+            receipts.of_all(applied.position, offsets, now_ns, ledgers),
             [model_name(passed.model_version).encode()] * len(self),
         )
         return packed_items(_NUMBERS, values, _TEXTS, texts), np.flatnonzero(~went_through).tolist()

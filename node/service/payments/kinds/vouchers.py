@@ -73,7 +73,7 @@ def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
     payments = (view.past.payment_of(view.store.transfer_at(one)) for one in reversed(references))
     return [
         payments_pb2.WaitingVoucher(
-            receipt=receipt_text(stored),
+            receipt=receipt_text(view.store, stored),
             payee_msisdn=reference_text(stored),
             amount_minor=int(stored.record["amount_minor"]),
             secret=_secrets(view, id_of(stored))[0],

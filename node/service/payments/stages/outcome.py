@@ -12,11 +12,11 @@ from node.ledger.currencies import BY_NUMBER
 from node.ledger.records import OutcomeFlag, Records
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status
 from node.payments.gsma import gsma_error
+from node.payments.keyed_receipts import Receipts
 from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import BY_TRANSFER_STATUS
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.questions import ANSWER_S
-from node.payments.receipts import receipt_of
 from node.service.calls.admission import Applied
 from node.service.calls.codec import status_name
 from node.service.payments.order import Order
@@ -73,8 +73,9 @@ def refusal(status: PaymentStatus) -> payments_pb2.Outcome:
 
 
 def outcome_of(
-    clearance: Clearance, risk: Risk, chain: Chain, applied: Applied, number: int, legs: Legs, part: slice
-) -> payments_pb2.Outcome:
+    clearance: Clearance, risk: Risk, chain: Chain, applied: Applied, number: int, legs: Legs, part: slice,
+    receipts: Receipts,
+) -> payments_pb2.Outcome:  # fmt: skip
     """`number`: which of the applied payments it is; `part`: which of the legs are its own."""
     order, fee = clearance.order, clearance.price.fee
     outcome = payments_pb2.Outcome(
@@ -96,7 +97,7 @@ def outcome_of(
     add_question(outcome, risk.question)
     if chain.stop_s:
         add_stop_time(outcome, chain.stop_s)
-    add_receipt(outcome, applied.first_payment + number, order.ledger)
+    add_receipt(outcome, receipts, applied.first_payment + number, order.ledger)
     return outcome
 
 
@@ -107,10 +108,10 @@ def add_question(outcome: payments_pb2.Outcome, question: int) -> None:
         outcome.answer_by_time_ns = outcome.timestamp_ns + ANSWER_S * 1_000_000_000
 
 
-def add_receipt(outcome: payments_pb2.Outcome, offset: int, ledger: int) -> None:
+def add_receipt(outcome: payments_pb2.Outcome, receipts: Receipts, offset: int, ledger: int) -> None:
     """What was refused gets none, and what moved no money."""
     if outcome.amount_minor and not outcome.gsma_code and not outcome.duplicate:
-        outcome.receipt = receipt_of(outcome.position, offset, outcome.timestamp_ns, ledger)
+        outcome.receipt = receipts.of(outcome.position, offset, outcome.timestamp_ns, ledger)
 
 
 def add_details(outcome: payments_pb2.Outcome, order: Order) -> None:

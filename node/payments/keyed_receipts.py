@@ -1,0 +1,165 @@
+"""The receipts of a ledger: unique, unpredictable without its key, and found again without an index.
+
+Every payment has a tick of the ledger's time to itself: an entry with n payments is stamped at least n ticks after the
+entry before it (node/ledger/entry.py), and the payment at offset i takes the i-th tick before the entry's. A receipt's
+code is that tick, encrypted. So it depends neither on the number of log entries nor on their positions, and a restored
+log, whose time is later, cannot repeat it. There are more codes than there are ticks in one date of all time zones.
+
+The cipher is a Feistel network over two halves of 6^7 values each. Its round functions are windows into one table that
+SHAKE-256 derives from the key, and each date has its own windows. The key is a document in the log, so every node and
+every backup has it. Payments up to that document's entry keep their unkeyed receipts (receipts.py).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC, date, datetime
+from functools import lru_cache
+
+import numpy as np
+
+from node.ledger.currencies import clock_of_ledger
+from node.ledger.entry import PAYMENT_TICK_NS
+from node.ledger.generation import Generation
+from node.ledger.history import Document, Int64s
+from node.payments import receipts as form
+from node.payments.receipts import CODES, LETTERS, POSITIONS, QUARTER_HOUR_NS, Place
+
+KIND, KEY = "receipt_key", "key"  # of the document, which only the leader writes
+DATE_LASTS_NS = (86_400 + form.DAY_LEAD_S) * 1_000_000_000  # from its start in the first country to its end in the last
+_HALF = math.isqrt(CODES)
+_ROUNDS = 8
+_AS_ARRAYS_FROM = 24  # receipts; for fewer, numpy's calls cost more than a loop
+_ASCII, _PLACES = np.frombuffer(LETTERS.encode(), np.uint8), len(LETTERS) ** np.arange(6, -1, -1)
+
+
+def key_body(key: bytes, unkeyed_from: int) -> bytes:
+    """Return the body of the key's document. `unkeyed_from` is the first position of the last DATE_LASTS_NS."""
+    return json.dumps({"key": key.hex(), "unkeyed_from": unkeyed_from}).encode()
+
+
+class _Cipher:
+    """A permutation of the numbers below CODES."""
+
+    def __init__(self, table: Int64s, seed: bytes) -> None:
+        starts = np.frombuffer(hashlib.shake_256(seed).digest(8 * _ROUNDS), "<u8") % _HALF
+        self._windows = [table[start : start + _HALF] for start in starts.tolist()]
+        self._views = [window.data for window in self._windows]  # quicker than arrays for single numbers
+
+    def encrypt(self, number: int) -> int:
+        left, right = divmod(number, _HALF)
+        for view in self._views:
+            left, right = right, (left + view[right]) % _HALF
+        return left * _HALF + right
+
+    def encrypt_all(self, numbers: Int64s) -> Int64s:
+        left, right = np.divmod(numbers, _HALF)
+        for window in self._windows:
+            left, right = right, (left + window.take(right)) % _HALF
+        codes: Int64s = left * _HALF + right
+        return codes
+
+    def decrypt(self, code: int) -> int:
+        left, right = divmod(code, _HALF)
+        for view in reversed(self._views):
+            left, right = (right - view[left]) % _HALF, left
+        return left * _HALF + right
+
+
+@dataclass(frozen=True, slots=True)
+class _Day:
+    """What the keyed receipts of one date have in common."""
+
+    cipher: _Cipher
+    letters: tuple[str, str]
+    restored_from: float  # the position from which a restore on this date makes the second letters the usual ones
+    unkeyed: tuple[Sequence[range], Sequence[range]]  # for each of the letters, positions that may have used them
+
+    def letters_of(self, position: int, code: int) -> str:
+        """On the date of the key's document, a code that an unkeyed receipt may have gets the other month letter."""
+        is_second = position >= self.restored_from
+        for used in self.unkeyed[is_second]:
+            if (form.unkeyed_residue(code) - used.start) % POSITIONS < len(used):
+                return self.letters[not is_second]
+        return self.letters[is_second]
+
+
+class Receipts:
+    """Makes the receipts of one ledger, on any thread. Without the key's document, all of them are unkeyed."""
+
+    def __init__(self, key: Document | None = None, generations: Sequence[Generation] = ()) -> None:
+        self._keyed_from: float = math.inf
+        if key is None:
+            return
+        fields = json.loads(key.body)
+        self._key, self._generations = bytes.fromhex(fields["key"]), sorted(generations)
+        self._keyed_from, self._keyed_at_ns = key.position + 1, key.timestamp_ns
+        self._unkeyed = _stored_between(fields["unkeyed_from"], key.position, self._generations)
+        stream = hashlib.shake_256(b"table" + self._key).digest(2 * _HALF * 8)
+        self._table = (np.frombuffer(stream, "<u8") % _HALF).astype(np.int64)
+        self._day_at = lru_cache(maxsize=256)(self._day_of_quarter)
+
+    def of(self, position: int, offset: int, timestamp_ns: int, ledger: int) -> str:
+        """Return the receipt of the payment at `offset` of an entry. `ledger` is the currency's ISO 4217 number."""
+        if position < self._keyed_from:
+            return form.unkeyed_receipt(position, offset, timestamp_ns, ledger)
+        day = self._day_at(timestamp_ns // QUARTER_HOUR_NS, ledger)
+        code = day.cipher.encrypt((timestamp_ns // PAYMENT_TICK_NS - offset) % CODES)
+        return day.letters_of(position, code) + form.code_letters(code)
+
+    def of_all(self, position: int, offsets: Int64s, timestamp_ns: int, ledgers: Sequence[int]) -> list[bytes]:
+        """Return the receipts of many payments of one entry, in ASCII."""
+        if len(offsets) < _AS_ARRAYS_FROM:
+            pairs = zip(offsets.tolist(), ledgers, strict=True)
+            return [self.of(position, offset, timestamp_ns, ledger).encode() for offset, ledger in pairs]
+        letters, distinct = np.empty((len(offsets), form.RECEIPT_LENGTH), np.uint8), set(ledgers)
+        for ledger in distinct:
+            rows = slice(None) if len(distinct) == 1 else np.equal(ledgers, ledger)
+            days, codes = self._days_and_codes(position, offsets[rows], timestamp_ns, ledger)
+            letters[rows, :3] = np.frombuffer(days.encode(), np.uint8).reshape(-1, 3)
+            letters[rows, 3:] = _ASCII[codes[:, None] // _PLACES % len(LETTERS)]
+        made: list[bytes] = letters.view(f"S{form.RECEIPT_LENGTH}").ravel().tolist()
+        return made
+
+    def tick_of(self, place: Place) -> int | None:
+        """Return the tick that a receipt names if it is keyed, or None if the ledger has no keyed receipts."""
+        if self._keyed_from == math.inf:
+            return None
+        first = place.span_ns[0] // PAYMENT_TICK_NS
+        return first + (self._cipher_of(place.day).decrypt(place.code) - first) % CODES
+
+    def _days_and_codes(self, position: int, offsets: Int64s, timestamp_ns: int, ledger: int) -> tuple[str, Int64s]:
+        """The days' letters are joined, and given only once where all receipts share them."""
+        if position < self._keyed_from:
+            return form.unkeyed_day_letters(position, timestamp_ns, ledger), form.unkeyed_code(position, offsets)
+        day = self._day_at(timestamp_ns // QUARTER_HOUR_NS, ledger)
+        codes = day.cipher.encrypt_all((timestamp_ns // PAYMENT_TICK_NS - offsets) % CODES)
+        deciding = codes if any(day.unkeyed) else codes[:1]
+        return "".join([day.letters_of(position, code) for code in deciding.tolist()]), codes
+
+    def _cipher_of(self, day: date) -> _Cipher:
+        return _Cipher(self._table, form.day_letters(day)[0].encode() + self._key)
+
+    def _day_of_quarter(self, quarter: int, ledger: int) -> _Day:
+        day = datetime.fromtimestamp(quarter * 900 + clock_of_ledger(ledger).offset_s, UTC).date()
+        begins_s = form.midnight_s(day) - form.DAY_LEAD_S
+        restored = (one.position for one in self._generations if one.restored_at_s >= begins_s)
+        used = self._unkeyed if begins_s * 1_000_000_000 <= self._keyed_at_ns else []
+        split = form.unkeyed_restored_from(day)
+        with_first = [part for one in used if (part := range(one.start, min(one.stop, split)))]
+        with_second = [part for one in used if (part := range(max(one.start, split), one.stop))]
+        return _Day(self._cipher_of(day), form.day_letters(day), next(restored, math.inf), (with_first, with_second))
+
+
+def _stored_between(first: int, last: int, generations: Sequence[Generation]) -> list[range]:
+    """Return the positions from first to last, without those that restores have skipped."""
+    parts = []
+    for generation in generations:
+        if first < generation.position <= last:
+            parts.append(range(first, generation.behind + 1))
+            first = generation.position
+    return [*parts, range(first, last + 1)]
