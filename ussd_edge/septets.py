@@ -6,10 +6,11 @@ import unicodedata
 
 SCREEN_SEPTETS_MAX = 182
 SCREEN_UCS2_CHARACTERS_MAX = 80  # as soon as one character is not in the alphabet
-BASIC = frozenset(
+BASIC_IN_ORDER = (  # by their codes, without the escape at 0x1B
     "@£$¥èéùìòÇ\nØø\rÅåΔ_ΦΓΛΩΠΨΣΘΞÆæßÉ !\"#¤%&'()*+,-./0123456789:;<=>?"
     "¡ABCDEFGHIJKLMNOPQRSTUVWXYZÄÖÑÜ§¿abcdefghijklmnopqrstuvwxyzäöñüà"
 )
+BASIC = frozenset(BASIC_IN_ORDER)
 EXTENSION = frozenset("^{}\\[~]|€\f")  # an escape septet and one more
 _SHOWN = BASIC | EXTENSION
 _OTHERWISE = {

@@ -50,7 +50,7 @@ class Bridge:
         self._tasks: set[asyncio.Task[None]] = set()
         self._window = asyncio.Semaphore(settings.window)
         self._paused_until_s = 0.0
-        self._link = SmppLink(settings, lambda pdu: self._take(ussd.delivered(pdu, settings.session_field)))
+        self._link = SmppLink(settings, lambda pdu: self._take(ussd.delivered(pdu, settings)))
         metrics.bound.set_function(lambda: self._link.is_bound)
         metrics.last_contact.set_function(self._link.last_contact_s)
 

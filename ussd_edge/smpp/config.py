@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Annotated
 
 from msgspec import Meta
+from smpplib import consts
 
 from kibubu_process.config import Table, reading
 from kibubu_process.settings import (
@@ -21,9 +22,11 @@ from kibubu_process.settings import (
     one_of,
     secret_in,
 )
-from ussd_edge.smpp.ussd import IN_FLIGHT_MAX, PSSR_RESPONSE, LinkSettings
+from ussd_edge.smpp.link_config import SEPARATE, LinkTable, tls_context
+from ussd_edge.smpp.ussd import IN_FLIGHT_MAX, PSSR_RESPONSE, SESSION_TAGS, LinkSettings
 
-SESSION_FIELDS = ("user_message_reference", "its_session_info", "none")
+SESSION_FIELDS = (*SESSION_TAGS, "none")
+_ServiceType = Annotated[Annotated[str, Meta(pattern=r"\A[ -~]{0,5}\Z")] | None, Meta(title="up to 5 ASCII characters")]
 
 
 class Edge(Table, frozen=True):
@@ -35,7 +38,7 @@ class Edge(Table, frozen=True):
     secret_file: Annotated[OptionalPath, "holds the same secret as that gateway's"] = None
 
 
-class Centre(Table, frozen=True):
+class Centre(LinkTable, frozen=True):
     address: Annotated[Address, "of the operator's USSD centre"]
     system_id: Annotated[Text, "the name with which the bridge binds"]
     password_file: Annotated[OptionalPath, "holds its password"] = None
@@ -43,6 +46,7 @@ class Centre(Table, frozen=True):
     session_field: Annotated[str, one_of(SESSION_FIELDS), "in which the centre names a session"] = SESSION_FIELDS[0]
     end_op: Annotated[int, between(1, 255), "ends a session; 23 for centres that write 17 as hex"] = PSSR_RESPONSE
     window: Annotated[int, between(1, IN_FLIGHT_MAX), "screens sent and not yet acknowledged"] = IN_FLIGHT_MAX
+    service_type: Annotated[_ServiceType, "of the answers; without it, that of each request"] = None
 
 
 class BridgeFile(Table, frozen=True):
@@ -83,4 +87,10 @@ def _link(centre: Centre) -> LinkSettings:
         session_field="" if centre.session_field == "none" else centre.session_field,
         end_op=centre.end_op,
         window=centre.window,
+        alphabet=centre.alphabet,
+        service_type=centre.service_type,
+        source_ton=consts.SMPP_TON_NWSPEC if centre.source_ton is None else centre.source_ton,
+        source_npi=centre.source_npi,
+        binds_separately=centre.bind == SEPARATE,
+        tls=tls_context(centre, "centre"),
     )

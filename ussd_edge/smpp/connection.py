@@ -1,6 +1,6 @@
 """One SMPP 3.4 session, from bind to unbind. It reads all the time, so the centre is answered also while we are idle.
 
-smpplib packs and unpacks the PDUs. Its own client blocks, and can wait for one answer only.
+smpplib packs the PDUs that we send. Its own client blocks, and can wait for one answer only.
 """
 
 from __future__ import annotations
@@ -11,10 +11,11 @@ import logging
 import struct
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any
 
 from msgspec import Struct
-from smpplib import command, consts, exceptions, smpp
+from smpplib import consts, smpp
+
+from ussd_edge.smpp.deliver_sm import DeliverSm, parse_deliver_sm
 
 ENQUIRE_S = 30.0
 TIMEOUT_S = 10.0
@@ -25,9 +26,6 @@ _SEQUENCE_MAX = 0x7FFF_FFFF
 _HEADER = struct.Struct(">IIII")  # length, command, status, sequence
 _GENERIC_NACK, _DELIVER_SM, _UNBIND, _ENQUIRE_LINK, _ALERT_NOTIFICATION = 0x00, 0x05, 0x06, 0x15, 0x102
 _SUBMIT_SM, _RESPONSE = 0x04, 0x8000_0000
-_UNREADABLE = (exceptions.UnknownCommandError, struct.error, LookupError, ValueError, TypeError)
-# deliver_sm may carry it as well as submit_sm (SMPP 3.4, 4.6.1); the library's own table has left it out.
-command.DeliverSM.params.setdefault("ussd_service_op", command.Param(type=int, size=1))
 _log = logging.getLogger("kibubu.smpp")
 
 
@@ -41,7 +39,9 @@ class Response(Struct, frozen=True, gc=False):
 
 
 class Connection:
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, take: Callable[[Any], None]) -> None:
+    def __init__(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, take: Callable[[DeliverSm], None]
+    ) -> None:
         """`take` is given each deliver_sm."""
         self._reader, self._writer, self._take = reader, writer, take
         self._sequence = self._pdus_read = 0
@@ -130,8 +130,12 @@ class Connection:
         self._writer.transport.abort()
         await asyncio.wait([self._reading])
 
+    def _hang_up(self) -> None:
+        if self.is_open:  # In Python 3.11 a TLS transport that was closed twice raises in `abort`.
+            self._writer.close()
+
     def _write(self, octets: bytes) -> None:
-        if self._writer.transport.get_write_buffer_size() + len(octets) > UNSENT_BYTES_MAX:
+        if self.is_open and self._writer.transport.get_write_buffer_size() + len(octets) > UNSENT_BYTES_MAX:
             self._writer.transport.abort()
         if self.is_open:
             self._writer.write(octets)
@@ -148,11 +152,11 @@ class Connection:
                 if code & _RESPONSE:
                     self._on_response(code & ~_RESPONSE, status, sequence, body)
                 else:
-                    self._on_request(code, sequence, header + body)
+                    self._on_request(code, sequence, body)
         except (asyncio.IncompleteReadError, OSError):
             pass  # the link binds anew
         finally:
-            self._writer.close()
+            self._hang_up()
             for awaited, _ in self._awaited.values():
                 if not awaited.done():
                     awaited.set_result(None)
@@ -164,24 +168,24 @@ class Connection:
         if awaited is not None and not awaited.done():
             awaited.set_result(Response(status, body.partition(b"\0")[0].decode("ascii", "replace")))
         if status == consts.SMPP_ESME_RINVBNDSTS:  # the centre has forgotten our bind
-            self._writer.close()
+            self._hang_up()
 
-    def _on_request(self, code: int, sequence: int, octets: bytes) -> None:
+    def _on_request(self, code: int, sequence: int, body: bytes) -> None:
         if code == _DELIVER_SM:
-            self._respond(code, self._deliver(octets), sequence, b"\0")
+            self._respond(code, self._deliver(body), sequence, b"\0")
         elif code in (_ENQUIRE_LINK, _UNBIND):
             self._respond(code, consts.SMPP_ESME_ROK, sequence)
         elif code != _ALERT_NOTIFICATION:  # which has no response
             self._respond(_GENERIC_NACK, consts.SMPP_ESME_RINVCMDID, sequence)
         if code == _UNBIND:
-            self._writer.close()
+            self._hang_up()
 
-    def _deliver(self, octets: bytes) -> int:
+    def _deliver(self, body: bytes) -> int:
         """The status to answer with. What cannot be read is refused for good: else it would come after every bind."""
         try:
-            pdu = smpp.parse_pdu(octets, need_sequence=False, allow_unknown_opt_params=True)
-        except _UNREADABLE as error:
-            _log.warning("a deliver_sm cannot be read: %s", type(error).__name__)  # no more: it may hold a PIN
+            pdu = parse_deliver_sm(body)
+        except ValueError:
+            _log.warning("a deliver_sm is cut short and cannot be read")
             return int(consts.SMPP_ESME_RX_P_APPN)
         self._take(pdu)
         return int(consts.SMPP_ESME_ROK)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import ssl
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
 
 from ussd_edge.smpp.connection import TIMEOUT_S, Connection, LinkError, Response
+from ussd_edge.smpp.deliver_sm import DeliverSm
 
 PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 30.0  # between two times that we bind
 _log = logging.getLogger("kibubu.smpp")
@@ -27,13 +28,16 @@ class Login:
     system_id: str
     password: str = field(repr=False)
     system_type: str = ""
+    binds_separately: bool = field(default=False, kw_only=True)  # as a transmitter and a receiver
+    tls: ssl.SSLContext | None = field(default=None, kw_only=True)
 
 
 class SmppLink:
-    def __init__(self, login: Login, take: Callable[[Any], None]) -> None:
+    def __init__(self, login: Login, take: Callable[[DeliverSm], None]) -> None:
         """`take` is given each deliver_sm."""
         self._login, self._take = login, take
-        self._bound: Connection | None = None  # the last one that was bound
+        # The connections of the last successful bind: a transceiver, or a transmitter and then a receiver.
+        self._bound: tuple[Connection, ...] = ()
         self._binding: asyncio.Task[None] | None = None
         self._tried = asyncio.Event()  # set for a moment after each bind, good or bad
         self._has_tried = False
@@ -41,7 +45,7 @@ class SmppLink:
 
     @property
     def is_bound(self) -> bool:
-        return self._bound is not None and self._bound.is_open
+        return bool(self._bound) and self._bound[0].is_open and self._bound[-1].is_open
 
     @property
     def is_down(self) -> bool:
@@ -50,7 +54,7 @@ class SmppLink:
 
     def last_contact_s(self) -> float:
         """When the centre last said anything on a bound connection, or we began, as Unix time."""
-        return self._began_s if self._bound is None else self._bound.last_contact_s
+        return min((connection.last_contact_s for connection in self._bound), default=self._began_s)
 
     def start(self) -> asyncio.Task[None]:
         """The task that keeps the link up until `close`."""
@@ -74,15 +78,15 @@ class SmppLink:
         if self._binding is not None:
             self._binding.cancel()
             await asyncio.wait([self._binding])
-        if self._bound is not None:
+        for connection in self._bound:
             with contextlib.suppress(LinkError):
-                await self._bound.ask("unbind")
-            await self._bound.close()
+                await connection.ask("unbind")
+            await connection.close()
 
     def _connection(self) -> Connection:
-        if self._bound is None or not self._bound.is_open:
+        if not self.is_bound:
             raise NotBoundError("not bound to the message centre")
-        return self._bound
+        return self._bound[0]
 
     async def _stay_bound(self) -> None:
         pause_s = PAUSE_S_MIN
@@ -90,35 +94,42 @@ class SmppLink:
             try:
                 await self._bind()
             except (LinkError, OSError, UnicodeError) as error:  # the last: a host or password that cannot be written
-                reason = error if isinstance(error, LinkError) else type(error).__name__
+                reason = error if isinstance(error, LinkError | ssl.SSLError) else type(error).__name__
                 _log.warning("not bound to the message centre: %s", reason)
             self._has_tried = True
             self._tried.set()
             self._tried.clear()
             if self.is_bound:
                 pause_s = PAUSE_S_MIN
-                await self._hold(self._connection())
+                await self._hold()
+            for connection in self._bound:
+                await connection.close()
             await asyncio.sleep(pause_s)
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
 
     async def _bind(self) -> None:
-        login = self._login
-        async with asyncio.timeout(TIMEOUT_S):
-            reader, writer = await asyncio.open_connection(login.host, login.port)
-        connection = Connection(reader, writer, self._take)
-        try:
-            response = await connection.ask(
-                "bind_transceiver", system_id=login.system_id, password=login.password, system_type=login.system_type
-            )
-            if response.status:
-                raise NotBoundError(f"the bind was refused with status {response.status:#x}")
-            self._bound = connection
-        finally:
-            if self._bound is not connection:
-                await connection.close()
+        login, connections = self._login, []
+        async with contextlib.AsyncExitStack() as on_failure:
+            for name in ("bind_transmitter", "bind_receiver") if login.binds_separately else ("bind_transceiver",):
+                async with asyncio.timeout(TIMEOUT_S):
+                    reader, writer = await asyncio.open_connection(login.host, login.port, ssl=login.tls)
+                connections.append(connection := Connection(reader, writer, self._take))
+                on_failure.push_async_callback(connection.close)
+                response = await connection.ask(
+                    name, system_id=login.system_id, password=login.password, system_type=login.system_type
+                )
+                if response.status:
+                    raise NotBoundError(f"the bind was refused with status {response.status:#x}")
+            self._bound = tuple(connections)
+            on_failure.pop_all()
 
-    async def _hold(self, connection: Connection) -> None:
+    async def _hold(self) -> None:
+        """Returns when one of the connections has ended."""
         _log.info("bound to the message centre")
-        await connection.keep_alive()
-        await connection.close()
+        keeping = [asyncio.create_task(connection.keep_alive()) for connection in self._bound]
+        try:
+            await asyncio.wait(keeping, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in keeping:
+                task.cancel()
         _log.warning("the message centre is gone")

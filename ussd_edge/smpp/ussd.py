@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
-from smpplib import consts, gsm
+from smpplib import consts
 
+from ussd_edge.smpp import alphabets
+from ussd_edge.smpp.deliver_sm import USSD_SERVICE_OP, DeliverSm
 from ussd_edge.smpp.link import Login
 
 USSR_REQUEST, PSSR_RESPONSE, USER_ABORT = 2, 17, 0x81
 MESSAGE_BYTES_MAX = 254
+SESSION_TAGS = {"user_message_reference": 0x0204, "its_session_info": 0x1383}
 IN_FLIGHT_MAX = 500  # beyond it a step is dropped: its phone shows the network's own time-out
 
 
@@ -22,6 +24,10 @@ class LinkSettings(Login):
     session_field: str = "user_message_reference"
     end_op: int = PSSR_RESPONSE
     window: int = IN_FLIGHT_MAX  # screens that the centre has not acknowledged yet
+    alphabet: str = alphabets.GSM
+    service_type: str | None = None  # None = that of the request
+    source_ton: int = consts.SMPP_TON_NWSPEC
+    source_npi: int = consts.SMPP_NPI_UNK
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +38,7 @@ class Delivered:
     session: int | None
     text: str
     unit: int = 0  # its number within the session, where the centre counts them; the answer has the same
+    service_type: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,9 +50,11 @@ class Answer:
 
 def submitted(answer: Answer, settings: LinkSettings) -> dict[str, object]:
     """The fields of its submit_sm."""
-    (message, coding), to = encoded(answer.text), answer.to
+    (message, coding), to = encoded(answer.text, settings.alphabet), answer.to
     fields = {
-        "source_addr_ton": consts.SMPP_TON_NWSPEC, "source_addr": to.code, "dest_addr_ton": consts.SMPP_TON_INTL,
+        "service_type": to.service_type if settings.service_type is None else settings.service_type,
+        "source_addr_ton": settings.source_ton, "source_addr_npi": settings.source_npi,
+        "source_addr": to.code, "dest_addr_ton": consts.SMPP_TON_INTL,
         "dest_addr_npi": consts.SMPP_NPI_ISDN, "destination_addr": to.msisdn, "short_message": message,
         "data_coding": coding, "ussd_service_op": settings.end_op if answer.ends else USSR_REQUEST,
     }  # fmt: skip
@@ -54,29 +63,24 @@ def submitted(answer: Answer, settings: LinkSettings) -> dict[str, object]:
     return fields
 
 
-def encoded(text: str) -> tuple[bytes, int]:
-    """Octets, at most 254, and data_coding: an octet for a GSM character, two with anything beyond."""
+def encoded(text: str, alphabet: str = alphabets.GSM) -> tuple[bytes, int]:
+    """Octets, at most 254, and data_coding: the centre's alphabet if it has every character, else UCS-2."""
     try:
-        return gsm.gsm_encode(text)[:MESSAGE_BYTES_MAX], consts.SMPP_ENCODING_DEFAULT
+        return alphabets.encode(text, alphabet)[:MESSAGE_BYTES_MAX], alphabets.DEFAULT_CODING
     except UnicodeError:
-        return text.encode("utf-16-be")[:MESSAGE_BYTES_MAX], consts.SMPP_ENCODING_ISO10646
+        return text.encode(alphabets.UCS2)[:MESSAGE_BYTES_MAX], alphabets.UCS2_CODING
 
 
-def delivered(pdu: Any, session_field: str) -> Delivered:
+def delivered(pdu: DeliverSm, settings: LinkSettings) -> Delivered:
     """A deliver_sm, which is of USSD only if it has a ussd_service_op or ends a session; else `op` is 0."""
-    raw = bytes(pdu.short_message or pdu.message_payload or b"")
-    text = raw.decode("utf-16-be" if pdu.data_coding == consts.SMPP_ENCODING_ISO10646 else "ascii", "replace")
-    session = getattr(pdu, session_field, None) if session_field else None
-    op, unit = int(pdu.ussd_service_op or 0), 0
-    if session is not None and session_field == "its_session_info":
+    text = alphabets.decode(pdu.message, pdu.data_coding, settings.alphabet)
+    session = pdu.number(SESSION_TAGS[settings.session_field]) if settings.session_field else None
+    op, unit = pdu.number(USSD_SERVICE_OP) or 0, 0
+    if session is not None and settings.session_field == "its_session_info":
         session, rest = divmod(session, 1 << 8)
         unit, is_over = divmod(rest, 2)
         op = USER_ABORT if is_over else op
-    return Delivered(_text(pdu.source_addr).lstrip("+"), _text(pdu.destination_addr), op, session, text, unit)
-
-
-def _text(raw: bytes | None) -> str:
-    return (raw or b"").decode("ascii", "replace")
+    return Delivered(pdu.source.lstrip("+"), pdu.destination, op, session, text, unit, pdu.service_type)
 
 
 def _session_back(field: str, to: Delivered, session: int, *, ends: bool) -> int:

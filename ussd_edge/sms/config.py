@@ -33,6 +33,7 @@ from kibubu_process.settings import (
 )
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.smpp.link import Login
+from ussd_edge.smpp.link_config import SEPARATE, LinkTable, tls_context
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
@@ -65,9 +66,10 @@ class AfricasTalkingGateway(Table, frozen=True, tag="africastalking"):
     api_key_file: Annotated[FilePath, "holds its API key"]
     sender: Annotated[Text, "whom phones show as the sender"] = ""
     url: Annotated[Url, "of the API"] = "https://api.africastalking.com/version1/messaging"
+    log_message_ids: Annotated[bool, "logs the provider's ID of each SMS, to find it in the provider's reports"] = False
 
 
-class SmppGateway(Table, frozen=True, tag="smpp"):
+class SmppGateway(LinkTable, frozen=True, tag="smpp"):
     address: Annotated[Address, "of the operator's message centre"]
     system_id: Annotated[Text, "the name with which the outbox binds"]
     password_file: Annotated[FilePath, "holds its password"]
@@ -180,9 +182,18 @@ def _gateway(file: SmsFile) -> _MakeGateway:
         return lambda _: FileSink(gateway.file)
     if isinstance(gateway, AfricasTalkingGateway):
         key = secret_in(gateway.api_key_file, "gateway.api_key_file").decode("ascii", "replace")
-        return lambda _: AfricasTalkingSms(gateway.url, gateway.username, key, gateway.sender, connections=file.senders)
+        return lambda _: AfricasTalkingSms(
+            gateway.url, gateway.username, key, gateway.sender,
+            connections=file.senders, logs_message_ids=gateway.log_message_ids,
+        )  # fmt: skip
     host, port = host_and_port(gateway.address)
     password = secret_in(gateway.password_file, "gateway.password_file").decode("ascii", "replace")
-    login = Login(host, port, gateway.system_id, password, gateway.system_type)
-    settings = SmppSettings(login, gateway.sender, gateway.binds, gateway.window, gateway.delivery_reports)
+    login = Login(
+        host, port, gateway.system_id, password, gateway.system_type,
+        binds_separately=gateway.bind == SEPARATE, tls=tls_context(gateway, "gateway"),
+    )  # fmt: skip
+    settings = SmppSettings(
+        login, gateway.sender, gateway.binds, gateway.window, gateway.delivery_reports,
+        gateway.alphabet, gateway.source_ton, gateway.source_npi,
+    )  # fmt: skip
     return lambda count_report: SmppPool(settings, count_report)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ssl
 from collections.abc import AsyncIterator
 
 from tests.ussd_edge.message_centre import BIND, ENQUIRE, HEADER, OK, RESPONSE
@@ -44,16 +45,16 @@ class ByHand:
         self.lines.append(Line(reader, writer))
         self._new.put_nowait(self.lines[-1])
 
-    async def bound(self) -> Line:
+    async def bound(self, bind: int = BIND, status: int = OK) -> Line:
         line = await self._new.get()
-        line.write(BIND | RESPONSE, await line.read(BIND), b"centre\0")
+        line.write(bind | RESPONSE, await line.read(bind), b"centre\0", status)
         return line
 
 
 @contextlib.asynccontextmanager
-async def by_hand() -> AsyncIterator[ByHand]:
+async def by_hand(tls: ssl.SSLContext | None = None) -> AsyncIterator[ByHand]:
     centre = ByHand()
-    async with await asyncio.start_server(centre.connected, "127.0.0.1", 0) as server:
+    async with await asyncio.start_server(centre.connected, "127.0.0.1", 0, ssl=tls) as server:
         centre.port = server.sockets[0].getsockname()[1]
         try:
             yield centre

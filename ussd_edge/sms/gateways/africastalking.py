@@ -7,6 +7,7 @@ wrong key. The recipient's statusCode, in an answer of 200 to 299, is about this
 from __future__ import annotations
 
 import json
+import logging
 from http import HTTPStatus
 from urllib.parse import quote_plus, urlencode
 from urllib.request import getproxies, proxy_bypass
@@ -21,19 +22,29 @@ from ussd_edge.sms.seam import OnPart, Sms, SmsFailedError, SmsOutageError, SmsR
 _TAKEN = frozenset({100, 101, 102})
 _NEVER = frozenset({403, 404, 406, 409})  # invalid, unsupported, on the blacklist, does not want to be disturbed
 _GIVEN_UP = frozenset({401, 500, 501, 502})  # held for risk, internal error, gateway's error, rejected by the gateway
-_NO_CREDIT = 405
+_INVALID_SENDER, _NO_CREDIT = 402, 405
 _HTTP_OUTAGES = frozenset({401, 502, 503, 504})  # any other status may be one text's doing, and holds up no other
 _FORM = "application/x-www-form-urlencoded"
 _IDLE_S = 5.0  # then a connection is closed, before the provider does so under a text
+_log = logging.getLogger("kibubu.sms")
 
 
 class AfricasTalkingSms:
     def __init__(
-        self, url: str, username: str, api_key: str, sender: str = "", *, connections: int = SENDERS_DEFAULT
+        self,
+        url: str,
+        username: str,
+        api_key: str,
+        sender: str = "",
+        *,
+        connections: int = SENDERS_DEFAULT,
+        logs_message_ids: bool = False,
     ) -> None:
         self._url = URL(url)
         self._form = urlencode({"username": username, "bulkSMSMode": "1"} | ({"from": sender} if sender else {}))
         self._given_up_on: set[str] = set()  # phones, since a text was last taken
+        self._is_sender_known = False  # whether the provider has taken any text under this sender
+        self._logs_message_ids = logs_message_ids
         self._http = aiohttp.ClientSession(
             headers={"apiKey": api_key, "Accept": "application/json", "Content-Type": _FORM},
             timeout=aiohttp.ClientTimeout(sock_connect=GATEWAY_TIMEOUT_S, sock_read=GATEWAY_TIMEOUT_S),
@@ -56,12 +67,18 @@ class AfricasTalkingSms:
             raise SmsFailedError(f"no answer: {type(error).__name__}") from error
         if not HTTPStatus.OK <= answer.status < HTTPStatus.MULTIPLE_CHOICES:
             raise _http_error(answer)
-        code = _status_code(content)
+        code, message_id = _result_in(content)
+        # A sender that has worked before may be unknown to one network only, and must not hold up the other networks.
+        if code == _INVALID_SENDER and not self._is_sender_known:
+            raise SmsOutageError(f"status code {code}: the provider does not accept gateway.sender")
         if code in _NEVER or (code in _GIVEN_UP and self._is_one_of_few(sms.msisdn)):
             raise SmsRefusedError(f"status code {code}")
         if code not in _TAKEN:
             raise (SmsOutageError if code == _NO_CREDIT else SmsFailedError)(f"status code {code}")
         self._given_up_on.clear()
+        self._is_sender_known = True
+        if self._logs_message_ids:
+            _log.info("SMS %s has the provider's message ID %s", sms.id, message_id)
 
     async def close(self) -> None:
         await self._http.close()
@@ -89,10 +106,13 @@ def _http_error(answer: aiohttp.ClientResponse) -> SmsFailedError:
     return SmsOutageError(reason) if answer.status in _HTTP_OUTAGES else SmsFailedError(reason)
 
 
-def _status_code(content: bytes) -> int:
-    """Of the only recipient; 0 = the answer has none, which is how a wrong sender or an empty account is told."""
+def _result_in(content: bytes) -> tuple[int, str]:
+    """The status code and message ID of the only recipient. An answer without a recipient has code 0, unless its
+    message names a wrong sender."""
     try:
-        recipients = json.loads(content)["SMSMessageData"]["Recipients"]
-        return int(recipients[0]["statusCode"]) if recipients else 0
+        data = json.loads(content)["SMSMessageData"]
+        if recipients := data["Recipients"]:
+            return int(recipients[0]["statusCode"]), str(recipients[0].get("messageId", ""))
+        return _INVALID_SENDER if data.get("Message") == "InvalidSenderId" else 0, ""
     except (ValueError, KeyError, TypeError, IndexError) as error:
         raise SmsFailedError("the answer is not in the form that was agreed") from error

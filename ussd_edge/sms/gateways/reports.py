@@ -9,8 +9,8 @@ import logging
 import re
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Any
 
+from ussd_edge.smpp.deliver_sm import MESSAGE_STATE, RECEIPTED_MESSAGE_ID, DeliverSm
 from ussd_edge.sms.limits import REPORTS_AWAITED_MAX
 
 _MESSAGE_TYPE, _DELIVERY_RECEIPT = 0x3C, 0x04  # bits of esm_class
@@ -33,15 +33,16 @@ class Reports:
         if len(self._awaited) > REPORTS_AWAITED_MAX:
             self._awaited.popitem(last=False)
 
-    def take(self, pdu: Any) -> None:
+    def take(self, pdu: DeliverSm) -> None:
         """Any deliver_sm. What a customer writes back is no report, whatever it says."""
-        if (pdu.esm_class or 0) & _MESSAGE_TYPE != _DELIVERY_RECEIPT:
+        if pdu.esm_class & _MESSAGE_TYPE != _DELIVERY_RECEIPT:
             return
-        text = pdu.short_message or pdu.message_payload or b""
-        state = _BY_NUMBER.get(pdu.message_state or _NUMBERS.get(_field(b"stat", text).upper(), 0), "unknown")
+        text = pdu.message
+        state = _BY_NUMBER.get(pdu.number(MESSAGE_STATE) or _NUMBERS.get(_field(b"stat", text).upper(), 0), "unknown")
         self._count(state)
         if state in _LOST:
-            message_id = (pdu.receipted_message_id or b"").decode("ascii", "replace") or _field(b"id", text)
+            receipted = pdu.optional.get(RECEIPTED_MESSAGE_ID, b"").partition(b"\0")[0]
+            message_id = receipted.decode("ascii", "replace") or _field(b"id", text)
             sms_id = self._awaited.get(message_id, "(unknown)")
             _log.warning("text %s, the centre's %r, did not arrive: %s", sms_id, message_id, state)
 

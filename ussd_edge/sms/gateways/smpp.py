@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from smpplib import consts
 
+from ussd_edge.smpp.alphabets import GSM
 from ussd_edge.smpp.connection import LinkError
 from ussd_edge.smpp.link import Login, NotBoundError, SmppLink
 from ussd_edge.sms.gateways.parts import parts_of
@@ -36,6 +37,9 @@ class SmppSettings:
     binds: int = 1
     window: int = WINDOW_DEFAULT
     delivery_reports: bool = False
+    alphabet: str = GSM
+    source_ton: int | None = None  # None = by the form of the sender
+    source_npi: int = consts.SMPP_NPI_UNK
 
 
 @dataclass(slots=True)
@@ -50,7 +54,12 @@ class SmppPool:
 
     def __init__(self, settings: SmppSettings, count_report: Callable[[str], None] = ignore) -> None:
         self._settings = settings
-        self._submit_sm = SubmitSm(settings.sender, delivery_reports=settings.delivery_reports)
+        self._submit_sm = SubmitSm(
+            settings.sender,
+            delivery_reports=settings.delivery_reports,
+            ton=settings.source_ton,
+            npi=settings.source_npi,
+        )
         self._reports = Reports(count_report)  # of all links: a report may come on another one than its text went
         self._binds = [
             _Bind(SmppLink(settings.login, self._reports.take), asyncio.Semaphore(settings.window))
@@ -74,7 +83,7 @@ class SmppPool:
         await asyncio.gather(*(bind.link.close() for bind in self._binds))
 
     async def _send_parts(self, link: SmppLink, sms: Sms, on_part: OnPart) -> None:
-        parts, coding = parts_of(sms)
+        parts, coding = parts_of(sms, self._settings.alphabet)
         esm_class = consts.SMPP_GSMFEAT_UDHI if len(parts) > 1 else consts.SMPP_MSGTYPE_DEFAULT
         for number, part in enumerate(parts[sms.parts_taken :], sms.parts_taken + 1):
             response = await (await link.bound()).submit(self._submit_sm.body(sms.msisdn, part, coding, esm_class))

@@ -8,13 +8,14 @@ _ADDRESS_OCTETS_MAX = 20
 
 
 class SubmitSm:
-    def __init__(self, sender: str, *, delivery_reports: bool) -> None:
+    def __init__(self, sender: str, *, delivery_reports: bool, ton: int | None = None, npi: int = 0) -> None:
         self._sender, self._delivery_reports = sender[:_ADDRESS_OCTETS_MAX], delivery_reports
-        self._ton = consts.SMPP_TON_NWSPEC if sender.isdecimal() else consts.SMPP_TON_ALNUM
+        usual_ton = consts.SMPP_TON_NWSPEC if sender.isdecimal() else consts.SMPP_TON_ALNUM
+        self._ton, self._npi = usual_ton if ton is None else ton, npi
 
     def body(self, msisdn: str, part: bytes, coding: int, esm_class: int) -> bytes:
         """Without a service type, a protocol, a priority, a schedule or an end of validity: those are the zeros."""
-        return b"\0%c\0%b\0%c%c%b\0%c\0\0\0\0%c\0%c\0%c%b" % (
-            self._ton, self._sender.encode("latin-1"), consts.SMPP_TON_INTL, consts.SMPP_NPI_ISDN,
+        return b"\0%c%c%b\0%c%c%b\0%c\0\0\0\0%c\0%c\0%c%b" % (
+            self._ton, self._npi, self._sender.encode("latin-1"), consts.SMPP_TON_INTL, consts.SMPP_NPI_ISDN,
             msisdn[:_ADDRESS_OCTETS_MAX].encode("latin-1"), esm_class, self._delivery_reports, coding, len(part), part,
         )  # fmt: skip

@@ -84,13 +84,14 @@ async def test_a_text_in_the_provider_s_form(provider: Provider, http: AfricasTa
         (taken(406), SmsRefusedError),
         (taken(405), SmsOutageError),  # an empty account is filled again
         *((taken(code), SmsRefusedError) for code in (401, 500, 501, 502)),
-        (taken(402), SmsFailedError),  # a sender's name that one network does not know yet
+        (taken(402), SmsOutageError),
         ((429, b""), SmsTooFastError),
         ((501, b""), SmsFailedError),
         ((502, taken(502)[1]), SmsOutageError),
         ((500, b"oops"), SmsFailedError),
         ((401, b"The supplied authentication is invalid"), SmsOutageError),
-        ((201, b'{"SMSMessageData": {"Message": "InvalidSenderId", "Recipients": []}}'), SmsFailedError),
+        ((201, b'{"SMSMessageData": {"Message": "InvalidSenderId", "Recipients": []}}'), SmsOutageError),
+        ((201, b'{"SMSMessageData": {"Message": "Sent to 0/1", "Recipients": []}}'), SmsFailedError),
         ((201, b"<html>"), SmsFailedError),
         ((201, b"[1]"), SmsFailedError),
         ((0, b""), SmsFailedError),  # hangs up
@@ -107,6 +108,28 @@ async def test_what_the_provider_may_say(
         await http.send(SMS)
     assert caught.type is error
     assert "JOHN" not in str(caught.value)
+
+
+async def test_a_sender_that_one_network_refuses_holds_up_no_other_text(
+    provider: Provider, http: AfricasTalkingSms
+) -> None:
+    provider.answers.extend([taken(), taken(402)])
+    await http.send(SMS)
+    with pytest.raises(SmsFailedError) as caught:
+        await http.send(SMS)
+    assert caught.type is SmsFailedError
+
+
+@pytest.mark.parametrize("is_wanted", [False, True])
+async def test_message_id_is_logged_on_request(
+    provider: Provider, caplog: pytest.LogCaptureFixture, is_wanted: bool
+) -> None:
+    caplog.set_level("INFO", "kibubu.sms")
+    provider.answers.append(taken())
+    gateway = AfricasTalkingSms(f"http://127.0.0.1:{provider.port}/", "kibubu", "k3y", logs_message_ids=is_wanted)
+    await gateway.send(SMS)
+    await gateway.close()
+    assert caplog.messages == [f"SMS {SMS.id} has the provider's message ID ATPid_1"] * is_wanted
 
 
 async def test_nobody_there(deaf_port: int) -> None:

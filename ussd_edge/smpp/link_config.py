@@ -1,0 +1,42 @@
+"""The settings of a link to a message centre that the USSD bridge and the SMS outbox have in common."""
+
+from __future__ import annotations
+
+import ssl
+from typing import Annotated
+
+from msgspec import Meta
+
+from kibubu_process.config import ConfigError, Table
+from kibubu_process.settings import OptionalPath, between, one_of
+from ussd_edge.smpp.alphabets import ALPHABETS, GSM
+
+TRANSCEIVER, SEPARATE = "transceiver", "separate"
+_TON_MAX, _NPI_MAX = 6, 18
+
+
+class LinkTable(Table, frozen=True, kw_only=True):
+    alphabet: Annotated[str, one_of(ALPHABETS), "the centre's default alphabet, for `data_coding` 0"] = GSM
+    source_ton: Annotated[
+        Annotated[int, between(0, _TON_MAX)] | None,
+        Meta(title=f"0 to {_TON_MAX}"),
+        "the sender's type of number; without it 3, or 5 for a name",
+    ] = None
+    source_npi: Annotated[int, between(0, _NPI_MAX), "the sender's numbering plan"] = 0
+    bind: Annotated[
+        str, one_of((TRANSCEIVER, SEPARATE)), "`separate` binds a transmitter and a receiver on two connections"
+    ] = TRANSCEIVER
+    tls: Annotated[bool, "connects with TLS, and checks the centre's certificate and host name"] = False
+    tls_ca_file: Annotated[OptionalPath, "the certificate authorities to trust instead of the system's"] = None
+
+
+def tls_context(table: LinkTable, table_name: str) -> ssl.SSLContext | None:
+    """Raises ConfigError."""
+    if not table.tls:
+        if table.tls_ca_file is not None:
+            raise ConfigError(f"{table_name}.tls_ca_file: needs tls = true")
+        return None
+    try:
+        return ssl.create_default_context(cafile=table.tls_ca_file)
+    except OSError as error:
+        raise ConfigError(f"{table_name}.tls_ca_file: must be a readable file of PEM certificates") from error
