@@ -26,6 +26,7 @@ from kibubu_client.attempts import (
     failure_of,
 )
 from kibubu_client.channels import COMMAND_TO_NODE, Callee, Shown
+from kibubu_client.reasons import METADATA
 
 DEADLINE_S = 10.0
 REPORT_TIMEOUT_S = 60.0  # a node ends a page after half a second, but one of release 0.1.0 may take much longer
@@ -93,7 +94,7 @@ class Caller:
     ) -> Response:  # fmt: skip
         """One attempt at one node, or at another `callee`."""
         try:
-            return method(self.channel(address, callee))(request, timeout=timeout_s)
+            return method(self.channel(address, callee))(request, timeout=timeout_s, metadata=METADATA.get())
         except grpc.RpcError as error:
             raise _as_call_error(error, address, request) from error
 
@@ -133,7 +134,8 @@ class Caller:
         while True:
             address = self._route.address
             try:
-                return method(self.channel(address))(request, timeout=attempts.timeout_s(time.monotonic()))
+                timeout_s = attempts.timeout_s(time.monotonic())
+                return method(self.channel(address))(request, timeout=timeout_s, metadata=METADATA.get())
             except grpc.RpcError as error:
                 failure = failure_of(error)
                 ending = attempts.failed(failure, time.monotonic(), retries_denied=unknown)

@@ -15,6 +15,7 @@ COMMANDS = {
     "account": "account:account",
     "api": "api:api",
     "archive": "archive:archive",
+    "audit": "audit:audit",
     "backup": "backup:backup",
     "backups": "backups:backups",
     "balance": "books:balance",

@@ -85,7 +85,9 @@ def _with_bar(callback: Callable[..., None]) -> Callable[..., None]:
 def _common_options(command: click.Command) -> list[click.Option]:
     """A command's own option of the same name keeps its meaning."""
     names = frozenset(name for param in command.params for name in param.opts)
-    return _options_beside(names & {"--home", "--cluster", "--output", "-o"}, is_root=isinstance(command, Root))
+    return _options_beside(
+        names & {"--home", "--cluster", "--output", "-o", "--reason"}, is_root=isinstance(command, Root)
+    )
 
 
 @functools.cache  # making them anew for each command would be a third of `kibubu --help`
@@ -99,6 +101,10 @@ def _options_beside(taken: frozenset[str], *, is_root: bool) -> list[click.Optio
             [name for name in ("-o", "--output", _FORMAT) if name not in taken],
             type=click.Choice(["text", "json"]), callback=_set_format, help="For people (the default) or programs.",
         ),
+        option(
+            ["--reason"], callback=_set_reason, hidden=not is_root,
+            help="Why you make this change. Every command takes it, and the audit log records it.",
+        ),
     ]  # fmt: skip
     return [one for one in options if taken.isdisjoint(one.opts)]
 
@@ -106,6 +112,16 @@ def _options_beside(taken: frozenset[str], *, is_root: bool) -> list[click.Optio
 def _set_format(ctx: click.Context, _param: click.Parameter, value: str | None) -> None:
     if value == "json" and not ctx.resilient_parsing and set(HELP_OPTIONS).isdisjoint(ctx.obj or ()):
         output.use_json()
+
+
+def _set_reason(ctx: click.Context, _param: click.Parameter, value: str | None) -> None:
+    if value is None or ctx.resilient_parsing:
+        return
+    from kibubu_client import reasons
+
+    if not reasons.is_valid(value):
+        raise click.BadParameter(reasons.RULE)
+    ctx.find_root().with_resource(reasons.reason(value))
 
 
 def _set_place(ctx: click.Context, param: click.Parameter, value: str | None) -> None:

@@ -3,6 +3,7 @@ move money can be begun again, and go on where they were."""
 
 from __future__ import annotations
 
+import contextvars
 import logging
 import threading
 import time
@@ -59,7 +60,8 @@ class Jobs:
             if job is None or not (job.is_running or is_fresh):
                 caller = self._with_room(key, connect)
                 job = self._jobs[key] = Job()
-                threading.Thread(target=_run, args=(job, caller, work), daemon=True, name="kibubu-job").start()
+                run = contextvars.copy_context().run  # the job keeps the reason that was given on its form
+                threading.Thread(target=run, args=(_run, job, caller, work), daemon=True, name="kibubu-job").start()
         job.ended.wait(JOB_WAIT_S)
         return job
 

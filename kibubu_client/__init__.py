@@ -12,6 +12,7 @@ from kibubu_client.errors import (
     UnknownOutcomeError,
 )
 from kibubu_client.ids import id_bytes, new_id
+from kibubu_client.reasons import reason
 
 # These bring numpy and every service's messages, so they are imported at their first use.
 if TYPE_CHECKING:
@@ -45,4 +46,5 @@ __all__ = [
     "id_bytes",
     "new_id",
     "pack_transfer",
+    "reason",
 ]

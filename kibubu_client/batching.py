@@ -11,6 +11,7 @@ from typing import Generic, TypeVar
 
 from kibubu_client.attempts import ATTEMPT_S_MIN
 from kibubu_client.errors import NotAppliedError
+from kibubu_client.reasons import METADATA
 
 Ask = TypeVar("Ask")
 Answer = TypeVar("Answer")
@@ -28,12 +29,18 @@ class Batcher(Generic[Ask, Answer]):
         self._in_flight_max = in_flight_max
         self._waiting: deque[_Waiting[Ask, Answer]] = deque()
         self._tasks: set[asyncio.Task[None]] = set()
+        self._with_reason: set[asyncio.Task[None]] = set()
         self._flush_is_due = False
 
     def submit(self, ask: Ask, *, weight: int = 1, ends_batch: bool = False) -> asyncio.Future[Answer]:
         """`ends_batch`: nobody else's may follow it in the same batch. No coroutine, for each costs every payment."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[Answer] = loop.create_future()
+        if METADATA.get() is not None:  # A reason belongs to a whole call, so this ask shares none.
+            task = loop.create_task(self._run([(ask, weight, ends_batch, future)]))
+            self._with_reason.add(task)
+            task.add_done_callback(self._with_reason.discard)
+            return future
         self._waiting.append((ask, weight, ends_batch, future))
         if not self._flush_is_due:
             self._wake(loop)
@@ -88,7 +95,7 @@ class Batcher(Generic[Ask, Answer]):
         """Waits for what is under way; what was not sent yet is cancelled."""
         while self._waiting:
             self._waiting.popleft()[3].cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await asyncio.gather(*self._tasks, *self._with_reason, return_exceptions=True)
 
 
 class DueBatcher(Generic[Ask, Answer]):

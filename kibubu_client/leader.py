@@ -18,6 +18,7 @@ from kibubu_client.errors import (
     OlderReleaseError,
     UnknownOutcomeError,
 )
+from kibubu_client.reasons import METADATA
 from kibubu_client.rescue import Rescue
 
 RELOAD_EVERY_S = 1.0  # a call looks at the certificate's files if none has for so long
@@ -111,7 +112,7 @@ class LeaderCaller:
             address, timeout_s = self._route.address, attempts.timeout_s(now_s)
             self._follow_files(now_s)
             channels = self._channels
-            call = self._method(address, stub, method)(request, timeout=timeout_s)
+            call = self._method(address, stub, method)(request, timeout=timeout_s, metadata=METADATA.get())
             rescue = self._rescue(call, address, stub, method, request, timeout_s)
             if waits:
                 rescue.end()
@@ -137,7 +138,7 @@ class LeaderCaller:
         others = [other for other in self._addresses if other != address]
 
         def ask(other: str) -> Any:
-            return self._method(other, stub, method)(request, timeout=timeout_s)
+            return self._method(other, stub, method)(request, timeout=timeout_s, metadata=METADATA.get())
 
         return Rescue(self._route, call, others, ask)
 

@@ -15,6 +15,7 @@ import uvloop
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
+from kibubu.audit.v1 import audit_pb2, audit_pb2_grpc
 from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from kibubu.business.v1 import accounts_pb2, callbacks_pb2, keys_pb2, operations_pb2
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
@@ -44,6 +45,7 @@ from node.ledger.statuses import TransferCode
 from node.payments.tariffs import TariffError, load_tariffs
 from node.replica import build_engine, die
 from node.service.admin_servicer import AdminServicer
+from node.service.audit.servicer import AuditServicer
 from node.service.bulk.batches import Batches
 from node.service.bulk.servicer import BulkServicer
 from node.service.business.wiring import Business
@@ -277,6 +279,8 @@ class Node:
         feed_pb2_grpc.add_FeedServiceServicer_to_server(self._feed, services)
         staff = StaffServicer(self._store, admission, barrier, guard, transfers, reader, time_ns)
         staff_pb2_grpc.add_StaffServiceServicer_to_server(staff, services)
+        audit = AuditServicer(self._store, barrier, guard, self._reports)
+        audit_pb2_grpc.add_AuditServiceServicer_to_server(audit, services)
         outbox = OutboxServicer(self._store, admission, barrier, guard)
         feed_pb2_grpc.add_OutboxServiceServicer_to_server(outbox, services)
         self._collect(admission, transfers, pipeline)
@@ -393,7 +397,7 @@ class Node:
 
 def _service_names() -> tuple[str, ...]:
     files = [ledger_pb2, payments_pb2, customers_pb2, review_pb2, config_pb2, feed_pb2, bulk_pb2, admin_pb2]
-    files += [accounts_pb2, callbacks_pb2, consents_pb2, keys_pb2, operations_pb2, staff_pb2]
+    files += [accounts_pb2, audit_pb2, callbacks_pb2, consents_pb2, keys_pb2, operations_pb2, staff_pb2]
     names = (service.full_name for file in files for service in file.DESCRIPTOR.services_by_name.values())
     return (*names, health.SERVICE_NAME, reflection.SERVICE_NAME)
 

@@ -92,9 +92,11 @@ def _change(visit: Visit) -> Response:
     facts = [(N_("Key"), key.key_id), (N_("Business"), key.business), (N_("Holder"), key.holder)]
     if visit.text("change") == "secret" and not key.key_id.startswith(CONSOLE_KEY_PREFIX):
         remark = N_("The old one works for a day after the new one is approved. If it has leaked, withdraw the key.")
-        visit.confirm(N_("A new secret for this key?"), facts, _here(visit), remark=remark)
+        visit.confirm(N_("A new secret for this key?"), facts, _here(visit), remark=remark, asks_reason=True)
         return _put_with_secret(visit, key, _OVERLAP_S)
-    visit.confirm(N_("Withdraw this key?"), facts, _here(visit), remark=N_("It ends at once, and for ever."))
+    visit.confirm(
+        N_("Withdraw this key?"), facts, _here(visit), remark=N_("It ends at once, and for ever."), asks_reason=True
+    )
     key.withdrawn = True
     _put(visit, keys_pb2.PutKeyRequest(key=key))
     visit.record("withdrew", "/keys", key.key_id)

@@ -20,6 +20,7 @@ from console.web import guards
 from console.web.languages import N_
 from console.web.refusals import RefusedError
 from console.web.visit import AsksFirstError, Visit
+from kibubu_client import reason
 from kibubu_tables.problems import TableError
 
 Page = Callable[[Visit], Response]
@@ -65,7 +66,8 @@ class Door:
 
     def _answer(self, visit: Visit) -> Response:
         try:
-            return self.page(visit)
+            with reason(visit.reason):
+                return self.page(visit)
         except AsksFirstError as asked:
             return asked.page
         except _EXPECTED as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import time
 from collections.abc import Callable, Sequence
 from datetime import date
@@ -27,6 +28,7 @@ from kibubu_tables import values
 from node.ledger.currencies import CURRENCIES, Currency
 
 LANGUAGE_COOKIE = "kibubu_language"
+_CONTROLS = re.compile("[\x00-\x1f\x7f-\x9f]")
 _YEAR_MIN, _YEAR_MAX = 2000, 2200  # the ledger's times end in 2262
 
 
@@ -92,6 +94,13 @@ class Visit:
         if len(self.text(name).encode()) > bytes_max:
             raise RefusedError(N_("This is too long: at most {count} bytes."), field=name, count=bytes_max)
         return self.text(name)
+
+    @property
+    def reason(self) -> str:
+        """What the person typed as a reason or a comment. It goes to the audit log with whatever the form changes."""
+        names = (name for name in self.form if name.endswith(("reason", "comment")) and self.text(name))
+        name = next(names, None)
+        return " ".join(_CONTROLS.sub(" ", self.short(name)).split()) if name is not None else ""
 
     @property
     def currency(self) -> Currency:
@@ -177,12 +186,22 @@ class Visit:
             self.login.notice = self.say(template, **fields), secret
         return RedirectResponse(url, 303)
 
-    def confirm(self, title: str, facts: Sequence[tuple[str, str]], back: str, *, remark: str = "") -> None:
+    def confirm(
+        self, title: str, facts: Sequence[tuple[str, str]], back: str, *, remark: str = "", asks_reason: bool = False
+    ) -> None:
         """Returns only if the person has seen these very facts, and has said yes."""
         seen = hashlib.sha256(repr(facts).encode()).hexdigest()
         if self.form.get("seen") != seen:
             fields = {**self.form, "seen": seen}
-            page = self.page("confirm.html", title=title, facts=facts, fields=fields, back=back, remark=remark)
+            page = self.page(
+                "confirm.html",
+                title=title,
+                facts=facts,
+                fields=fields,
+                back=back,
+                remark=remark,
+                asks_reason=asks_reason,
+            )
             raise AsksFirstError(page)
 
 

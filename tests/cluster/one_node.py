@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import grpc
+from kibubu.audit.v1 import audit_pb2_grpc
 from kibubu.config.v1 import config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2_grpc
 from prometheus_client import CollectorRegistry
@@ -16,10 +17,12 @@ from prometheus_client import CollectorRegistry
 from cluster.layout import Layout, free_port_base
 from cluster.setup.certificates import ensure_certificates, tls_paths
 from node.payments.tariffs import load_tariffs
+from node.service.audit.servicer import AuditServicer
 from node.service.calls.admission import Admission
 from node.service.calls.auth import RoleChecks, server_options
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
+from node.service.calls.reports import ReportThreads
 from node.service.calls.tls import load_server_credentials
 from node.service.documents.servicer import ConfigServicer
 from node.service.documents.tariffs import TariffsInForce
@@ -69,6 +72,10 @@ def _server(layout: Layout, node: OneNode) -> grpc.aio.Server:
     )
     config_pb2_grpc.add_ConfigServiceServicer_to_server(
         ConfigServicer(node.store, admission, barrier, guard, TariffsInForce(node.store, load_tariffs()), time_ns),
+        RoleChecks(server),  # type: ignore[arg-type]
+    )
+    audit_pb2_grpc.add_AuditServiceServicer_to_server(
+        AuditServicer(node.store, barrier, guard, ReportThreads(guard.queue_full)),
         RoleChecks(server),  # type: ignore[arg-type]
     )
     tls = tls_paths(layout.certificates, "node", "n1")

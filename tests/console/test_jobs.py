@@ -9,6 +9,7 @@ from console.jobs import Jobs
 from console.limits import JOBS_MAX, JOBS_RUNNING_MAX
 from console.web.languages import say
 from console.web.refusals import RefusedError
+from kibubu_client.reasons import METADATA, REASON_KEY, reason
 
 
 @pytest.fixture
@@ -93,3 +94,9 @@ def test_a_result_stays_where_the_next_job_cannot_connect(jobs):
     with pytest.raises(OSError):  # noqa: PT011
         jobs.start("a", refuse, lambda *_: 8)
     assert jobs.find("a") is job
+
+
+def test_a_job_keeps_the_reason_of_the_form_that_started_it(jobs):
+    with reason("Salaries of June"):
+        job = ended(jobs, "a", lambda caller, job: METADATA.get())
+    assert job.result == ((REASON_KEY, b"Salaries of June"),)

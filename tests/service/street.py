@@ -38,6 +38,9 @@ class Context:
     def auth_context(self) -> dict[str, list[bytes]]:
         return {"peer_uri": [f"spiffe://kibubu/{self._who}".encode()]}
 
+    def invocation_metadata(self) -> tuple[()]:
+        return ()
+
     def set_trailing_metadata(self, metadata: object) -> None:
         pass
 

@@ -11,6 +11,7 @@ from kibubu.bulk.v1 import bulk_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.statuses import PaymentStatus
+from node.service.audit.actors import for_same_actor
 from node.service.bulk.batches import TERMS, Batches, Stored, Tries
 from node.service.bulk.columns import PlainRows
 from node.service.bulk.turns import Turns
@@ -70,7 +71,7 @@ class Paying:
         under_way: deque[asyncio.Task[Told]] = deque()
         try:
             async for some in self._turns.slices(numbers, BULK_SLICE_ROWS_MAX):
-                under_way.append(asyncio.create_task(self._pay_slice(stored, some)))
+                under_way.append(asyncio.create_task(for_same_actor(self._pay_slice(stored, some))))
                 if len(under_way) >= BULK_SLICES_IN_FLIGHT_MAX:
                     told |= (rows := await under_way.popleft())
                     if not all(one.decided for one in rows.values()):

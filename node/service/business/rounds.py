@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from node.ledger.tiers import NS
+from node.service.audit.actors import Actor, current_actor, jointly, write_for
 from node.service.business import listing, stored
 from node.service.business.agenda import Agenda
 from node.service.business.life import Life, Round
@@ -40,6 +41,8 @@ class _Call:
     future: asyncio.Future[list[Any]]
     results: list[Any] = field(default_factory=list)
     is_partly_applied: bool = False  # it did not fit one round
+    actor: Actor | None = field(default_factory=current_actor)
+    has_written: bool = False  # in the current round
 
 
 class Rounds:
@@ -125,6 +128,7 @@ class Rounds:
             for (business, account), operation_ids in draft.created.items():
                 listing.add(draft, business, account, operation_ids)
             page = self._open.write(draft, [*draft.opened], draft.ended) if draft.opened or draft.ended else None
+            write_for(jointly(call.actor for call in taken if call.has_written))
             await self._commit(draft, has_callers=bool(taken))
         except NotAppliedError:
             for operation_id in draft.steps:
@@ -158,10 +162,12 @@ class Rounds:
         taken, room = list[_Call](), ROUND_CHANGES_MAX
         for call in self._calls:
             taken.append(call)
+            mark, call.has_written = draft.mark(), False
             for change in () if call.future.done() else call.changes[len(call.results) :]:
                 if not room or draft.size_bytes >= ROUND_BYTES_MAX:
                     return taken
                 call.results.append(self._tried(draft, change))
+                call.has_written = draft.mark() > mark
                 room -= 1
         return taken
 

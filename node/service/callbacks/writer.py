@@ -10,6 +10,7 @@ from collections.abc import Callable
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.history import BrokenHistoryError
+from node.service.audit.actors import Actor, current_actor, jointly, write_for
 from node.service.callbacks.draft import Draft
 from node.service.callbacks.limits import UNWRITTEN_CHANGES_MAX
 from node.service.calls.admission import Admission, Applied
@@ -23,7 +24,7 @@ Change = Callable[[Draft], None]
 class Writer:
     def __init__(self, view: LedgerView, admission: Admission, term: int, on_written: Callable[[Draft], None]) -> None:
         self._view, self._admission, self._term, self._on_written = view, admission, term, on_written
-        self._changes: deque[Change] = deque()
+        self._changes: deque[tuple[Change, Actor | None]] = deque()
         self._written = self._added = 0
         self._has_changes, self._has_progressed = asyncio.Event(), asyncio.Event()
         self._has_ended = False
@@ -33,7 +34,7 @@ class Writer:
         return len(self._changes) >= UNWRITTEN_CHANGES_MAX
 
     def add(self, change: Change) -> None:
-        self._changes.append(change)
+        self._changes.append((change, current_actor()))
         self._added += 1
         self._has_changes.set()
 
@@ -58,15 +59,17 @@ class Writer:
             self._has_progressed.set()
 
     async def _write(self) -> None:
-        draft, count = Draft(self._view.store, self._view.time_ns()), 0
+        draft, actors = Draft(self._view.store, self._view.time_ns()), list[Actor | None]()
         while self._changes and not draft.is_full:
-            self._changes.popleft()(draft)
-            count += 1
+            change, actor = self._changes.popleft()
+            change(draft)
+            actors.append(actor)
+        write_for(jointly(actors))
         if commands := draft.close():
             applied = await self._submit(commands)
             if any(outcome.status for outcome in applied.commands):
                 raise BrokenHistoryError(f"the ledger refused a document of callbacks at {applied.position}")
-        self._written += count
+        self._written += len(actors)
         self._on_written(draft)
         self._has_progressed.set()
 

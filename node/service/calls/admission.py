@@ -22,6 +22,8 @@ from kibubu.raft.v1 import raft_pb2
 from node.consensus.contract import Consensus, ProposalOutcome, ProposalStatus
 from node.ledger.entry import BATCH_PAYMENTS_MAX, COMMANDS_BYTES_MAX, encode_entry
 from node.ledger.records import BATCH_TRANSFERS_MAX, PAYMENT, TRANSFER, Records, TransferFlag
+from node.service.audit.actors import Share, shares_of
+from node.service.audit.writing import AuditWriter, bytes_max
 from node.service.calls.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from node.service.limits import (
     CROWD_ENTRIES,
@@ -97,6 +99,7 @@ class _Item:
     model_version: int
     thresholds_version: int
     term: int | None
+    shares: Sequence[Share]  # the persons who asked for it
 
     @property
     def scoring(self) -> tuple[bool, int, int] | None:
@@ -137,6 +140,7 @@ class Admission:
         self._lingering: asyncio.TimerHandle | None = None
         self._round_s = 0.0  # usual time of an entry until it is applied
         self._callers: deque[int] = deque([0], CROWD_ENTRIES)  # how many had a call here, at each of the last entries
+        self._audit = AuditWriter(lambda: self.ready_term)
         self.on_applied: Callable[[], None] = lambda: None  # after each entry that was proposed here
 
     @property
@@ -190,13 +194,15 @@ class Admission:
         future: asyncio.Future[Applied] = self._loop.create_future()
         written = [command.SerializeToString() for command in commands]
         command_bytes = sum(map(len, written)) + 8 * len(written)
+        if shares := shares_of(len(commands), payments, len(transfers) // TRANSFER.itemsize):
+            command_bytes += bytes_max(shares)
         if command_bytes > COMMANDS_BYTES_MAX:
             raise InvalidRequestError(f"commands: at most {COMMANDS_BYTES_MAX} bytes in one call, is {command_bytes}")
         n_commands, n_transfers = len(commands), len(transfers) // TRANSFER.itemsize
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(
             commands, written, command_bytes, payments, transfers, future, time.perf_counter(), n_payments, n_transfers,
-            scored, model_version, thresholds_version, term,
+            scored, model_version, thresholds_version, term, shares,
         )  # fmt: skip
         if self._queued_transfers + n_transfers > QUEUED_TRANSFERS_MAX:
             raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
@@ -280,9 +286,11 @@ class Admission:
         commands = [command for item in items for command in item.written]
         transfers = b"".join([item.transfers for item in items]) if len(items) > 1 else items[0].transfers
         scored, model, thresholds = next((item.scoring for item in items if item.scoring), (False, 0, 0))
+        now_ns = self._time_ns()
+        written = raft_pb2.WrittenCommands(commands=commands).SerializeToString() if commands else b""
         data = encode_entry(
-            self._time_ns(),
-            commands=raft_pb2.WrittenCommands(commands=commands).SerializeToString() if commands else b"",
+            now_ns,
+            commands=self._audit.section(items, written, now_ns),
             payments=_joined_payments(items),
             transfers=transfers,
             scored=scored,
@@ -307,6 +315,7 @@ class Admission:
         self._in_flight -= 1
         self._callers_in_flight -= len(items)
         del self._proposed[id(items)]
+        self._audit.settled(items, is_applied=outcome.status is ProposalStatus.APPLIED)
         self._round_s += (self._loop.time() - proposed_s - self._round_s) * _ROUND_WEIGHT
         now = time.perf_counter()
         self._metrics.stage_replicate.observe(now - proposed_at)

@@ -2,11 +2,14 @@
 
 An edge faces the internet's side of the operator, so it may do what a phone may and nothing else: it cannot create
 money, read IDs or steer nodes.
+
+The check also names the person behind a call, so that whatever the call writes is attributed (node/service/audit).
 """
 
 from __future__ import annotations
 
 import inspect
+import logging
 import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -15,12 +18,15 @@ from urllib.parse import unquote
 
 import grpc
 
+from kibubu_client import reasons
 from kibubu_process.memory import port_options
 from node.ledger.records import BATCH_TRANSFERS_MAX, TRANSFER
+from node.service.audit.actors import Actor, write_for
 from node.service.calls.edge_watch import EdgeWatch
 from node.service.calls.errors import NOT_APPLIED_KEY
-from node.service.staff.roles import ROLES_BY_METHOD
+from node.service.staff.roles import BUSINESS, ROLES_BY_METHOD, STAFF
 
+_log = logging.getLogger("kibubu.service")
 SPIFFE_PREFIX = "spiffe://kibubu/"
 MESSAGE_BYTES_MAX = BATCH_TRANSFERS_MAX * TRANSFER.itemsize + 64 * 1_024
 STREAMS_PER_CONNECTION_MAX = 1_024
@@ -45,6 +51,7 @@ _ALLOWED: Mapping[str, frozenset[str]] = {
     "kibubu.feed.v1.FeedService": frozenset({"operator", "auditor", "outbox"}),
     "kibubu.feed.v1.OutboxService": frozenset({"outbox"}),
     "kibubu.staff.v1.StaffService": frozenset({"operator"}),
+    "kibubu.audit.v1.AuditService": frozenset({"operator", "auditor"}),
     "kibubu.admin.v1.AdminService": frozenset({"operator"}),
     "grpc.health.v1.Health": frozenset({"operator", "edge", "api", "node", "prometheus"}),
     "grpc.reflection.v1alpha.ServerReflection": frozenset({"operator"}),
@@ -57,6 +64,9 @@ _ALLOWED_BY_METHOD: Mapping[str, frozenset[str]] = {
     _CUSTOMERS + "GetRegistration": frozenset({"operator"}),
     _CUSTOMERS + "RecordId": frozenset({"operator"}),
 }
+PERSONS = STAFF | {"operator", "auditor", BUSINESS}  # the other roles belong to processes
+# These act on one node and write no log entry, so the node's own log names the person.
+NODE_ACTIONS = frozenset({"Begin", "MoveToArchive", "TransferLeadership"})
 
 
 def server_options() -> list[tuple[str, int]]:
@@ -189,6 +199,7 @@ def _with_check(handler: Any, door: _Door, edges: EdgeWatch) -> Any:
 
         return grpc.unary_stream_rpc_method_handler(watch, handler.request_deserializer, handler.response_serializer)
     inner, allowed, is_refused = handler.unary_unary, door.allowed, door.is_refused
+    method = door.called.rpartition("/")[2]
 
     async def unary(request: Any, context: Any) -> Any:
         shown = context.auth_context()
@@ -197,6 +208,23 @@ def _with_check(handler: Any, door: _Door, edges: EdgeWatch) -> Any:
             await door.check(context)
         if role == "edge":
             return await edges.answer(shown["peer_uri"][0], inner, request, context)
+        if role in PERSONS:
+            person = shown["peer_uri"][0].decode(errors="replace").rpartition("/")[2]
+            reason = _reason_of(context)
+            if reason is None:
+                await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"{reasons.REASON_KEY}: {reasons.RULE}")
+            write_for(Actor(role, person, method, reason or ""))
+            if method in NODE_ACTIONS:
+                _log.info("%s/%s called %s, reason: %r", role, person, method, reason)
         return await inner(request, context)
 
     return grpc.unary_unary_rpc_method_handler(unary, handler.request_deserializer, handler.response_serializer)
+
+
+def _reason_of(context: Any) -> str | None:
+    """Returns the caller's reason, "" if there is none, and None if it breaks the rule."""
+    for key, value in context.invocation_metadata() or ():
+        if key == reasons.REASON_KEY:
+            text: str = value.decode(errors="surrogateescape")
+            return text if reasons.is_valid(text) else None
+    return ""

@@ -10,6 +10,7 @@ from typing import Any
 
 from kibubu.payments.v1 import payments_pb2
 
+from node.service.audit.actors import current_actor
 from node.service.calls.errors import ServiceError, UnknownOutcomeError
 from node.service.limits import OUTCOME_WAIT_S
 from node.service.payments.columns.cleared import Packed
@@ -22,11 +23,12 @@ Answer = Result | Packed
 class Call:
     """Payments that came in one call: one future and one time limit for all of them, not for each."""
 
-    __slots__ = ("_answers", "_future", "_missing")
+    __slots__ = ("_answers", "_future", "_missing", "actor")
 
     def __init__(self, payments: int) -> None:
         self._answers: list[Answer | None] = [None] * payments
         self._missing = payments
+        self.actor = current_actor()
         self._future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def put(self, index: int, result: Answer) -> None:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from kibubu.payments.v1 import payments_pb2
 from msgspec import Struct
 
+from node.service.audit.actors import Actor, Divide, by_payment_id
 from node.service.payments.calls import Seat
 from node.service.payments.columns.cleared import Cleared
 from node.service.payments.order import Order
@@ -54,6 +55,14 @@ class Members:
     def __init__(self, jobs: list[Job]) -> None:
         self.in_order: list[Job | Row] = [*jobs]
         self.term = 0  # in which the ids of the rows were found to be new
+
+    def actors(self) -> Actor | Divide | None:
+        """The persons who asked for these payments, for the audit log."""
+        actors = [(one.seat if isinstance(one, Row) else one.waiting[0])[0].actor for one in self.in_order]
+        if actors.count(actors[0]) == len(actors):
+            return actors[0]
+        pairs = zip(self.in_order, actors, strict=True)
+        return by_payment_id({one.payment_id: actor for one, actor in pairs if actor is not None})
 
     def turn(self) -> tuple[Turn, int]:
         """With the earliest term in which an id was found to be new."""

@@ -21,6 +21,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu_process.trail import TRAIL
 from node.ledger.statuses import PaymentStatus
 from node.payments.by_column import PAYEE
+from node.service.audit.actors import for_same_actor, write_for
 from node.service.calls.admission import Admission
 from node.service.calls.errors import ServiceError, UnknownOutcomeError
 from node.service.fraud.client import FraudClient
@@ -149,7 +150,8 @@ class PaymentPipeline:
         if not any(followed):
             return await self._in_next_round(asked)
         others = [one for one, is_followed in zip(asked, followed, strict=True) if not is_followed]
-        both = await asyncio.gather(self._in_next_round(others), self._as_orders([*compress(asked, followed)]))
+        parts = self._in_next_round(others), self._as_orders([*compress(asked, followed)])
+        both = await asyncio.gather(*map(for_same_actor, parts))
         answers = iter(both[False]), iter(both[True])
         return [next(answers[is_followed]) for is_followed in followed]
 
@@ -262,6 +264,7 @@ class PaymentPipeline:
         results: Sequence[Answer | None] = [UnknownOutcomeError(_INTERNAL)] * len(members.in_order)
         try:
             turn, term = members.turn()
+            write_for(members.actors())
             results = await self.rounds.run(turn, self._must_wait, term)
         except Exception as error:
             results = [self._failure(error)] * len(members.in_order)

@@ -13,6 +13,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import CHECK_BALANCE
+from node.service.audit.actors import Actor
 from node.service.calls.errors import ServiceError
 from node.service.payments.order import Order
 
@@ -21,6 +22,9 @@ _OK = int(PaymentStatus.OK)
 
 
 class Listener(Protocol):
+    @property
+    def actor(self) -> Actor | None: ...
+
     def put(self, index: int, result: Result) -> None: ...
 
 
@@ -42,6 +46,10 @@ class Retry:
     order: Order
     first: payments_pb2.Outcome
     listener: Listener
+
+    @property
+    def actor(self) -> Actor | None:
+        return self.listener.actor
 
     def put(self, index: int, result: Result) -> None:
         judged = result if isinstance(result, payments_pb2.Outcome) else None

@@ -13,7 +13,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Executor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import numpy as np
 import numpy.typing as npt
@@ -28,6 +28,7 @@ from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import FraudDecision, Status
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import HOLD_TIMEOUT_S
+from node.service.audit.actors import Actor, by_transfers, current_actor, write_for
 from node.service.calls.admission import Admission
 from node.service.calls.errors import UnknownOutcomeError
 from node.service.fraud.client import FraudClient, Scores
@@ -72,6 +73,7 @@ class _Call:
     chain_is_open: bool
     late_ends: Int64s  # offsets of posts and voids whose reservation was not there yet
     future: asyncio.Future[Records]
+    actor: Actor | None = field(default_factory=current_actor)
 
 
 @dataclass(slots=True)
@@ -222,6 +224,7 @@ class TransferPipeline:
         before = self._in_flight.rows()
         flight = self._in_flight.add(payments)
         is_scoring = True
+        write_for(by_transfers((call.actor, len(call.payments)) for call in calls))
         try:
             decided = await self._decide(before, payments)
             words = words_of(packed)

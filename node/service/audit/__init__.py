@@ -1,0 +1,1 @@
+"""The audit log: who changed the ledger, by which method and why."""

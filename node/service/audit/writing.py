@@ -1,0 +1,117 @@
+"""Writes the audit records of a log entry, and the index that leads to such entries.
+
+The records are a field of the entry's command section (`Commands.audit`). They are replicated, hashed, backed up and
+archived with the change itself. Applying an entry ignores them, so they are cheap, and older nodes accept them.
+
+The index is the history of one document. Each version is written in an entry that has records. Its body is a window:
+the number of milliseconds after that entry in which further entries may have records. An isolated action points only
+at its own entry, and a stream of writes costs about one version a second.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Sequence
+from typing import Protocol
+
+from kibubu.raft.v1 import raft_pb2
+
+from node.service.audit.actors import Actor, Share
+
+INDEX_KIND, INDEX_KEY = "audit_index", "all"
+WINDOW_MS = 1_000
+_STREAM_GAP_NS = 100_000_000  # entries that follow each other more closely open a window
+_RECORD_BYTES, _INDEX_BYTES = 64, 128  # upper bounds, without the texts of a record
+_WORD_BYTES = 8
+_PADDINGS = [  # by the length modulo 8: the kernels would have to copy transfers that are not aligned
+    raft_pb2.Commands(padding=bytes((-length - 3) % _WORD_BYTES + 1)).SerializeToString() if length else b""
+    for length in range(_WORD_BYTES)
+]
+
+
+class Submission(Protocol):
+    @property
+    def shares(self) -> Sequence[Share]: ...
+    @property
+    def commands(self) -> Sequence[raft_pb2.Command]: ...
+    @property
+    def payment_count(self) -> int: ...
+    @property
+    def transfer_count(self) -> int: ...
+
+
+def bytes_max(shares: Sequence[Share]) -> int:
+    """The most that these shares add to the command section of an entry."""
+    texts = (one.role + one.person + one.method + one.reason for one in {share.actor for share in shares})
+    return _INDEX_BYTES + _RECORD_BYTES * len(shares) + len("".join(texts).encode())
+
+
+class AuditWriter:
+    def __init__(self, ready_term: Callable[[], int]) -> None:
+        self._ready_term = ready_term
+        self._latest_ns = 0  # of all entries: the ledger's time does not go back with the clock
+        self._last_ns = 0  # of the last entry with records
+        self._proposed_until_ns = 0  # the end of the last window that was proposed
+        self._open_until_ns = self._open_term = 0  # the last window that is known to be in the log
+        self._proposed: dict[int, tuple[int, int]] = {}  # end and term of a window, by the identity of its entry
+
+    def section(self, items: Sequence[Submission], commands: bytes, now_ns: int) -> bytes:
+        """Returns the command section of an entry, extended by the records of its submissions."""
+        now_ns = self._latest_ns = max(now_ns, self._latest_ns)
+        spans = _spans_by_actor(items)
+        if not spans:
+            return commands
+        added = raft_pb2.Commands()
+        for actor, (of_commands, of_payments, of_transfers) in spans.items():
+            added.audit.add(
+                role=actor.role, person=actor.person, method=actor.method, reason=actor.reason,
+                commands=of_commands, payments=of_payments, transfers=of_transfers,
+            )  # fmt: skip
+        term = self._ready_term()
+        if now_ns >= self._open_until_ns or term != self._open_term:
+            added.commands.append(self._index_command(id(items), now_ns, term))
+        self._last_ns = now_ns
+        section = commands + added.SerializeToString()  # protobuf joins the repeated fields of both
+        return section + _PADDINGS[len(section) % _WORD_BYTES]
+
+    def _index_command(self, entry: int, now_ns: int, term: int) -> raft_pb2.Command:
+        """A reader follows a window only up to the next version, so a version inside a window opens one too."""
+        self._open_until_ns = window_ms = 0
+        if now_ns - self._last_ns < _STREAM_GAP_NS or now_ns < self._proposed_until_ns:
+            window_ms, self._proposed_until_ns = WINDOW_MS, now_ns + WINDOW_MS * 1_000_000
+            self._proposed[entry] = self._proposed_until_ns, term
+        put = raft_pb2.PutDocument(kind=INDEX_KIND, key=INDEX_KEY, body=b"%d" % window_ms, author="audit")
+        return raft_pb2.Command(request_id=now_ns.to_bytes(8, "big") + os.urandom(8), put_document=put)
+
+    def settled(self, items: Sequence[Submission], *, is_applied: bool) -> None:
+        """Later entries rely on a window only once its version has been applied."""
+        window = self._proposed.pop(id(items), None)
+        if window is not None and is_applied:
+            self._open_until_ns, self._open_term = window
+
+
+def _spans_by_actor(items: Iterable[Submission]) -> dict[Actor, tuple[list[int], list[int], list[int]]]:
+    spans: dict[Actor, tuple[list[int], list[int], list[int]]] = {}
+    commands = payments = transfers = 0
+    for item in items:
+        for share in item.shares:
+            of_commands, of_payments, of_transfers = spans.get(share.actor) or spans.setdefault(
+                share.actor, ([], [], [])
+            )
+            if share.commands:
+                _extend(of_commands, commands, share.commands)
+            if share.payments:
+                _extend(of_payments, payments, share.payments)
+            if share.transfers:
+                _extend(of_transfers, transfers, share.transfers)
+        commands += len(item.commands)
+        payments += item.payment_count
+        transfers += item.transfer_count
+    return spans
+
+
+def _extend(bounds: list[int], base: int, offsets: range) -> None:
+    if bounds and bounds[-1] == base + offsets.start:
+        bounds[-1] = base + offsets.stop
+    else:
+        bounds += base + offsets.start, base + offsets.stop
