@@ -86,9 +86,13 @@ class PaymentCalls(Calls):
         response: payments_pb2.ListStoppableResponse = await self._payment("ListStoppable", request)
         return response.payments
 
-    async def returnable(self, msisdn: str, currency: str, as_of_ns: int = 0) -> Sequence[payments_pb2.Returnable]:
-        """What a phone may give back or ask back, newest first."""
-        request = payments_pb2.ListReturnableRequest(msisdn=msisdn, currency=currency, as_of_ns=as_of_ns)
+    async def returnable(
+        self, msisdn: str, currency: str, as_of_ns: int = 0, *, with_received: bool = False
+    ) -> Sequence[payments_pb2.Returnable]:
+        """What a phone may give back or ask back, newest first. `with_received` appends its incoming payments."""
+        request = payments_pb2.ListReturnableRequest(
+            msisdn=msisdn, currency=currency, as_of_ns=as_of_ns, with_received=with_received
+        )
         response: payments_pb2.ListReturnableResponse = await self._payment("ListReturnable", request)
         return response.payments
 

@@ -25,7 +25,9 @@ class _NoLedger(Client):
     async def profile(self, msisdn: str, currency: str, *, deadline_s: float | None = None) -> payments_pb2.Profile:
         return payments_pb2.Profile(has_account=True)
 
-    async def returnable(self, msisdn: str, currency: str, as_of_ns: int = 0) -> list[payments_pb2.Returnable]:
+    async def returnable(
+        self, msisdn: str, currency: str, as_of_ns: int = 0, *, with_received: bool = False
+    ) -> list[payments_pb2.Returnable]:
         return []
 
 

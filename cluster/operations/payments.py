@@ -210,8 +210,22 @@ def _notes(reversal: review_pb2.Reversal) -> Iterable[str]:
     if reversal.dispute_time_ns:
         disputed_at = clock_of(reversal.currency).local(reversal.dispute_time_ns)
         yield f'the receiver says "No, it is mine" ({disputed_at:%Y-%m-%d %H:%M})'
+    payer_currency = reversal.payer.currency or reversal.currency
+    if payer_currency != reversal.currency:
+        yield f"the payer gets {money(payer_currency, reversal.payer_amount_minor)}"
     if reversal.fee_minor:
-        yield f"the fee of {money(reversal.currency, reversal.fee_minor)} goes back too"
+        yield f"the fee of {money(payer_currency, reversal.fee_minor)} goes back too"
+    if reversal.sent_back_minor:
+        receipts = ", ".join(reversal.sent_back_receipts)
+        yield f"the receiver has already sent back {money(reversal.currency, reversal.sent_back_minor)} ({receipts})"
+    if reversal.sent_back_is_unknown:
+        yield "check the receiver's statement for money that was already sent back"
+    for one in reversal.earlier:
+        state = review_pb2.ReviewState.Name(one.state).removeprefix("REVIEW_STATE_").lower()
+        approver = f" by {one.approver}" if one.approver else ""
+        dispute = ', after the receiver said "No, it is mine"' if one.dispute_time_ns else ""
+        amount = money(reversal.currency, one.amount_minor)
+        yield f"earlier reversal {one.receipt} of {amount}: {state}{approver}{dispute}"
 
 
 def _ids_of(reversals: Iterable[review_pb2.Reversal]) -> set[bytes]:
@@ -235,9 +249,10 @@ def _named(caller: Caller, payment: str) -> payments_pb2.Payment:
 
 
 def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, return_fee: bool) -> Report:
-    """`amount`: in the original's currency; empty = all that is left of it."""
+    """`amount`: in the currency that the receiver got; empty = all that is left of it."""
     payment = _named(caller, original)
-    amount_minor = parse_amount_minor(amount, currency_named(payment.currency)) if amount else 0
+    currency = payment.payee_currency or payment.currency
+    amount_minor = parse_amount_minor(amount, currency_named(currency)) if amount else 0
     request = review_pb2.ProposeReversalRequest(
         payment_id=payment_id, original_payment_id=payment.payment_id, amount_minor=amount_minor, return_fee=return_fee
     )
@@ -245,9 +260,9 @@ def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, re
     if outcome.gsma_code:
         raise RefusedError(outcome.status_name)
     return Report(
-        f"{money(payment.currency, outcome.amount_minor)} are reserved; another person decides {outcome.receipt}",
+        f"{money(currency, outcome.amount_minor)} are reserved; another person decides {outcome.receipt}",
         id=payment_id,
-        currency=payment.currency,
+        currency=currency,
         **fields_of(outcome),
     )
 

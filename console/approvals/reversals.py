@@ -36,12 +36,15 @@ def _reversal(visit: Visit) -> Response:
     reasons = visit.parts.trail.newest(subject=here, action="proposed", count=1)
     is_own = reversal.maker == visit.login.name
     alone_minor = allowances_minor(visit, currency_named(reversal.currency))["reversal"] if is_own else 0
+    if original.payment.payee_currency:  # the reversal of a remittance always needs two people
+        alone_minor = 0
     back_minor = reversal.amount_minor + reversal.fee_minor
     visit.record("looked", here)
     return visit.page(
         "approvals/reversal.html", reversal=reversal, original=original, reason=reasons[0]["detail"] if reasons else "",
         is_own=is_own, may_decide=visit.role in _DECIDING and (not is_own or alone_minor >= back_minor),
         approvals=visit.parts.trail.newest(subject=here, action="approved", count=1),
+        refused=review_pb2.REVIEW_STATE_REFUSED,
     )  # fmt: skip
 
 

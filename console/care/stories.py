@@ -156,12 +156,14 @@ def _text_again(visit: Visit) -> Response:
 def _propose_reversal(visit: Visit) -> Response:
     facts, reason = _facts(visit), visit.needed("reason")
     payment, here = facts.found.payment, f"/stories/{visit.id_in_path().hex()}"
-    amount_minor = visit.amount_minor("amount", currency_named(payment.currency), may_be_zero=True)
-    whole = visit.say(N_("All that is left of {amount}"), amount=money(payment.currency, payment.amount_minor))
+    letters = payment.payee_currency or payment.currency  # a remittance is reversed in the receiver's currency
+    amount_minor = visit.amount_minor("amount", currency_named(letters), may_be_zero=True)
+    received = money(letters, facts.found.outcome.payee_amount_minor or payment.amount_minor)
+    whole = visit.say(N_("All that is left of {amount}"), amount=received)
     visit.confirm(
         N_("Propose this reversal?"),
         [
-            (N_("Amount"), money(payment.currency, amount_minor) if amount_minor else whole),
+            (N_("Amount"), money(letters, amount_minor) if amount_minor else whole),
             (N_("Taken from"), f"{facts.payee} {payment.payee}"),
             (N_("Goes back to"), f"{facts.payer} {payment.payer or payment.payer_msisdn}"),
             (N_("The fee goes back too"), visit.say(N_("Yes") if visit.text("fee") else N_("No"))),

@@ -55,6 +55,7 @@ class KindTerms:
     scored_as: int = 0  # the kind as the fraud model was taught it (fraud/simulate); 0 = not scored
     hands_over_at_once: bool = False  # cash, goods or airtime leave the counter: it cannot wait for an analyst
     stays_as_money: bool = False  # the payee has it as e-money, and can give it back; a commission goes back with it
+    is_correctable: bool = False  # the payee or two operators can reverse it, although its payer cannot ask for that
     is_only_watched: bool = False  # the score is noted, and stops nothing: no customer's money leaves
     moves_money: bool = True
     ends_abroad: bool = False  # the last leg is another currency's
@@ -62,6 +63,10 @@ class KindTerms:
     waits: bool = False  # its money is reserved until a voucher is redeemed, or a provider answers
     only_in_batch: bool = False  # a row of what one person has ordered and another approved
     reference_is_payment: bool = False  # the record names the payment that this one is about
+
+    @property
+    def is_reversible(self) -> bool:
+        return self.stays_as_money or self.is_correctable
 
     @property
     def may_be_held(self) -> bool:
@@ -106,7 +111,7 @@ _PLAIN = (
         code=TransferCode.AIRTIME, scored_as=_AIRTIME, hands_over_at_once=True,
     ),
     _by_agent(_K.CASH_IN, "msisdn"),
-    KindTerms(_K.CASH_OUT, "agent", agent=Agent.PAYEE, scored_as=_SEND, hands_over_at_once=True),
+    KindTerms(_K.CASH_OUT, "agent", agent=Agent.PAYEE, scored_as=_SEND, hands_over_at_once=True, is_correctable=True),
     _by_agent(_K.AGENT_FLOAT, "agent"),
     KindTerms(
         _K.MERCHANT_PAYOUT, "msisdn", payee_is_number=True, payer_keys=MERCHANT_KEYS, payer_kinds=_MERCHANT,
@@ -163,7 +168,7 @@ def _pay_request(priced_as: PaymentKind, payee_key: str) -> KindTerms:
 PAY_REQUEST_OF_TILL, PAY_REQUEST_OF_BILLER = _pay_request(_K.PAY_TILL, "till"), _pay_request(_K.PAY_BILL, "paybill")
 REMITTANCE = KindTerms(
     _K.REMITTANCE, "", payee_is_number=True, reference_is_payee=True, payee_kinds=_NO_AGENT, scored_as=_SEND,
-    ends_abroad=True,
+    ends_abroad=True, is_correctable=True,
 )  # fmt: skip
 VOUCHER_TO_ACCOUNT = _redemption(Signer.NOBODY)
 REVERSAL_BY_PAYER = _reversal(_K.REVERSAL, Signer.PAYEE)

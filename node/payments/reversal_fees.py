@@ -12,7 +12,7 @@ from node.payments.kinds import KINDS
 
 KIND = "reversal_fees"
 # A voucher can be reversed once it has gone to an account.
-_KINDS = (*(terms.kind for terms in KINDS.values() if terms.stays_as_money), PaymentKind.SEND_TO_UNREGISTERED)
+_KINDS = (*(terms.kind for terms in KINDS.values() if terms.is_reversible), PaymentKind.SEND_TO_UNREGISTERED)
 _REVERSIBLE = {kind.name.lower(): kind for kind in _KINDS}
 
 

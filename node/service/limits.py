@@ -69,6 +69,7 @@ HELD_ENDING_S = 6 * 3_600  # what is held is called out when it ends so soon
 RECENT_PAYMENTS_MAX = 10  # that a phone is shown
 STOPPABLE_SHOWN_MAX = 10
 RETURNABLE_SHOWN_MAX = 10
+RECEIVED_SHOWN_MIN = 4  # places in that list that are kept for payments received
 RECENT_WALK_MAX = 200  # transfers that are looked at for them
 VOUCHERS_SHOWN_MAX = 10
 LAST_PAYEES_MAX = 3

@@ -27,3 +27,8 @@ def test_only_e_money_can_be_given_back() -> None:
         K.CASH_OUT, K.BUY_AIRTIME, K.REDEEM_VOUCHER, K.REVERSAL, K.REFUND, K.SEND_TO_UNREGISTERED, K.REMITTANCE,
     }  # fmt: skip
     assert terms_of(K.REDEEM_VOUCHER, Signer.NOBODY).stays_as_money  # paid to an account, not in cash
+
+
+def test_withdrawals_and_remittances_are_reversible_though_their_payer_cannot_ask() -> None:
+    others = {PaymentKind(kind) for kind, terms in KINDS.items() if terms.is_reversible and not terms.stays_as_money}
+    assert others == {K.CASH_OUT, K.REMITTANCE}

@@ -203,3 +203,14 @@ async def test_an_operator_may_number_the_main_menu_otherwise(streets: Streets) 
         assert (await Arkesel(session="d").journey(edge, "4", "888880", "50", "1")).text.startswith("Enter account")
         for key in ("7", "9"):  # SMS name the second
             assert (await Arkesel(session=key).dial(edge, key)).text.startswith("My account")
+
+
+async def test_a_receiver_gives_a_payment_back_from_the_list_without_a_fee(streets: Streets) -> None:
+    before = streets.balance("otieno")
+    async with streets.edge() as edge:
+        await AfricasTalking(session="a").journey(edge, "1", OTIENO, "2000", PIN)
+        phone = AfricasTalking(session="b", msisdn="254712000002")
+        assert "1 Return 2,000.00 to Wanjiku" in (await phone.journey(edge, "9", "2")).text
+        await phone.type(edge, "1")
+        assert (await phone.type(edge, PIN)).text.startswith("KES 2,000.00 went back to Wanjiku.")
+    assert streets.balance("otieno") == before

@@ -97,8 +97,9 @@ class DirectClient:
     async def lookup_payment(self, payment_id: bytes, msisdn: str = "") -> Any:
         return await self._call("LookupPayment", p.LookupPaymentRequest(payment_id=payment_id, msisdn=msisdn))
 
-    async def returnable(self, msisdn: str, currency: str) -> Any:
-        return (await self._call("ListReturnable", p.ListReturnableRequest(msisdn=msisdn, currency=currency))).payments
+    async def returnable(self, msisdn: str, currency: str, *, with_received: bool = False) -> Any:
+        request = p.ListReturnableRequest(msisdn=msisdn, currency=currency, with_received=with_received)
+        return (await self._call("ListReturnable", request)).payments
 
     async def stoppable(self, msisdn: str, currency: str) -> Any:
         return (await self._call("ListStoppable", p.ListStoppableRequest(msisdn=msisdn, currency=currency))).payments

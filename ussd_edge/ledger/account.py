@@ -33,7 +33,8 @@ async def answer(holder: Holder, ids: StepIds, ask: AskOfAccount) -> Answer:
         case AskIdentity(number):
             return Answer("ok", payable_as=_payable_as(await client.identify(number, currency)))
         case AskReturnable():
-            return Answer("ok", waiting=tuple(map(_returnable, await client.returnable(msisdn, currency))))
+            found = await client.returnable(msisdn, currency, with_received=True)
+            return Answer("ok", waiting=tuple(map(_returnable, found)))
         case AskDispute(receipt):
             dispute = payments_pb2.DisputeReversalRequest(msisdn=msisdn, currency=currency, receipt=receipt)
             disputed = await client.dispute_reversal(dispute)
@@ -102,7 +103,7 @@ def _recent(one: payments_pb2.RecentPayment) -> Recent:
 def _returnable(one: payments_pb2.Returnable) -> Waiting:
     return Waiting(
         one.number, one.other_name, one.amount_minor, one.is_asked, one.pay_time_ns, one.other_number, one.receipt,
-        one.expire_time_ns,
+        one.expire_time_ns, one.is_received,
     )  # fmt: skip
 
 

@@ -34,6 +34,7 @@ class Waiting:
     other_number: str = ""
     receipt: str = ""
     until_ns: int = 0  # when the operator decides about it
+    is_received: bool = False  # it was paid to this phone, which can give it back
 
 
 @dataclass(frozen=True, slots=True)

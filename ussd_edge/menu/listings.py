@@ -67,6 +67,8 @@ def _returnable(at: Walk, answer: Answer) -> Choices:
         line = f"{amount} {name} {at.words.day(one.time_ns)}" if one.time_ns else f"{amount} {name}"
         if one.is_requested:
             line = at.words.say(N_("{name} asks {amount} back"), name=name, amount=amount)
+        elif one.is_received:
+            line = at.words.say(N_("Return {amount} to {name}"), name=name, amount=amount)
         yield line, (*at.accepted, one.receipt or str(one.number))
 
 

@@ -81,10 +81,15 @@ def _account_of(details: feed_pb2.PaymentEvent, side: Side) -> int:
     return details.payer_account if side.is_payer else details.payee_account
 
 
+def _crosses_border(details: feed_pb2.PaymentEvent) -> bool:
+    """Returns whether it is a remittance, or the reversal of one."""
+    return details.payment.kind == _ABROAD or details.payee_currency not in ("", details.payment.currency)
+
+
 def _writer(details: feed_pb2.PaymentEvent, side: Side, writers: Writers) -> Writer:
     """A receiver abroad who has chosen no language is written to as that country is."""
     payment = details.payment
-    if side.is_payer or payment.kind != _ABROAD:
+    if side.is_payer or not _crosses_border(details):
         return writers[side.language, payment.currency]
     language = side.language if side.language in writers.words_of else language_of(side.msisdn)
     return writers[language, details.payee_currency]
@@ -107,7 +112,7 @@ def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[
     payment = details.payment
     name = readable(details.outcome.payee_name if side.is_payer else details.payer_name)
     digits = _payee_number(details) if side.is_payer else payment.payer_msisdn
-    number = f"+{digits}" if payment.kind == _ABROAD else writer.number(digits)
+    number = f"+{digits}" if _crosses_border(details) else writer.number(digits)
     is_for_a_number = side.is_payer and payment.kind in FOR_A_NUMBER  # its payee is an account of the operator's
     return {
         "receipt": details.outcome.receipt,
@@ -124,7 +129,7 @@ def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[
 def _amount_minor(details: feed_pb2.PaymentEvent, side: Side) -> int:
     """At home both read the same, whatever fee or commission comes on top; but a fee that comes back is told."""
     amount_minor = details.outcome.amount_minor or details.payment.amount_minor
-    if not side.is_payer and details.payment.kind == _ABROAD:
+    if not side.is_payer and _crosses_border(details):
         return details.payee_amount_minor
     return max(amount_minor, details.payee_amount_minor) if side.sentence == sentences.GOT_BACK else amount_minor
 

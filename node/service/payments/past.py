@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from base64 import b85decode, b85encode
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from node.ledger import layout
 from node.ledger.records import Records, TransferFlag, asked_id, reference_of
@@ -24,6 +24,14 @@ REVERSALS_OF_A_PAYMENT_MAX = 64
 _PENDING = int(TransferFlag.PENDING)
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _GONE = (layout.VOIDED, layout.EXPIRED)
+
+
+class Received(NamedTuple):
+    """Who got how much by a payment. Reversals are counted in this currency."""
+
+    account: int
+    ledger: int
+    amount_minor: int
 
 
 def id_of(stored: StoredPayment) -> int:
@@ -108,6 +116,14 @@ class PaymentPast:
             return self.named(reference_as_id(stored.record["reference"])) or stored
         return stored
 
+    def received(self, stored: StoredPayment) -> Received:
+        """The record of a remittance names the operator's liquidity account, so its last leg is read instead."""
+        record = stored.record
+        if int(record["kind"]) == PaymentKind.REMITTANCE and len(stored.transfers):
+            last = stored.transfers[-1]
+            return Received(int(last["credit_account"]), int(last["ledger"]), int(last["amount_minor"]))
+        return Received(int(record["payee_account"]), int(record["ledger"]), int(record["amount_minor"]))
+
     def end(self, stored: StoredPayment) -> int:
         """How what it reserved ended: layout.POSTED, VOIDED, EXPIRED; ACTIVE = it still waits; 0 = it reserved nothing,
         or was refused."""
@@ -163,6 +179,13 @@ class PaymentPast:
             for leg, (high, low) in enumerate(reserved)
         ]  # fmt: skip
 
+    def end_narrative(self, stored: StoredPayment) -> bytes:
+        """Returns the narrative that `ending_legs` gave the end of a reservation; empty if it did not end that way."""
+        payment_id = id_of(stored)
+        tries = self.tries(lambda number: derived_id(payment_id, "end", LEGS_MAX * number))
+        end = self._store.lookup_transfer(derived_id(payment_id, "end", LEGS_MAX * tries))
+        return bytes(end.record["narrative"]).rstrip(b"\0") if end is not None else b""
+
     def pack_end(self, stored: StoredPayment, narrative: bytes, end: TransferFlag, code: TransferCode) -> bytes:
         return pack_chain(id_of(stored), self.ending_legs(stored, narrative, end, code))
 
@@ -194,6 +217,10 @@ class PaymentPast:
             if stored is not None and int(stored.record["kind"]) == PaymentKind.REVERSAL:
                 yield stored
 
+    def was_left_with_receiver(self, original: StoredPayment) -> bool:
+        """Returns whether a reversal of this payment was refused by an operator, or has expired."""
+        return any(self.end(one) in _GONE for one in self.reversals_of(original))
+
     def asked_back_ns(self, original: StoredPayment) -> int:
         """When it was first asked or given back, 0 = never."""
         return next((one.timestamp_ns for one in self.reversals_of(original)), 0)
@@ -206,6 +233,10 @@ class PaymentPast:
 
     def commissions_returned_minor(self, payment_id: int, reversals: int) -> int:
         return self._beside_minor(payment_id, reversals, "commission-returned", TransferCode.COMMISSION)
+
+    def converted_back_minor(self, payment_id: int, reversals: int) -> int:
+        """Returns what the reversals of a remittance give its payer, in the payer's currency."""
+        return self._beside_minor(payment_id, reversals, "converted-back", TransferCode.REVERSAL)
 
     def fees_returned_minor(self, payment_id: int, reversals: int) -> int:
         return self._beside_minor(payment_id, reversals, "fee-returned", TransferCode.FEE_RETURNED)

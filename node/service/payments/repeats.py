@@ -140,7 +140,7 @@ class Repeats:
         """Its money is reserved, or has moved and not all come back."""
         if not self._past.moved(stored):
             return self._past.end(stored) == layout.ACTIVE
-        return self._past.returned_minor(id_of(stored)) < int(stored.record["amount_minor"])
+        return self._past.returned_minor(id_of(stored)) < self._past.received(stored).amount_minor
 
 
 def _is_between(transfer: StoredTransfer, order: Order) -> bool:

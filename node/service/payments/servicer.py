@@ -177,8 +177,9 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         async with self._guard.call("ListReturnable", context):
             await self._barrier()
             found = await asyncio.to_thread(
-                self._returns.of_customer, request.currency, request.msisdn, request.as_of_ns
-            )
+                self._returns.of_customer, request.currency, request.msisdn, request.as_of_ns,
+                with_received=request.with_received,
+            )  # fmt: skip
             return payments_pb2.ListReturnableResponse(payments=found)
 
     async def CheckBalance(  # noqa: N802

@@ -163,6 +163,7 @@ class StoredPayments:
         record = stored.record
         payment_id = asked_id(record)
         kind, payer_account = int(record["kind"]), int(record["payer_account"])
+        ledger = int(record["ledger"])  # a remittance is reversed in the receiver's currency, which may have no tariff
         terms, reference = KINDS.get(kind), whole_reference(self._store, stored)
         if kind == PaymentKind.PAY_REQUEST:
             original = self._requests.paid_by(stored)
@@ -179,7 +180,7 @@ class StoredPayments:
             payer=self._parties.handle_of(payer_account, *terms.payer_keys) if terms is not None else "",
             payee=reference if to_number else self._parties.handle_of(int(record["payee_account"]), payee_key),
             amount_minor=int(record["amount_minor"]),
-            currency=self._tariffs.currency_of(int(record["ledger"])),
+            currency=self._tariffs.currency_of(ledger) or (BY_NUMBER[ledger].letters if ledger in BY_NUMBER else ""),
             reference="" if to_number else reference,
             original_payment_id=original,
         )

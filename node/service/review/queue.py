@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Any
 
 from kibubu.payments.v1 import payments_pb2
@@ -30,7 +31,8 @@ from node.service.fraud.thresholds import Thresholds
 from node.service.limits import REVIEW_HISTORY_MAX
 from node.service.payments import disputes
 from node.service.payments.kinds.reversals import decide_by_ns
-from node.service.payments.past import id_of, original_of
+from node.service.payments.past import PaymentPast, id_of, original_of, receipt_text, reference_as_id
+from node.service.payments.sent_back import sent_back
 from node.service.review.links import letters_of, links_around
 from node.service.review.opinions import KIND as OPINIONS
 from node.service.review.opinions import REFUSE, RELEASE, key_of, opinions_in
@@ -51,6 +53,7 @@ _BESIDE = (TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.COMMISSION)
 class ReviewQueue:
     def __init__(self, store: LedgerStore, tariffs: Tariffs, thresholds: Callable[[], Thresholds]) -> None:
         self._store = store
+        self._past = PaymentPast(store)
         self._thresholds = thresholds
         self._tariffs = tariffs
 
@@ -190,7 +193,9 @@ class ReviewQueue:
 
     def reversals(self, limit: int, only_id: int = 0) -> tuple[list[review_pb2.Reversal], int]:
         """The oldest that wait, and how many there are in all."""
-        references = self._store.waiting_references((TransferCode.REVERSAL,))
+        # The reversal of a remittance has two such legs, one right after the other.
+        legs = self._store.waiting_references((TransferCode.REVERSAL,))
+        references = [one for before, one in pairwise([0, *legs]) if one != before + 1 or self._is_first_leg(one)]
         if only_id:
             stored = self.reversal(only_id)
             waits = stored is not None and self.state(stored) == review_pb2.REVIEW_STATE_WAITING
@@ -200,6 +205,11 @@ class ReviewQueue:
         found = [stored for payment_id in ids if (stored := self.reversal(payment_id)) is not None]
         return [self._reversal(stored) for stored in found], len(references)
 
+    def _is_first_leg(self, reference: int) -> bool:
+        leg = self._store.transfer_at(reference)
+        stored = self._past.payment_of(leg)
+        return stored is None or int(stored.record["first_transfer"]) == leg.offset
+
     def reversal(self, payment_id: int) -> StoredPayment | None:
         """A reversal that reserved money, whatever became of it since."""
         stored = self._store.lookup_payment(payment_id) if payment_id else None
@@ -208,20 +218,43 @@ class ReviewQueue:
         return stored if len(stored.legs) and not int(stored.legs[0]["status"]) else None
 
     def _reversal(self, stored: StoredPayment) -> review_pb2.Reversal:
-        record = stored.record
-        return review_pb2.Reversal(
+        record, principals = stored.record, stored.transfers[stored.transfers["code"] == TransferCode.REVERSAL]
+        reversal = review_pb2.Reversal(
             payment_id=id_of(stored).to_bytes(16, "big"),
             original_payment_id=original_of(self._store, record["reference"]),
             receiver=self._party(int(record["payer_account"])),
             payer=self._party(int(record["payee_account"])),
             amount_minor=int(record["amount_minor"]),
-            currency=self._tariffs.currency_of(int(record["ledger"])),
+            currency=letters_of(int(record["ledger"])),
             asked_time_ns=stored.timestamp_ns,
             expire_time_ns=decide_by_ns(stored),
             maker=maker_of(stored).decode("utf-8", "replace"),
             dispute_time_ns=disputes.time_ns(self._store, stored),
             fee_minor=sum(int(leg["amount_minor"]) for leg in stored.transfers if int(leg["code"]) in _FEES_RETURNED),
+            payer_amount_minor=int(principals["amount_minor"][-1]),
         )
+        if (original := self._past.named(reference_as_id(record["reference"]))) is not None:
+            self._add_earlier_returns(reversal, original)
+        return reversal
+
+    def _add_earlier_returns(self, reversal: review_pb2.Reversal, original: StoredPayment) -> None:
+        """Adds the payment's earlier reversals and what its receiver has sent back."""
+        for one in self._past.reversals_of(original):
+            if id_of(one).to_bytes(16, "big") == reversal.payment_id:
+                break
+            if self._past.end(one) or self._past.moved(one):
+                reversal.earlier.add(
+                    receipt=receipt_text(one),
+                    amount_minor=int(one.record["amount_minor"]),
+                    state=self.state(one) if self._past.end(one) else review_pb2.REVIEW_STATE_RELEASED,
+                    approver=self._past.end_narrative(one).partition(b":")[2].decode("utf-8", "replace"),
+                    dispute_time_ns=disputes.time_ns(self._store, one),
+                )
+        if (found := sent_back(self._past, original)) is None:
+            reversal.sent_back_is_unknown = True
+        else:
+            reversal.sent_back_minor = found.amount_minor
+            reversal.sent_back_receipts.extend(map(receipt_text, found.payments))
 
     def _party(self, account: int) -> review_pb2.Party:
         row, profile = self._store.applied_row(account), self._store.profile(account)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
@@ -141,7 +142,7 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
             size = page_size(request.page_size, REVIEW_PAGE_DEFAULT, REVIEW_PAGE_MAX)
             await self._barrier()
             only = id_from_bytes(request.payment_id, "payment_id") if request.payment_id else 0
-            reversals, total = self._queue.reversals(size, only)
+            reversals, total = await asyncio.to_thread(self._queue.reversals, size, only)
             return review_pb2.ListReversalsResponse(reversals=reversals, waiting_total=total)
 
     async def ProposeReversal(  # noqa: N802
@@ -200,7 +201,10 @@ class ReviewServicer(review_pb2_grpc.ReviewServiceServicer):
         if (state := self._queue.state(stored)) != review_pb2.REVIEW_STATE_WAITING:
             # Nothing moves any more, so no allowance is used; a retry hears its outcome on any later day.
             return state == review_pb2.REVIEW_STATE_RELEASED and role_of(context.auth_context()) in STAFF
-        ledger, amount_minor = int(stored.record["ledger"]), int(stored.transfers["amount_minor"].sum())
+        ledger = int(stored.record["ledger"])
+        if (stored.transfers["ledger"] != ledger).any():  # an allowance is in one currency, so this needs two people
+            return False
+        amount_minor = int(stored.transfers["amount_minor"].sum())
         use_id = id_of(stored).to_bytes(16, "big")
         return await self._allowances.take(context.auth_context(), REVERSAL, ledger, amount_minor, use_id)
 

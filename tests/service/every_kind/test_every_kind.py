@@ -94,6 +94,9 @@ def _expected(row: Row, column: str) -> Answer:
         return status, 0, 0
     if word == "share":
         return status, PART - AMOUNT + COMMISSION_OF_THE_REST, AMOUNT - PART
+    if word in ("undone", "less"):
+        part = AMOUNT if word == "undone" else PART
+        return status, row.payer + part, row.payee * (AMOUNT - part) // AMOUNT
     if column == "spent":
         return status, -LEFT, LEFT
     if column == "twice":  # and the fees are paid twice

@@ -58,7 +58,7 @@ class ReverseKind(OrderKind):
         if original is None:
             raise refused_by(PaymentStatus.ORIGINAL_NOT_FOUND)
         terms = KINDS.get(original.transaction.kind)
-        if terms is None or not terms.stays_as_money:
+        if terms is None or not terms.is_reversible or terms.ends_abroad:
             raise refused_by(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
         if reverse.currency not in ("", original.transaction.currency):
             raise refused_by(PaymentStatus.CURRENCY_DIFFERS)

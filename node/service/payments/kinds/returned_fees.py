@@ -21,14 +21,14 @@ def setting(view: LedgerView, original: StoredPayment) -> FeeReturn:
 def legs(view: LedgerView, order: Order, original: StoredPayment, number: int, reserved_s: int) -> list[Leg]:
     """Back to the payer, out of revenue and tax. `number`: the reversal's."""
     record = view.past.paid_by(original).record
-    excise_minor = int(record["excise_minor"])
-    fees, excise = view.parties.operators(order.ledger)
+    excise_minor, ledger = int(record["excise_minor"]), int(record["ledger"])
+    fees, excise = view.parties.operators(ledger)
     parts = [
         (fees, int(record["fee_minor"]) - excise_minor, TransferCode.FEE_RETURNED, "fee"),
         (excise, excise_minor, TransferCode.EXCISE_RETURNED, "excise"),
     ]
     return [
-        Leg(account, order.payee_account, minor, code, order.ledger, reserved_s,
+        Leg(account, order.payee_account, minor, code, ledger, reserved_s,
             transfer_id=derived_id(id_of(original), f"{purpose}-returned", number))
         for account, minor, code, purpose in parts if minor
     ]  # fmt: skip
@@ -39,7 +39,8 @@ def legs_unasked(view: LedgerView, order: Order, original: StoredPayment, number
     operator's accounts have it: that they were emptied must not keep anybody from the amount itself."""
     if order.refusal or order.terms.kind is not PaymentKind.REVERSAL or setting(view, original) is not FeeReturn.ALWAYS:
         return []
-    is_whole = view.past.returned_minor(id_of(original)) + order.amount_minor == int(original.record["amount_minor"])
+    whole_minor = view.past.received(original).amount_minor
+    is_whole = view.past.returned_minor(id_of(original)) + order.amount_minor == whole_minor
     if not is_whole or view.past.fees_returned_minor(id_of(original), number):
         return []
     due = legs(view, order, original, number, reserved_s)

@@ -5,17 +5,22 @@ receiver agrees with the own PIN or an operator decides; else it is free again a
 at once. An operator proposes, which reserves, and another one decides. Whether the payer's fee goes back is the
 operator's setting (returned_fees.py); the payee's share of a charge stays in any case. What the operator paid an agent
 for it goes back with it, or a deposit and its return, in a circle, would earn money for ever.
+
+The payer cannot ask again after an operator has refused, nor for money that the receiver has sent back (sent_back.py).
+Only the payee or two operators can reverse a withdrawal or a remittance. A remittance is reversed at its own rate, and
+the amounts of its reversals are in the receiver's currency.
 """
 
 from __future__ import annotations
 
+import dataclasses
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from node.ledger import layout
 from node.ledger.columns import AccountFlag, Column
-from node.ledger.records import TransferFlag
+from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.payments.kinds import (
     MERCHANT_KEYS,
@@ -29,8 +34,9 @@ from node.payments.plan import Leg, content_hash, derived_id
 from node.payments.reversal_fees import FeeReturn
 from node.service.calls.errors import InvalidRequestError
 from node.service.payments.kinds import returned_fees
-from node.service.payments.order import Order, Posting, Request
+from node.service.payments.order import OK, Order, Posting, Request
 from node.service.payments.past import REVERSALS_OF_A_PAYMENT_MAX, id_as_reference, id_of
+from node.service.payments.sent_back import sent_back
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
@@ -58,6 +64,12 @@ def payer_may_ask(original: StoredPayment) -> bool:
     return terms.stays_as_money and terms.payee_key not in MERCHANT_KEYS
 
 
+def payee_may_be_offered(original: StoredPayment) -> bool:
+    """Returns whether the payee's phone lists it to give back. A merchant's sales have their own refund menu."""
+    terms = _of_original(original)
+    return terms.is_reversible and terms.payee_key not in MERCHANT_KEYS
+
+
 def decide_by_ns(stored: StoredPayment) -> int:
     """0 = it is no reversal that reserves money."""
     is_reserved = int(stored.record["status"]) == PaymentStatus.REVERSAL_IS_RESERVED
@@ -71,15 +83,15 @@ def reverse(view: LedgerView, request: Request) -> Order | PaymentStatus:
     if original is None:
         return PaymentStatus.ORIGINAL_NOT_FOUND
     original = view.past.paid_out(original)
-    ledger = int(original.record["ledger"])
-    if ledger != view.tariffs.ledger_of(payment.currency):
+    ledger, received = view.tariffs.ledger_of(payment.currency), view.past.received(original)
+    if ledger not in (int(original.record["ledger"]), received.ledger):
         return PaymentStatus.CURRENCY_DIFFERS
     who, account = view.parties.caller(ledger, terms.payer_keys, payment)
     if not account:
         return PaymentStatus.PAYER_NOT_FOUND
     original_id = f"{id_of(original):032x}"
     content = content_hash(terms.kind, who, original_id, payment.amount_minor, payment.currency, "")
-    payer, payee = _payer_of(view, original), int(original.record["payee_account"])
+    payer, payee = _payer_of(view, original), received.account
     is_reversal = int(original.record["kind"]) == PaymentKind.REVERSAL
     if is_reversal and account == payer:
         return _consent(view, payment_id, terms, original, payment.amount_minor, content)
@@ -98,12 +110,40 @@ def _payer_of(view: LedgerView, original: StoredPayment) -> int:
 
 def _ask(view: LedgerView, payment_id: int, original: StoredPayment, amount_minor: int, content: int) -> Order:
     order, taken = _order(view, payment_id, REVERSAL_BY_PAYER, original, amount_minor, content, BY_PAYER_MAX)
-    if not payer_may_ask(original):
-        order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
     if _is_over(view, original):
         order = order.refused(PaymentStatus.REVERSAL_WINDOW_IS_OVER)
+    elif view.past.was_left_with_receiver(original):
+        order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
+    if not payer_may_ask(original):
+        order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
+    if order.refusal in (OK, PaymentStatus.REVERSALS_EXCEED_ORIGINAL):
+        order = _without_sent_back(view, order, original, taken, is_open=not amount_minor)
     legs = _legs(view, order, original, taken, b"payer", RESERVED_S)
     return _reserved(view, order, legs + returned_fees.legs_unasked(view, order, original, taken.number, RESERVED_S))
+
+
+def _without_sent_back(
+    view: LedgerView, order: Order, original: StoredPayment, taken: Taken, *, is_open: bool
+) -> Order:
+    """Limits what the payer asks for to what has not been sent back. `is_open`: the payer named no amount."""
+    found = sent_back(view.past, original)
+    if found is None:
+        return order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
+    left_minor = view.past.received(original).amount_minor - taken.sum_minor - found.amount_minor
+    if order.amount_minor <= left_minor:
+        return order
+    if is_open and left_minor > 0:
+        return replace(order, amount_minor=left_minor)
+    return order.refused(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
+
+
+def _is_soon_final(original: StoredPayment) -> bool:
+    """Returns whether the payee can give it back only within WINDOW_S.
+
+    Later a return corrects no mistake. It would be a withdrawal without its fee, or an exchange at an old rate.
+    """
+    terms = _of_original(original)
+    return terms.agent is not Agent.NEITHER or terms.ends_abroad
 
 
 def _is_over(view: LedgerView, original: StoredPayment) -> bool:
@@ -114,8 +154,7 @@ def _back(
     view: LedgerView, payment_id: int, terms: KindTerms, original: StoredPayment, amount_minor: int, content: int
 ) -> Order:
     order, taken = _order(view, payment_id, terms, original, amount_minor, content, BY_PAYEE_MAX)
-    if _of_original(original).agent is not Agent.NEITHER and _is_over(view, original):
-        # Later it is no mistake that is put right, but a withdrawal without its fee.
+    if _is_soon_final(original) and _is_over(view, original):
         order = order.refused(PaymentStatus.REVERSAL_WINDOW_IS_OVER)
     legs = _legs(view, order, original, taken, b"payee", 0)
     return replace(order, posting=Posting(legs + returned_fees.legs_unasked(view, order, original, taken.number, 0)))
@@ -138,7 +177,7 @@ def propose_reversal(
     if return_fee:
         if returned_fees.setting(view, original) is FeeReturn.NEVER and view.past.payment(payment_id) is None:
             raise InvalidRequestError("return_fee: the document reversal_fees says never for this kind of payment")
-        if taken.sum_minor or amount_minor not in (0, int(original.record["amount_minor"])):
+        if taken.sum_minor or amount_minor not in (0, view.past.received(original).amount_minor):
             order = order.refused(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
         legs += returned_fees.legs(view, order, original, taken.number, RESERVED_S)
     else:
@@ -155,7 +194,9 @@ def _legs(
         reserved_s, transfer_id=derived_id(id_of(original), "reversal", taken.number), narrative=narrative,
         reference=view.past.counted_day(view.past.paid_by(original)),
     )  # fmt: skip
-    commissions = original.transfers[original.transfers["code"] == TransferCode.COMMISSION]
+    if _of_original(original).ends_abroad and not order.refusal:
+        return _through_liquidity(view, principal, original, taken)
+    commissions = _commissions(original)
     if order.refusal or not len(commissions):
         return [principal]
     # In proportion to all that is taken by then, rounded up: so many small parts cost no less than the whole.
@@ -171,22 +212,48 @@ def _legs(
     return [principal, commission] if due_minor > 0 else [principal]
 
 
+def _commissions(original: StoredPayment) -> Records:
+    return original.transfers[original.transfers["code"] == TransferCode.COMMISSION]
+
+
+def _through_liquidity(view: LedgerView, principal: Leg, original: StoredPayment, taken: Taken) -> list[Leg]:
+    """Splits the principal of a remittance's reversal into one leg for each currency."""
+    abroad = dataclasses.replace(principal, credit=int(original.transfers[-1]["debit_account"]), reference=0)
+    at_home = dataclasses.replace(
+        principal,
+        debit=int(original.record["payee_account"]),
+        amount_minor=_converted_back_minor(view, original, taken, principal.amount_minor),
+        ledger=int(original.record["ledger"]),
+        transfer_id=derived_id(id_of(original), "converted-back", taken.number),
+    )
+    return [abroad, at_home]
+
+
+def _converted_back_minor(view: LedgerView, original: StoredPayment, taken: Taken, amount_minor: int) -> int:
+    """Converts the sum of all parts and rounds down, so the parts add up to exactly what was sent."""
+    sent_minor, received_minor = int(original.record["amount_minor"]), view.past.received(original).amount_minor
+    due_minor = sent_minor * (taken.sum_minor + amount_minor) // received_minor
+    return due_minor - view.past.converted_back_minor(id_of(original), taken.number)
+
+
 def _order(
     view: LedgerView, payment_id: int, terms: KindTerms, original: StoredPayment, amount_minor: int, content: int,
     numbers_max: int,
 ) -> tuple[Order, Taken]:  # fmt: skip
     """Amount 0 = what is left of the original; where that is only reserved, as much of it as the receiver has. When
     more comes in, another reversal may reserve the rest."""
-    taken = Taken(*view.past.reversals(id_of(original)))
-    left_minor = possible_minor = int(original.record["amount_minor"]) - taken.sum_minor
-    payer, payee = int(original.record["payee_account"]), _payer_of(view, original)
+    taken, received = Taken(*view.past.reversals(id_of(original))), view.past.received(original)
+    left_minor = possible_minor = received.amount_minor - taken.sum_minor
+    payer, payee = received.account, _payer_of(view, original)
     if terms in (REVERSAL_BY_PAYER, REVERSAL_BY_OPERATOR):
         available_minor = view.past.available_minor(payer)
+        if _of_original(original).agent is Agent.PAYEE:  # the commission comes out of the same float
+            available_minor -= int(_commissions(original)["amount_minor"].sum())
         possible_minor = min(left_minor, available_minor) if available_minor > 0 else left_minor
     order = Order(
         payment_id=payment_id,
         terms=terms,
-        ledger=int(original.record["ledger"]),
+        ledger=received.ledger,
         payer_account=payer,
         payee_account=payee,
         amount_minor=amount_minor or possible_minor,
@@ -197,7 +264,7 @@ def _order(
     )
     if amount_minor < 0:
         order = order.refused(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
-    if not _of_original(original).stays_as_money or not view.past.moved(original):
+    if not _of_original(original).is_reversible or not view.past.moved(original):
         order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
         if int(original.record["stop_s"]) and view.past.end(original) == layout.ACTIVE:
             order = replace(order, refusal=PaymentStatus.ORIGINAL_MAY_STILL_BE_STOPPED)
@@ -205,6 +272,9 @@ def _order(
         order = order.refused(PaymentStatus.PAYEE_CLOSED)
     if order.amount_minor > left_minor or left_minor <= 0 or taken.number >= numbers_max:
         order = order.refused(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
+    is_abroad = _of_original(original).ends_abroad and not order.refusal
+    if is_abroad and _converted_back_minor(view, original, taken, order.amount_minor) <= 0:
+        order = order.refused(PaymentStatus.AMOUNT_TOO_SMALL_TO_CONVERT)
     return order, taken
 
 

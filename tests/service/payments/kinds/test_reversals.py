@@ -236,8 +236,7 @@ async def test_a_refusal_moves_nothing(office: Office, status: PaymentStatus, ch
 async def test_only_money_that_moved_and_may_come_back_does(office: Office) -> None:
     await office.leader.pay(1, pin="1357")  # refused
     await office.leader.pay(2, kind=payments_pb2.PAYMENT_KIND_BUY_AIRTIME, payee="0712000003", amount_minor=5_000)
-    await office.leader.pay(3, kind=payments_pb2.PAYMENT_KIND_CASH_OUT, payee="20001", amount_minor=50_000)
-    for number, original in ((11, 1), (12, 2), (13, 3)):
+    for number, original in ((11, 1), (12, 2)):
         assert (await office.take_back(number, original, WANJIKU)).status_name == "original_is_not_reversible"
         assert (await office.propose(number + 10, original)).status_name == "original_is_not_reversible"
 

@@ -236,7 +236,8 @@ class Payment(_message.Message):
     payer: _builtins.str
     """the payer's agent, till or paybill number, where that names the account and not payer_msisdn"""
     original_payment_id: _builtins.bytes
-    """Reversal, refund: what is taken back, amount 0 = all that is left of it. Redemption: the voucher, amount 0 = its own.
+    """Reversal, refund: what is taken back, amount 0 = all that is left of it; of a remittance, in the receiver's currency.
+    Redemption: the voucher, amount 0 = its own.
     What paid a request to pay: the request.
     """
     original_receipt: _builtins.str
@@ -1011,20 +1012,24 @@ class ListReturnableRequest(_message.Message):
     MSISDN_FIELD_NUMBER: _builtins.int
     CURRENCY_FIELD_NUMBER: _builtins.int
     AS_OF_NS_FIELD_NUMBER: _builtins.int
+    WITH_RECEIVED_FIELD_NUMBER: _builtins.int
     msisdn: _builtins.str
     currency: _builtins.str
     as_of_ns: _builtins.int
     """leave out what is newer; 0 = nothing"""
+    with_received: _builtins.bool
+    """also list the last day's payments to this phone, after the others"""
     def __init__(
         self,
         *,
         msisdn: _builtins.str = ...,
         currency: _builtins.str = ...,
         as_of_ns: _builtins.int = ...,
+        with_received: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "currency", b"currency", "msisdn", b"msisdn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of_ns", b"as_of_ns", "currency", b"currency", "msisdn", b"msisdn", "with_received", b"with_received"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1063,6 +1068,7 @@ class Returnable(_message.Message):
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
     IS_DISPUTED_FIELD_NUMBER: _builtins.int
     RECEIPT_FIELD_NUMBER: _builtins.int
+    IS_RECEIVED_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """three digits, for a phone"""
     other_name: _builtins.str
@@ -1077,6 +1083,8 @@ class Returnable(_message.Message):
     is_disputed: _builtins.bool
     """is_asked: this phone has said "No, it is mine" """
     receipt: _builtins.str
+    is_received: _builtins.bool
+    """the other party paid it to this phone, which can give it back without a fee"""
     def __init__(
         self,
         *,
@@ -1089,10 +1097,11 @@ class Returnable(_message.Message):
         expire_time_ns: _builtins.int = ...,
         is_disputed: _builtins.bool = ...,
         receipt: _builtins.str = ...,
+        is_received: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "expire_time_ns", b"expire_time_ns", "is_asked", b"is_asked", "is_disputed", b"is_disputed", "number", b"number", "other_name", b"other_name", "other_number", b"other_number", "pay_time_ns", b"pay_time_ns", "receipt", b"receipt"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "expire_time_ns", b"expire_time_ns", "is_asked", b"is_asked", "is_disputed", b"is_disputed", "is_received", b"is_received", "number", b"number", "other_name", b"other_name", "other_number", b"other_number", "pay_time_ns", b"pay_time_ns", "receipt", b"receipt"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

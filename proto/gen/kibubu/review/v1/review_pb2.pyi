@@ -586,6 +586,11 @@ class Reversal(_message.Message):
     MAKER_FIELD_NUMBER: _builtins.int
     DISPUTE_TIME_NS_FIELD_NUMBER: _builtins.int
     FEE_MINOR_FIELD_NUMBER: _builtins.int
+    EARLIER_FIELD_NUMBER: _builtins.int
+    SENT_BACK_MINOR_FIELD_NUMBER: _builtins.int
+    SENT_BACK_RECEIPTS_FIELD_NUMBER: _builtins.int
+    PAYER_AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    SENT_BACK_IS_UNKNOWN_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     """of the reversal"""
     original_payment_id: _builtins.bytes
@@ -598,7 +603,13 @@ class Reversal(_message.Message):
     dispute_time_ns: _builtins.int
     """when the receiver said "No, it is mine"; 0 = has not"""
     fee_minor: _builtins.int
-    """what the payer gets back of the fee, beside the amount"""
+    """what the payer gets back of the fee, beside the amount, in the payer's currency"""
+    sent_back_minor: _builtins.int
+    """what the receiver has returned by ordinary payments since the original"""
+    payer_amount_minor: _builtins.int
+    """the amount in the payer's currency; it differs from amount_minor only for a remittance"""
+    sent_back_is_unknown: _builtins.bool
+    """both parties have had too many transfers since the original to tell"""
     @_builtins.property
     def receiver(self) -> Global___Party:
         """whose money is reserved"""
@@ -606,6 +617,14 @@ class Reversal(_message.Message):
     @_builtins.property
     def payer(self) -> Global___Party:
         """who gets it back"""
+
+    @_builtins.property
+    def earlier(self) -> _containers.RepeatedCompositeFieldContainer[Global___EarlierReversal]:
+        """of the same payment, oldest first"""
+
+    @_builtins.property
+    def sent_back_receipts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """of those payments, newest first"""
 
     def __init__(
         self,
@@ -621,14 +640,51 @@ class Reversal(_message.Message):
         maker: _builtins.str = ...,
         dispute_time_ns: _builtins.int = ...,
         fee_minor: _builtins.int = ...,
+        earlier: _abc.Iterable[Global___EarlierReversal] | None = ...,
+        sent_back_minor: _builtins.int = ...,
+        sent_back_receipts: _abc.Iterable[_builtins.str] | None = ...,
+        payer_amount_minor: _builtins.int = ...,
+        sent_back_is_unknown: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["payer", b"payer", "receiver", b"receiver"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "asked_time_ns", b"asked_time_ns", "currency", b"currency", "dispute_time_ns", b"dispute_time_ns", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "maker", b"maker", "original_payment_id", b"original_payment_id", "payer", b"payer", "payment_id", b"payment_id", "receiver", b"receiver"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "asked_time_ns", b"asked_time_ns", "currency", b"currency", "dispute_time_ns", b"dispute_time_ns", "earlier", b"earlier", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "maker", b"maker", "original_payment_id", b"original_payment_id", "payer", b"payer", "payer_amount_minor", b"payer_amount_minor", "payment_id", b"payment_id", "receiver", b"receiver", "sent_back_is_unknown", b"sent_back_is_unknown", "sent_back_minor", b"sent_back_minor", "sent_back_receipts", b"sent_back_receipts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Reversal: _TypeAlias = Reversal  # noqa: Y015
+
+@_typing.final
+class EarlierReversal(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RECEIPT_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    APPROVER_FIELD_NUMBER: _builtins.int
+    DISPUTE_TIME_NS_FIELD_NUMBER: _builtins.int
+    receipt: _builtins.str
+    amount_minor: _builtins.int
+    state: Global___ReviewState.ValueType
+    approver: _builtins.str
+    """the operator who decided it, if one did"""
+    dispute_time_ns: _builtins.int
+    def __init__(
+        self,
+        *,
+        receipt: _builtins.str = ...,
+        amount_minor: _builtins.int = ...,
+        state: Global___ReviewState.ValueType = ...,
+        approver: _builtins.str = ...,
+        dispute_time_ns: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "approver", b"approver", "dispute_time_ns", b"dispute_time_ns", "receipt", b"receipt", "state", b"state"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EarlierReversal: _TypeAlias = EarlierReversal  # noqa: Y015
 
 @_typing.final
 class ListReversalsRequest(_message.Message):
@@ -690,7 +746,7 @@ class ProposeReversalRequest(_message.Message):
     """of the reversal: the idempotency key"""
     original_payment_id: _builtins.bytes
     amount_minor: _builtins.int
-    """0 = all that is left, or as much of it as the receiver has"""
+    """0 = all that is left, or as much of it as the receiver has; in the receiver's currency"""
     return_fee: _builtins.bool
     """the payer's fee and duty as well; only with the whole or 0, and where nothing went back before"""
     maker: _builtins.str
