@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple, Protocol
+
+from msgspec import Struct
 
 STUCK = "stuck"  # the role of an engine whose round does not end
 
@@ -26,22 +27,20 @@ class ProposalStatus(Enum):
     UNKNOWN = "unknown"
 
 
-@dataclass(frozen=True, slots=True)
-class ProposalOutcome:
+class ProposalOutcome(Struct, frozen=True):
     status: ProposalStatus
     position: int = 0  # log index, when APPLIED
     result: object = None  # what StateMachine.apply returned for this entry
 
 
-@dataclass(frozen=True, slots=True)
-class LogEntry:
+class LogEntry(Struct, frozen=True, gc=False):
     position: int
     term: int
     data: bytes  # b"" = a leader's no-op
 
 
 class StateMachine(Protocol):
-    """Owned by the engine's thread. An exception out of any of these stops the node."""
+    """Called only within the engine's rounds, so by one thread at a time. An exception stops the node."""
 
     @property
     def applied_position(self) -> int: ...

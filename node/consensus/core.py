@@ -3,6 +3,9 @@
 This file wires the parts together and drives them; docs/consensus.md has a table of them. One round (`step`) does, in
 this order: receive, append what was proposed, send it to the peers, sync the log, and only then send what promises
 durability (votes, acknowledgements) and let pysyncobj's tick count this node itself.
+
+A round that only adds entries to the log is short: it ends once they are synced and sent or acknowledged. Nothing can
+be committed by such a round on the leader, and a follower applies its entries faster in groups than one by one.
 """
 
 from __future__ import annotations
@@ -52,6 +55,8 @@ from node.consensus.seams import ConsensusConfig, RaftLog, Snapshots
 from node.consensus.snapshots import SnapshotReceiver, SnapshotSender
 from node.consensus.sync_counts import SyncCounts
 
+SHORT_ROUNDS_S_MAX = 0.02  # after a full round; the longest that a follower puts off applying an entry
+
 
 class Parts(NamedTuple):
     """The classes that a test may replace, to watch a part or to take a guard out of it."""
@@ -83,14 +88,15 @@ class SafeRaft:
     ) -> None:
         check_disks(log, state_machine)
         check_members(config, log)
-        parts = self.parts
+        parts, self._clock = self.parts, clock
+        self._short_until, self._was_short = 0.0, False
         self.raft = raft = parts.raft(config, log, clock, randomness, state_machine.applied_position)
         self.disk = parts.disk()
         self.promises = parts.promises(log, clock, send, self.disk)
         self.elections = parts.elections(config, raft, log, clock, send, self.promises)
         self.proposals = Proposals(config.unknown_after_s)
         self.reads = ReadRounds()
-        self.replicator = Replicator(config, log, send)
+        self.replicator = Replicator(config, log, clock, send)
         self.joining = parts.joining(raft, log, send, self.replicator, self.reads)
         self.handovers = parts.handovers(raft, log, clock, send, self.replicator, self.disk)
         sender = SnapshotSender(config, log, state_machine, snapshots, send) if snapshots is not None else None
@@ -121,16 +127,23 @@ class SafeRaft:
 
     def step(
         self, messages: Sequence[tuple[str, Message]], proposals: list[Proposal], reads: list[ReadCallback]
-    ) -> None:
+    ) -> bool:
+        """Runs one round. Returns False if it was a short one, which changes neither role nor applied position."""
         raft, leader = self.raft, self.leader
         raft.bind_thread()
+        only_appends = not reads and self._only_appends(messages, proposals)
         for peer, message in messages:
             self._receive(peer, message)
-        leader.admit(proposals)
-        self.reads.request(reads)
+        if proposals:
+            leader.admit(proposals)
+        if reads:
+            self.reads.request(reads)
         if raft.is_leader():
             leader.replicate()
         self.promises.flush(raft.term())
+        self._was_short = only_appends and self._clock.monotonic() < self._short_until
+        if self._was_short:
+            return False
         raft.tick(may_stand=self.elections.campaign())  # elects, commits, and calls the hooks
         term = raft.term()
         self.promises.flush(term)
@@ -140,14 +153,31 @@ class SafeRaft:
         self.states.broadcast_if_due(term, raft.applied_index())
         if raft.is_leader():
             leader.catch_up()
+        is_settled = raft.peers and raft.leader_id() and self.applier.backlog() <= 0
+        self._short_until = self._clock.monotonic() + SHORT_ROUNDS_S_MAX if is_settled else 0.0
+        return True
+
+    def _only_appends(self, messages: Sequence[tuple[str, Message]], proposals: list[Proposal]) -> bool:
+        """On a follower, the round must bring an uncommitted entry: then another Append is sure to follow."""
+        if self.raft.is_leader():
+            return bool(proposals) and not messages
+        if len(messages) != 1:
+            return False
+        _, message = messages[0]
+        return (
+            isinstance(message, Append)
+            and message.term == self.raft.term()
+            and bool(message.entries)
+            and message.prev_index + len(message.entries) > message.commit_index
+        )
 
     def next_deadline(self) -> float:
         """When the next round is due if nothing arrives."""
         raft = self.raft
-        if self.applier.backlog() > 0:
+        if not self._was_short and self.applier.backlog() > 0:
             return 0.0
         if raft.is_leader():
-            due = 0.0 if self.replicator.has_more() else raft.heartbeat_deadline()
+            due = min(self.replicator.next_send_at(), raft.heartbeat_deadline())
         else:
             due = raft.election_deadline() if self.elections.is_eligible() else math.inf
         if self.handovers.current is not None:
@@ -156,6 +186,7 @@ class SafeRaft:
 
     def connected(self, peer: str) -> None:
         self.raft.bind_thread()
+        self._short_until = 0.0
         self.elections.connected(peer)
         self.clocks.send_to(peer, self.raft.term())  # the peer needs it before this node helps it to lead
         self.replicator.connected(peer)
@@ -164,6 +195,7 @@ class SafeRaft:
 
     def disconnected(self, peer: str) -> None:
         self.raft.bind_thread()
+        self._short_until = 0.0
         self.elections.disconnected(peer)
         self.replicator.disconnected(peer)
 

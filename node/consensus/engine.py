@@ -4,6 +4,9 @@ Everything that comes from other threads (proposals, reads, frames, connections)
 that waits is handled in one round with one append and one sync. Any error stops the node at once: after it nothing is
 acknowledged. Without start() the same engine is driven step by step, on any clock.
 
+A small frame is handled on the thread that received it, if no round is running: waking the engine's thread would cost
+as much as the round. One lock keeps the rounds apart, and "the engine's thread" is whichever thread holds it.
+
 The log is kept for a node that is away up to ConsensusConfig.log_kept_bytes_max, then it gets a snapshot. At
 log_bytes_max (the state falls behind: its checkpoints fail), proposals are REFUSED_QUEUE_FULL.
 """
@@ -51,10 +54,14 @@ from node.storage.journal.member import Member, Seen
 
 INBOX_BYTES_MAX = 128 * MEBIBYTE
 ROUND_BYTES_MAX = 16 * MEBIBYTE  # of proposals appended in one round
+INLINE_BYTES_MAX = 16 << 10  # of the frames that the receiving thread handles itself
+INLINE_SYNC_US_MAX = 2_000  # on a slower disk, frames must be able to queue up during a sync and share the next one
 IDLE_S = 0.1
+TIMER_SLACK_S = 0.001
 EXIT_FATAL = 70
 _ROOM_NAMES = {room: room.name.lower() for room in Room}
 _log = logging.getLogger("kibubu.consensus")
+_Event = tuple[str, bytes] | Callable[[], None]  # a peer's frame, or something to do within a round
 
 
 def exit_at_once(reason: str) -> None:
@@ -62,6 +69,24 @@ def exit_at_once(reason: str) -> None:
     with contextlib.suppress(Exception):
         _log.critical(f"fatal: {reason}")
     os._exit(EXIT_FATAL)
+
+
+class _Wakeup:
+    """A threading.Event for one waiter, made of a single lock because it is set in every round."""
+
+    def __init__(self) -> None:
+        self._unset = threading.Lock()
+
+    def set(self) -> None:
+        if self._unset.locked():
+            try:  # noqa: SIM105
+                self._unset.release()
+            except RuntimeError:  # another thread has just set it
+                pass
+
+    def wait(self, timeout_s: float) -> None:
+        """Also clears it."""
+        self._unset.acquire(timeout=timeout_s)
 
 
 class RaftEngine:
@@ -95,11 +120,13 @@ class RaftEngine:
         self.data_age = data_age
         self._rules_known: dict[str, int] = {}  # by each peer that is connected
         self._lock = threading.Lock()
-        self._wakeup = threading.Event()
+        self._stepping = threading.Lock()  # held during a round, once the engine is started
+        self._wakeup = _Wakeup()
+        self._wakes_at = 0.0  # when the engine's thread runs its next round at the latest
         self._queue: deque[Proposal] = deque()
         self._refused: list[tuple[ProposalCallback, ProposalStatus]] = []
         self._reads: list[ReadCallback] = []
-        self._inbox: list[Callable[[], list[tuple[str, Message]]]] = []
+        self._inbox: list[_Event] = []
         self._inbox_bytes = 0
         self._admitted_count = self._admitted_bytes = 0  # of all time, like the counters of Proposals
         self._tick_at = 0.0
@@ -223,9 +250,20 @@ class RaftEngine:
             ):
                 return False
             self._inbox_bytes += len(frame)
-            self._inbox.append(lambda: self._decode(peer_id, frame))
-        self._wakeup.set()
+            self._inbox.append((peer_id, frame))
         return True
+
+    def handle_received(self) -> None:
+        needs_sync = bool(self._queue) or not self._status.ready
+        is_slow = self._inbox_bytes > INLINE_BYTES_MAX or (needs_sync and self.core.disk.sync_us > INLINE_SYNC_US_MAX)
+        if is_slow or self._thread is None or not self._stepping.acquire(blocking=False):
+            self._wakeup.set()
+            return
+        try:
+            if self._step_or_stop() + self._clock.monotonic() < self._wakes_at - TIMER_SLACK_S:
+                self._wakeup.set()
+        finally:
+            self._stepping.release()
 
     # The thread
 
@@ -246,23 +284,34 @@ class RaftEngine:
         self._transport.stop()
         if self._thread is not None:
             self._thread.join()
-        self._finish()
+        with self._stepping:
+            self._finish()
 
-    def step(self, timeout_s: float = 0.0) -> None:
-        """One round. Errors are the caller's; the thread makes them fatal."""
-        if timeout_s > 0:
-            self._wakeup.wait(timeout_s)
-        self._wakeup.clear()
+    def step(self) -> None:
+        """One round. Errors are the caller's; a started engine makes them fatal."""
         events, proposals, reads = self._take()
-        messages = [message for event in events for message in event()]
-        self._answer_refused()
-        self.core.step(messages, proposals, reads)
+        messages: list[tuple[str, Message]] = []
+        for event in events:
+            if not isinstance(event, tuple):
+                event()
+                continue
+            try:
+                messages.append((event[0], decode(event[1])))
+            except MalformedFrameError:
+                self.malformed_frames += 1  # dropping a frame is always safe
+        if self._refused:
+            self._answer_refused()
+        if self.core.step(messages, proposals, reads):
+            self._tick_if_due()
+            self._status = self._make_status()
+        self._round_at = self._clock.monotonic()
+
+    def _tick_if_due(self) -> None:
         now = self._clock.monotonic()
         if now >= self._tick_at:
             self._tick_at = now + self._config.tick_s
             self._state_machine.tick(self._clock.time_ns())
             self.core.disk.room = self._room()
-        self._status, self._round_at = self._make_status(), self._clock.monotonic()
 
     def wait_s(self) -> float:
         """How long the next step may wait when nothing arrives."""
@@ -271,9 +320,19 @@ class RaftEngine:
         return max(0.0, min(self.core.next_deadline() - self._clock.monotonic(), IDLE_S))
 
     def _run(self) -> None:
+        while not self._stopping and not self._stopped:
+            with self._stepping:
+                wait_s = self._step_or_stop()
+                self._wakes_at = self._clock.monotonic() + wait_s
+            self._wakeup.wait(wait_s)
+
+    def _step_or_stop(self) -> float:
+        """Runs a round unless the engine has stopped, and returns wait_s(). The caller holds `_stepping`."""
+        if self._stopping or self._stopped:
+            return 0.0
         try:
-            while not self._stopping:
-                self.step(self.wait_s())
+            self.step()
+            return self.wait_s()
         except InstallSnapshotNow:
             with self._lock:
                 self._stopped = True
@@ -284,22 +343,12 @@ class RaftEngine:
             if self._on_fatal_error is not None:
                 self._on_fatal_error(error)
             self._on_fatal(f"{type(error).__name__}: {error}")
+        return 0.0
 
     def _deliver(self, event: Callable[[], None]) -> None:
-        def deliver() -> list[tuple[str, Message]]:
-            event()
-            return []
-
         with self._lock:
-            self._inbox.append(deliver)
+            self._inbox.append(event)
         self._wakeup.set()
-
-    def _decode(self, peer_id: str, frame: bytes) -> list[tuple[str, Message]]:
-        try:
-            return [(peer_id, decode(frame))]
-        except MalformedFrameError:
-            self.malformed_frames += 1  # dropping a frame is always safe
-            return []
 
     def _send(self, peer_id: str, message: Message) -> bool:
         return self._transport.send(peer_id, encode(message))
@@ -309,7 +358,7 @@ class RaftEngine:
         total = self._admitted_bytes - self.core.proposals.finished_bytes
         return count >= self._config.queue_length_max or total + size > self._config.queue_bytes_max
 
-    def _take(self) -> tuple[list[Callable[[], list[tuple[str, Message]]]], list[Proposal], list[ReadCallback]]:
+    def _take(self) -> tuple[list[_Event], list[Proposal], list[ReadCallback]]:
         with self._lock:
             events, self._inbox, self._inbox_bytes = self._inbox, [], 0
             reads, self._reads = self._reads, []
@@ -342,8 +391,8 @@ class RaftEngine:
         self._log.close()
 
     def _make_status(self) -> EngineStatus:
-        """Built in each round, not on demand, so that other threads see a consistent one. By position, because keywords
-        take twice as long."""
+        """Built in each full round, not on demand, so that other threads see a consistent one. By position, because
+        keywords take twice as long."""
         core, raft = self.core, self.core.raft
         is_ready = core.leader.is_ready()
         return EngineStatus(

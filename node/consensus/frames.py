@@ -103,9 +103,8 @@ def encode(message: Message) -> bytes:
     match message:
         case Append():
             return _encode_append(message)
-        case AppendReply(term, read_round, prev_index, success, match_index, voter, room, sync_us):
-            flags = success | (not voter) << 1 | room << 2
-            return _APPEND_REPLY_FORM.pack(_APPEND_REPLY, term, read_round, prev_index, flags, match_index, sync_us)
+        case AppendReply():
+            return _encode_append_reply(message)
         case SnapshotChunk(term, digest, offset, data):
             return _SNAPSHOT_CHUNK_FORM.pack(_SNAPSHOT_CHUNK, term, digest, offset, crc32(data)) + data
         case Syncs(term, counts):
@@ -156,6 +155,13 @@ def _encode_append(message: Append) -> bytes:
         parts.append(_ENTRY_FORM.pack(term, len(data)))
         parts.append(data)
     return b"".join(parts)
+
+
+def _encode_append_reply(reply: AppendReply) -> bytes:
+    flags = reply.success | (not reply.voter) << 1 | reply.room << 2
+    return _APPEND_REPLY_FORM.pack(
+        _APPEND_REPLY, reply.term, reply.read_round, reply.prev_index, flags, reply.match_index, reply.sync_us
+    )
 
 
 def _decode_append(frame: bytes) -> Append:

@@ -55,8 +55,6 @@ class Leader:
         return self._raft.is_leader() and self._raft.applied_index() >= self._noop_index
 
     def admit(self, proposals: list[Proposal]) -> None:
-        if not proposals:
-            return
         if self._handovers.current is not None:
             self._handovers.current.held.extend(proposals)
             return
@@ -85,8 +83,7 @@ class Leader:
         self.replicate(everyone=True)
 
     def catch_up(self) -> None:
-        if self._replicator.has_more():
-            self._replicator.catch_up(self._view())
+        self._replicator.catch_up(self._view())
 
     def on_append_reply(self, peer: str, reply: AppendReply) -> None:
         raft = self._raft

@@ -182,6 +182,7 @@ class LinkServer(grpc.GenericRpcHandler):
                 return grpc.StatusCode.ABORTED, "a newer stream of this peer has taken over"
             if not events.received(hello.node_id, frame):
                 return grpc.StatusCode.RESOURCE_EXHAUSTED, "this node cannot take more now"
+        events.handle_received()
         return None
 
     def _open(self, hello: Hello, events: TransportEvents | None, call: grpc.ServicerContext) -> None:

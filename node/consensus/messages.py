@@ -63,7 +63,7 @@ class TermHint:
     term: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # this and its reply are made in every round, and a frozen one takes five times as long to make
 class Append:
     term: int
     read_round: int
@@ -74,7 +74,7 @@ class Append:
     entries: list[tuple[int, bytes]]  # (term, data)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class AppendReply:
     term: int
     read_round: int  # of the Append that is answered

@@ -2,7 +2,11 @@
 share (probing: one question at a time) or streams ahead of the answers (a window bounded in bytes).
 
 What is in memory goes out before the round's sync. A node that comes back after hours lacks what only the disk has:
-that is read a little at a time, at the end of each round, so that heartbeats, syncs and all other answers go on."""
+that is read a little at a time, at the end of each round, so that heartbeats, syncs and all other answers go on.
+
+A commit needs only a majority, and an Append costs a follower about as much for one entry as for fifty. So only the
+fastest peers that make a majority get each entry at once. A spare peer gets the entries of SPARE_HOLD_S in one Append,
+or at once while an acknowledgement of a faster peer is overdue."""
 
 from __future__ import annotations
 
@@ -10,13 +14,18 @@ import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
+from node.consensus.contract import Clock
 from node.consensus.messages import Append, AppendReply
 from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog, Room
 
 IN_FLIGHT_MAX = 256
+SPARE_HOLD_S = 0.04
+OVERDUE_S = 0.01  # the longest that a stalled follower delays a commit which the spare one could have made
 ROUND_ENTRIES_MAX = 8_192  # to one peer, from memory
 DISK_ENTRIES_MAX, DISK_BYTES_MAX = 128, 1 << 20  # to one peer in a round, from the disk: some three milliseconds
+_ROOMS = {int(room): room for room in Room}
 
 
 @dataclass(slots=True)
@@ -32,18 +41,20 @@ class Progress:
     room: Room = Room.OK
     sync_us: int = 0
     needs_snapshot: bool = False  # what it lacks was compacted away
-    in_flight: deque[tuple[int, int]] = field(default_factory=deque)  # (last index, bytes)
+    in_flight: deque[tuple[int, int, float]] = field(default_factory=deque)  # (last index, bytes, time sent)
     in_flight_bytes: int = 0
+    round_trip_s: float = 0.0  # of the last entries that it acknowledged
+    sent_all_at: float = -math.inf  # when it was last sent entries up to the end of the log
+    held_until: float = 0.0  # as a spare peer, it is sent no entries before this time
 
     def probe(self, next_index: int) -> None:
         self.next_index = max(next_index, self.match_index + 1)
-        self.probing, self.probe_sent = True, False
+        self.probing, self.probe_sent, self.sent_all_at = True, False, -math.inf
         self.in_flight.clear()
         self.in_flight_bytes = 0
 
 
-@dataclass(frozen=True, slots=True)
-class LeaderView:
+class LeaderView(NamedTuple):
     """What goes into every Append of one round."""
 
     term: int
@@ -52,11 +63,13 @@ class LeaderView:
 
 
 class Replicator:
-    def __init__(self, config: ConsensusConfig, log: RaftLog, send: Callable[[str, Append], bool]) -> None:
-        self._config = config
-        self._log = log
+    def __init__(
+        self, config: ConsensusConfig, log: RaftLog, clock: Clock, send: Callable[[str, Append], bool]
+    ) -> None:
+        self._config, self._log, self._clock = config, log, clock
         self._send_message = send
         self.peers = {peer: Progress() for peer in config.other_peers()}
+        self._fastest_first = list(self.peers.items())
         self.safe_index = 0  # every configured node has stored the log up to here; only ever grows
 
     def lead(self, last_index: int) -> None:
@@ -76,25 +89,38 @@ class Replicator:
 
     def replicate(self, view: LeaderView, *, everyone: bool) -> None:
         """Send what each peer lacks and its window allows; with `everyone`, at least an empty Append."""
-        for peer, progress in self.peers.items():
+        now, last_index = self._clock.monotonic(), self._log.last_index
+        missing, overdue_at = (len(self.peers) + 1) // 2, math.inf  # `missing`: acknowledgements for a majority
+        for peer, progress in self._fastest_first:
             if not progress.connected:
                 continue
             self._skip_compacted(progress)
             if progress.probing:
                 if everyone or not (progress.probe_sent or progress.needs_snapshot or progress.room is Room.FULL):
                     progress.probe_sent = self._send(peer, progress, view, [])
-            elif (progress.room is Room.FULL or not self._stream(peer, progress, view)) and everyone:
+                continue
+            progress.held_until = 0.0 if missing else min(progress.sent_all_at + SPARE_HOLD_S, overdue_at)
+            is_due = progress.next_index <= last_index and (everyone or now >= progress.held_until)
+            if not (is_due and self._stream(peer, progress, view)) and everyone:
                 self._send(peer, progress, view, [])
+            if missing and progress.next_index > last_index and progress.voter and progress.room is Room.OK:
+                missing -= 1
+                if progress.in_flight:
+                    overdue_at = min(overdue_at, progress.in_flight[0][2] + OVERDUE_S)
 
     def catch_up(self, view: LeaderView) -> None:
         """At the end of a round: the next of what is no longer in memory, to whoever lacks it."""
         for peer, progress in self.peers.items():
-            if self._has_more(progress) and progress.next_index < self._log.memory_first:
+            if progress.next_index < self._log.memory_first and self._has_more(progress):
                 self._send_batch(peer, progress, view, DISK_ENTRIES_MAX, DISK_BYTES_MAX)
 
-    def has_more(self) -> bool:
-        """Whether a peer could be sent more at once."""
-        return any(self._has_more(progress) for progress in self.peers.values())
+    def next_send_at(self) -> float:
+        """Returns when a peer is due to be sent more entries, if nothing arrives before."""
+        due = math.inf
+        for progress in self.peers.values():
+            if progress.held_until < due and self._has_more(progress):
+                due = progress.held_until
+        return due
 
     def _has_more(self, progress: Progress) -> bool:
         return (
@@ -108,14 +134,21 @@ class Replicator:
 
     def all_know(self, commit_index: int) -> bool:
         """Whether every peer that would get a notice was sent this commit index."""
-        return all(one.commit_sent >= commit_index for one in self.peers.values() if one.connected and not one.probing)
+        return not self._lacking_commit(commit_index)
 
     def send_commit(self, view: LeaderView) -> None:
         """Followers of a quiet leader learn at once what is committed, not at the next heartbeat."""
-        for peer, progress in self.peers.items():
-            self._skip_compacted(progress)
-            if progress.connected and not progress.probing and progress.commit_sent < view.commit_index:
-                self._send(peer, progress, view, [])
+        for peer in self._lacking_commit(view.commit_index):
+            self._send(peer, self.peers[peer], view, [])
+
+    def _lacking_commit(self, commit_index: int) -> list[str]:
+        """Leaves out peers that still lack entries, because the Append with those carries the commit index."""
+        last_index = self._log.last_index
+        return [
+            peer
+            for peer, one in self.peers.items()
+            if one.commit_sent < commit_index and one.next_index > last_index and one.connected and not one.probing
+        ]
 
     def _skip_compacted(self, progress: Progress) -> None:
         """The log may be compacted while a peer is probed or streamed to. A peer that is behind the base rejects the
@@ -128,7 +161,7 @@ class Replicator:
         progress = self.peers[peer]
         if progress.voter and not reply.voter:
             self.forget(peer)
-        progress.voter, progress.room, progress.sync_us = reply.voter, Room(reply.room), reply.sync_us
+        progress.voter, progress.room, progress.sync_us = reply.voter, _ROOMS[reply.room], reply.sync_us
         progress.read_round = max(progress.read_round, reply.read_round)
         if reply.success:
             progress.needs_snapshot = False
@@ -158,8 +191,7 @@ class Replicator:
         return rounds[len(rounds) // 2]
 
     def settle_safe_index(self, commit_index: int) -> None:
-        lowest = min((progress.match_index for progress in self.peers.values()), default=commit_index)
-        self.advance_safe_index(min(lowest, commit_index))
+        self.advance_safe_index(min([commit_index, *self.match_position().values()]))
 
     def advance_safe_index(self, index: int) -> None:
         self.safe_index = max(self.safe_index, index)
@@ -188,14 +220,17 @@ class Replicator:
         return self.peers[fastest].sync_us if fastest else math.inf
 
     def peers_connected(self) -> int:
-        return sum(progress.connected for progress in self.peers.values())
+        return sum([progress.connected for progress in self.peers.values()])
 
     def _matched(self, peer: str, progress: Progress, match_index: int) -> None:
         if match_index > self._log.last_index:
             raise FatalRaftError(f"{peer} acknowledges entry {match_index}, the log ends at {self._log.last_index}")
         progress.match_index = max(progress.match_index, match_index)
         while progress.in_flight and progress.in_flight[0][0] <= progress.match_index:
-            progress.in_flight_bytes -= progress.in_flight.popleft()[1]
+            _, size, sent_at = progress.in_flight.popleft()
+            progress.in_flight_bytes -= size
+            progress.round_trip_s = self._clock.monotonic() - sent_at
+            self._fastest_first.sort(key=lambda item: item[1].round_trip_s)
         progress.next_index = max(progress.next_index, progress.match_index + 1)
         if progress.probing:
             progress.probing = False
@@ -214,10 +249,12 @@ class Replicator:
         entries = self._log.read(progress.next_index, entries_max, bytes_max)
         if not self._send(peer, progress, view, entries):
             return False
-        size = sum(len(data) for _, data in entries)
+        size, now = sum([len(data) for _, data in entries]), self._clock.monotonic()
         progress.next_index += len(entries)
-        progress.in_flight.append((progress.next_index - 1, size))
+        progress.in_flight.append((progress.next_index - 1, size, now))
         progress.in_flight_bytes += size
+        if progress.next_index > self._log.last_index:
+            progress.sent_all_at = now
         return True
 
     def _send(self, peer: str, progress: Progress, view: LeaderView, entries: list[tuple[int, bytes]]) -> bool:

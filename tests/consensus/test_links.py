@@ -71,6 +71,9 @@ class Heard:
         self._note(lambda: self.frames.append((peer_id, frame)))
         return True
 
+    def handle_received(self) -> None:
+        pass
+
     def wait(self, condition: Callable[[Heard], bool]) -> None:
         with self._change:
             if not self._change.wait_for(lambda: condition(self), timeout=30):

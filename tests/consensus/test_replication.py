@@ -13,7 +13,7 @@ from node.consensus.contract import LogEntry
 from node.consensus.frames import decode, encode
 from node.consensus.leader import COMMIT_NOTICE_S
 from node.consensus.messages import Append, AppendReply, TermHint
-from node.consensus.replication import DISK_ENTRIES_MAX
+from node.consensus.replication import DISK_ENTRIES_MAX, SPARE_HOLD_S
 from tests.consensus.harness import PowerCutError, Recorder, SimLog, VirtualClock
 from tests.consensus.test_guards import Alone, entries
 
@@ -42,19 +42,22 @@ def asked(node: Alone, peer: str) -> list[int]:
 
 def test_a_commit_is_told_apart_only_when_no_entry_follows() -> None:
     node = Alone()
-    term = node.lead()
+    node.lead()
+    followers = Followers(node, b=0, c=0)
+    for _ in range(2):
+        followers.one_round()
+    before = len(node.said(Append))
     for number in range(10):
-        for peer in "bc":
-            node.tell(peer, AppendReply(term, 0, 0, True, node.log.last_index))
-        if not number:
-            before = len(node.said(Append))
         node.propose(b"%d" % number)
+        followers.one_round()
         node.clock.now += 0.6 * COMMIT_NOTICE_S
     assert all(append.entries for _, append in node.said(Append)[before:])
-    node.tell("b", AppendReply(term, 0, 0, True, node.log.last_index))
-    node.clock.now += 1.1 * COMMIT_NOTICE_S
+    node.clock.now += 0.5 * COMMIT_NOTICE_S
     node.engine.step()
-    assert [(to, m.commit_index) for to, m in node.said(Append)[-2:]] == [(to, node.log.last_index) for to in "bc"]
+    assert {to: m.commit_index for to, m in node.said(Append)}["b"] == node.log.last_index
+    node.clock.now += SPARE_HOLD_S
+    node.engine.step()
+    assert {to: m.commit_index for to, m in node.said(Append)}["c"] == node.log.last_index
 
 
 def test_follower_is_current_only_as_of_a_commit_index_that_it_has_applied() -> None:
@@ -133,6 +136,7 @@ def test_who_was_away_for_hours_holds_nobody_up(monkeypatch: pytest.MonkeyPatch)
         appends = followers.one_round()
         assert answers, "b has it"
         assert sum(len(message.entries) for peer, message in appends if peer == "c") <= 2 * DISK_ENTRIES_MAX
+    node.clock.now += SPARE_HOLD_S
     for _ in range(3):
         followers.one_round()
     assert followers.has["c"] == followers.has["b"] == node.log.last_index

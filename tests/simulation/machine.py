@@ -211,7 +211,10 @@ class Machine:
         return not reason
 
     def frame_arrived(self, source: str, frame: bytes) -> bool:
-        return self.process is not None and self.process.engine.received(source, frame)
+        if self.process is None or not self.process.engine.received(source, frame):
+            return False
+        self.process.engine.handle_received()
+        return True
 
     def link_changed(self, peer: str, connected: bool) -> None:
         if self.process is not None:

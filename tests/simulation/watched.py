@@ -100,13 +100,10 @@ class SimTransport:
 
 
 class Wakeup:
-    """In place of the threading.Event that the engine's thread waits for."""
+    """In place of the event that the engine's thread waits for."""
 
     def __init__(self, wake: Callable[[], None]) -> None:
         self.set = wake
-
-    def clear(self) -> None:
-        pass
 
     def wait(self, timeout: float) -> None:
         raise RuntimeError("the simulated engine never waits")
