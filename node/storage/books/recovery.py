@@ -14,6 +14,7 @@ from node.ledger import layout
 from node.ledger.history import BrokenHistoryError
 from node.ledger.ruleset import UnknownRulesError
 from node.ledger.state import LedgerState
+from node.storage.archive.catalog import ArchiveError
 from node.storage.books import row_chunks
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.row_bound import RowBound
@@ -24,7 +25,7 @@ from node.storage.disk.damage import STORAGE_FAILURES
 from node.storage.disk.files import sync_path
 
 CHUNKS_PER_TRANSACTION = 512  # 32 MiB: later transactions reuse the pages that earlier ones freed
-_NOT_REPAIRABLE = (*STORAGE_FAILURES, UnknownRulesError, MemoryError, OSError)
+_NOT_REPAIRABLE = (*STORAGE_FAILURES, ArchiveError, UnknownRulesError, MemoryError, OSError)
 _log = logging.getLogger("kibubu.storage")
 
 
