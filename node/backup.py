@@ -33,7 +33,8 @@ FAILURES = (
 
 
 def store_config(config: NodeConfig) -> StoreConfig:
-    return StoreConfig(config.cluster_id, config.node_id, map_bytes=map_bytes_for(config.data_dir, config.map_gib))
+    map_bytes = map_bytes_for(config.data_dir, config.map_gib)
+    return StoreConfig(config.cluster_id, config.node_id, map_bytes=map_bytes, reserve_bytes=config.reserve_mib << 20)
 
 
 def main() -> int:

@@ -140,6 +140,7 @@ class Node:
             cluster_id=config.cluster_id,
             node_id=config.node_id,
             map_bytes=map_bytes_for(config.data_dir, config.map_gib),
+            reserve_bytes=config.reserve_mib << 20,
             checkpoint_interval_s=config.checkpoint_interval_s,
             checkpoint_turn=turn_of(config.node_id, (peer.node_id for peer in config.peers)),
             rows_held_percent=config.rows_in_memory_percent,
@@ -163,7 +164,7 @@ class Node:
         self._applied = AppliedSignal(lambda: self._store.applied_position)
         self._room = RoomWatch(
             config.data_dir, config.reserve_mib << 20, map_room=data.store.database.map_room,
-            journal_room=data.log.room_bytes,
+            journal_room=data.log.room_bytes, reusable=data.store.database.reusable_bytes,
         )  # fmt: skip
         self._engine = build_engine(config, data, self._metrics, self._on_applied, self._settings, self._room)
         if data.installed is not None:

@@ -24,6 +24,7 @@ from node.service.metrics import RateMeter
 from node.service.runners.archiving import Archiver
 from node.storage.archive.mover import Cutoff
 from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.long_readers import ReaderCancelledError
 from node.storage.books.scrub import Journal, Scrubber
 from node.storage.books.verify import VerifyReport
 from node.storage.disk.damage import STORAGE_FAILURES
@@ -150,7 +151,10 @@ class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
         self._store.write_soon()
         while self._store.durable_position < applied and time.monotonic() < end_s and not is_unwanted():
             time.sleep(_POLL_S)
-        report = self._store.verify(is_unwanted, spare_bytes())
+        try:
+            report = self._store.verify(is_unwanted, spare_bytes())
+        except ReaderCancelledError as error:
+            raise NotAppliedError(str(error)) from error
         scrubber = Scrubber(self._store.database, self._journal)
         try:
             for problem in self._archiver.scrubber.check(is_unwanted):

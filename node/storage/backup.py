@@ -21,6 +21,7 @@ from node.ledger.generation import POSITIONS_PER_S, Generation, entry_of
 from node.storage.archive.copies import copy_archive
 from node.storage.books.ledger_db import adopt_copy, copy_ledger, read_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
+from node.storage.books.long_readers import GrowthGuard
 from node.storage.data_folder import NEW_CLUSTER, RESTORING
 from node.storage.disk.damage import FOLDERS, MARK
 from node.storage.disk.files import sync_path
@@ -66,7 +67,8 @@ def take(
     with _nobody_else_starts(data_folder / "raft") as has_stopped, _made_beside(target) as partial:
         copied = ("ledger", "raft") if has_stopped else ("ledger",)
         check_room(partial, sum(_size_of(data_folder / name) for name in copied))
-        copy_ledger(data_folder / "ledger", partial, is_open=not has_stopped)
+        guard = GrowthGuard(data_folder / "ledger", config.map_bytes, config.reserve_bytes)
+        copy_ledger(data_folder / "ledger", partial, is_open=not has_stopped, check=guard.check)
         copy_archive(data_folder / "ledger", partial, lambda size: check_room(partial, size), links=is_passed_on)
         if has_stopped:
             _apply_journal(data_folder / "raft", partial, config)

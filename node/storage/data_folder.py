@@ -99,6 +99,6 @@ def _open(folder: Path, config: StoreConfig, *, alone: bool) -> DataFolder:
         for marker in markers:
             marker.unlink()
             sync_path(marker.parent)
-        snapshots = SnapshotFiles(folder / "snapshots", store.database.moment)
+        snapshots = SnapshotFiles(folder / "snapshots", store.database.moment, reserve_bytes=config.reserve_bytes)
         undo.pop_all()
     return DataFolder(log, store, snapshots, installed)

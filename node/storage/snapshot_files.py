@@ -16,11 +16,13 @@ import logging
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books.copies import read_through
+from node.storage.books.long_readers import ReaderCancelledError, check_growth
 from node.storage.disk.damage import DAMAGE, SET_ASIDE
 from node.storage.disk.files import sync_path
 from node.storage.disk.folder import Folder, replace_file
@@ -80,11 +82,12 @@ class SnapshotFiles:
         take: Callable[[], tuple[int, State]],
         host: Host = SYSTEM_HOST,
         sync_every_bytes: int = SYNC_EVERY_BYTES,
+        reserve_bytes: int = 0,
     ) -> None:
         """`take`: the position of the last checkpoint, and its state."""
         self._folder, self._take, self._host = folder, take, host
         self._files = host.open_folder(folder)
-        self._sync_every_bytes = sync_every_bytes
+        self._sync_every_bytes, self._reserve_bytes = sync_every_bytes, reserve_bytes
         self._is_open = True
         self._making: Background | None = None
         self._finished: tuple[SnapshotInfo, State] | None = None
@@ -100,16 +103,24 @@ class SnapshotFiles:
             self._incoming.check()
         if self.newest() is None or self._newest is None:
             return
-        grown, left = self._newest[1].growth()
         if self._host.monotonic() - self._used_at > UNUSED_S_MAX:
             self._give_up()
-        elif grown > min(left, self._host.free_bytes(self._folder)):
+            return
+        try:
+            self._check_growth(self._newest[1])
+        except ReaderCancelledError as error:
             self._give_up()
             self._again_at = self._host.monotonic() + AGAIN_S
-            _log.warning(
-                f"a snapshot is given up before another node has all of it: meanwhile the ledger has grown by "
-                f"{grown >> 20} MiB, and less than that is free"
-            )
+            _log.warning("a snapshot is given up before another node has all of it: %s", error)
+
+    def _check_growth(self, state: State) -> None:
+        grown, left = state.growth()
+        check_growth(grown, min(left, self._host.free_bytes(self._folder)), self._reserve_bytes)
+
+    def _is_wanted(self, state: State) -> bool:
+        """Whether to go on making a snapshot. Raises ReaderCancelledError."""
+        self._check_growth(state)
+        return self._is_open
 
     def close(self) -> None:
         """Before the ledger is closed."""
@@ -149,7 +160,7 @@ class SnapshotFiles:
         try:
             position, state = self._take()
             digest = self._digest_of(state)
-            read_through(state, lambda: self._is_open)  # after the digest, so that it covers no damaged bytes
+            read_through(state, partial(self._is_wanted, state))  # after the digest, so that it covers no damaged bytes
             self._finished = SnapshotInfo(position, state.size, digest), state
         except Exception as error:
             if state is not None:
@@ -162,7 +173,7 @@ class SnapshotFiles:
     def _digest_of(self, state: State) -> bytes:
         digest = hashlib.blake2b(digest_size=32)
         for offset in range(0, state.size, _READ_AT_ONCE):
-            if self._is_open:
+            if self._is_wanted(state):
                 digest.update(state.bytes_at(offset, _READ_AT_ONCE))
         return digest.digest()
 

@@ -211,6 +211,9 @@ class Environment:
         """No reader is left behind here: a process ends with all that it has begun."""
         return 0
 
+    def readers(self) -> str:
+        return "(no active readers)\n"
+
     def _commit(self, undo: Undo) -> None:
         self._disk.commit(self._name, undo, self._host)
 

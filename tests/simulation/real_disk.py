@@ -116,6 +116,7 @@ class RealEnvironment:
     def __init__(self, env: Any, commit: Callable[[Any], None]) -> None:
         self._env, self._commit = env, commit
         self.open_db, self.reader_check = env.open_db, env.reader_check
+        self.readers, self.info = env.readers, env.info
 
     def begin(self, *, write: bool = False, db: Any = None, buffers: bool = False) -> Any:
         txn = self._env.begin(db=db, write=write, buffers=buffers)

@@ -20,6 +20,7 @@ Every value is sealed with a checksum (checked.py); id_runs seals its own.
 
 from __future__ import annotations
 
+import os
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -49,6 +50,7 @@ from node.storage.books import closings, documents, id_runs, row_chunks
 from node.storage.books.batch_codec import OpenBatch, decode_batch, encode_batch, open_batch, timestamp_of
 from node.storage.books.copies import check_copy
 from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in, reservation_in
+from node.storage.books.long_readers import copy_compacted, oldest_reader_lag
 from node.storage.books.memtable import Memtable, id_words, payment_ids
 from node.storage.books.moment import Moment
 from node.storage.books.row_shelf import ChunkShelf
@@ -89,6 +91,8 @@ _COPIED = (
 )
 """What a copy has, which may come from an older program."""
 CHECKED_BATCHES_MAX = 65_536
+_LONG_READER_COMMITS = 2  # Any short read may overlap with one commit.
+_OVERHEAD_BYTES = 1 << 20  # for LMDB's own pages, such as its list of free pages
 T = TypeVar("T")
 _STATE = struct.Struct("<QqQQ32s32s")
 _ROWS_POSITION = b"rows"
@@ -228,6 +232,7 @@ class LedgerDb:
         self._db = {name.decode(): self._env.open_db(name) for name in DATABASES}
         self._indexes = {name: _index(self._db, name) for name in _INDEXES}
         self._checked_batches: set[int] = set()
+        self._last_reusable = (0, 0)  # the file's size and its reusable bytes, when there was last no long reader
         self.shelf = ChunkShelf(partial(_check_chunk, self._env, self._db["rows"]), path)
         self._check_identity(cluster_id, node_id)
         with self._env.begin(buffers=True) as txn:
@@ -310,9 +315,26 @@ class LedgerDb:
         kinds = ("branch_pages", "leaf_pages", "overflow_pages")
         return {name: stat["psize"] * sum(stat[kind] for kind in kinds) for name, stat in stats.items()}
 
+    def reusable_bytes(self) -> int:
+        """Returns an estimate of the free pages inside the file that new data can use. Call it from one thread.
+
+        Pages freed during a long read do not count. The pages that were free before it count until the file grows."""
+        size = self.size_bytes()
+        if self.reader_lag() < _LONG_READER_COMMITS:
+            self._last_reusable = size, max(size - sum(self.bytes_by_table().values()) - _OVERHEAD_BYTES, 0)
+        size_then, reusable = self._last_reusable
+        return reusable if size == size_then else 0
+
+    def map_bytes(self) -> int:
+        return int(self._env.info()["map_size"])
+
     def map_room(self) -> int:
-        """Bytes that the file may still grow."""
-        return int(self._env.info()["map_size"]) - self.size_bytes()
+        """Returns how many more bytes the map can take, reusable pages included."""
+        return self.map_bytes() - self.size_bytes() + self.reusable_bytes()
+
+    def reader_lag(self) -> int:
+        """Returns the number of commits since the oldest open read transaction began."""
+        return oldest_reader_lag(self._env)
 
     def close(self) -> None:
         self.shelf.close()
@@ -556,10 +578,15 @@ def _check_chunk(env: Any, rows: Any, chunk: int) -> None:
         unseal("rows", number_key(chunk), txn.get(number_key(chunk), b""))
 
 
-def copy_ledger(path: Path, folder: Path, *, is_open: bool = True) -> None:
-    """Copy a database that another process may have open. If none has, the source is not written to."""
+def copy_ledger(path: Path, folder: Path, *, is_open: bool = True, check: Callable[[], None] = lambda: None) -> None:
+    """Copy a database that another process may have open. If none has, the source is not written to. An exception
+    from `check` cancels the copy."""
     with closing(lmdb.open(str(path), readonly=True, lock=is_open, max_dbs=1)) as env:
-        env.copy(str(folder), compact=True)
+        descriptor = os.open(folder / "data.mdb", os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        try:
+            copy_compacted(env, descriptor, check)
+        finally:
+            os.close(descriptor)
 
 
 def read_copy(folder: Path) -> tuple[str, str, DurableState]:

@@ -29,6 +29,7 @@ from node.storage.books.batch_codec import OpenBatch, chain_hash_of, decode_batc
 from node.storage.books.debits import Step, steps_in
 from node.storage.books.held_chains import HeldChain, held_chain_in
 from node.storage.books.ledger_db import LedgerDb
+from node.storage.books.long_readers import GrowthGuard
 from node.storage.books.memtable import Memtable, id_key
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
 from node.storage.books.reservations import reserved_for_in
@@ -51,6 +52,7 @@ class LedgerReader:
     _db: LedgerDb
     _state: LedgerState
     _bound: RowBound
+    _reserve_bytes: int
     # Held while an entry is applied: its references are in rows and id table before its batch can be read.
     _applying: threading.Lock
     _applied_position: int
@@ -465,6 +467,12 @@ class LedgerReader:
 
     def verify(self, is_unwanted: Callable[[], bool] = lambda: False, spare_bytes: int = 0) -> VerifyReport:
         """Recompute every balance and the hash chain from the stored history, up to the last checkpoint. `spare_bytes`:
-        of memory, see row_scratch.py."""
+        of memory, see row_scratch.py. Raises ReaderCancelledError if the ledger's file grows too much meanwhile."""
+        guard = GrowthGuard(self._db.folder, self._db.map_bytes(), self._reserve_bytes)
+
+        def must_stop() -> bool:
+            guard.check()
+            return is_unwanted()
+
         with self._db.snapshot() as snapshot:
-            return verify_history(snapshot, is_unwanted, self._db.folder, self._bound, spare_bytes)
+            return verify_history(snapshot, must_stop, self._db.folder, self._bound, spare_bytes)

@@ -45,6 +45,7 @@ class StoreConfig:
     cluster_id: str
     node_id: str
     map_bytes: int = 64 << 30
+    reserve_bytes: int = 0  # free space that a long reader must leave; see long_readers.py
     checkpoint_interval_s: float = 5.0
     checkpoint_turn: float = 0.0  # see checkpoint_times.py
     checkpoint_transfers_max: int = 400_000  # in memory; a checkpoint is due at half of it
@@ -82,6 +83,7 @@ class LedgerStore(LedgerReader):
     def __init__(self, path: Path, config: StoreConfig, host: Host = SYSTEM_HOST) -> None:
         self._config = config
         self._host = host
+        self._reserve_bytes = config.reserve_bytes
         self._db = LedgerDb(path, config.cluster_id, config.node_id, config.map_bytes, host)
         self._bound = RowBound(config.rows_held_percent, config.rows_held_min)
         self._state = recovered_state(self._db, self._bound)
@@ -294,6 +296,8 @@ class LedgerStore(LedgerReader):
 
     def _start_writer(self, share: float) -> None:
         state = self._state
+        if self._db.reader_lag():
+            share = 0.0  # Each rewritten chunk would grow the file, so write only what the redo and memory bounds need.
         with self._applying:
             rows, rows_position = self._sweep.take(state.rows, state.position, self._active.bytes_held, share)
             state_hash = state.state_hash()

@@ -19,6 +19,7 @@ from node.ledger.state import LedgerState
 from node.payments.pin_tries import apply_verdicts
 from node.storage.books import closings
 from node.storage.books.ledger_db import DurableState, Snapshot
+from node.storage.books.long_readers import ReaderCancelledError
 from node.storage.books.postings import POSTING_AMOUNT, POSTING_CREDIT, POSTING_DEBIT, postings_of
 from node.storage.books.replayed import LOOKED_UP, ReplayedHistory, windows_of
 from node.storage.books.row_bound import RowBound
@@ -62,12 +63,14 @@ def verify_history(
         spill = _spill(snapshot, state, folder, bound, spare_bytes)
         history, sums = _replay(report, snapshot, state, days.before, spill, is_unwanted)
         if not report.problems:
-            _compare_rows(report, snapshot, state, sums)
+            _compare_rows(report, snapshot, state, sums, is_unwanted)
             _compare_pending(report, snapshot, state)
             _compare_indexes(report, snapshot, history)
             days.compare_total()
         if not report.problems and snapshot.state_digest() not in (None, state.state_hash()):
             report.problem("the state digest of the checkpoint is not what the history leads to")
+    except ReaderCancelledError:
+        raise
     except Exception as error:
         # Whatever a flipped bit leads to is a finding, not a crash of the check.
         report.problem(f"after position {state.position}: {type(error).__name__}: {error}")
@@ -182,13 +185,18 @@ def _add_up(history: ReplayedHistory, stored: AppliedBatch, sums: Int64s) -> Non
     np.add.at(sums[:, POSTING_CREDIT], postings[:, POSTING_CREDIT], postings[:, POSTING_AMOUNT])
 
 
-def _compare_rows(report: VerifyReport, snapshot: Snapshot, state: LedgerState, sums: Int64s) -> None:
+def _compare_rows(
+    report: VerifyReport, snapshot: Snapshot, state: LedgerState, sums: Int64s, is_unwanted: Callable[[], bool]
+) -> None:
     shelf = ChunkShelf(snapshot.chunk)
     stored = Rows(shelf)
     load_rows(snapshot, shelf, stored)
     if (first_chunk := snapshot.chunk(0)) is not None and rows_in(first_chunk)[0].any():
         report.problem("row 0 is no account's, but it is not stored as zeros")
     for first in range(0, state.accounts_total + 1, ROWS_AT_ONCE):
+        if is_unwanted():
+            report.problem(f"the check was stopped at account {first}")
+            return
         piece = slice(first, first + ROWS_AT_ONCE)
         again = state.columns[piece]
         for at in np.flatnonzero((RowReader(stored)[piece] != again).any(axis=1)).tolist():

@@ -52,9 +52,12 @@ class RoomWatch:
         *,
         map_room: Callable[[], int],
         journal_room: Callable[[], int],
+        reusable: Callable[[], int] = lambda: 0,
         monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
-        """The rooms: how many bytes the ledger's file may still grow, and the journal where no new file can be made."""
+        """The rooms: how many more bytes the ledger's map can take, and the journal where no new file can be made.
+        `reusable`: the free pages inside the ledger's file, which `map_room` includes."""
+        self._reusable = reusable
         self._data_dir, self._reserve_bytes = data_dir, reserve_bytes
         self._map_room, self._journal_room, self._monotonic = map_room, journal_room, monotonic
         self._look_at = 0.0
@@ -74,8 +77,12 @@ class RoomWatch:
         disk = min(_free_bytes(self._data_dir), _free_bytes(self._data_dir / "ledger"))
         in_map, in_journal = self._map_room(), self._journal_room()
         self.free = Free(disk, in_map, min(in_journal, _free_bytes(self._data_dir / "raft")))
+        # Reusable pages may be too scattered for a large value, and the journal cannot use them. They therefore count
+        # towards only half of the reserve.
+        reusable, half = self._reusable(), self._reserve_bytes // 2
+        in_map -= reusable
         least = min(disk, in_map, in_journal)
-        if least >= self._reserve_bytes:
+        if least >= half and min(disk + reusable, in_map + reusable, in_journal) >= self._reserve_bytes:
             self.room, self.shortage = Room.OK, ""
             return
         left = f"is nearly full: {least // _MIB:,} MiB are left, storage.reserve_mib is {self._reserve_bytes // _MIB:,}"
@@ -86,7 +93,7 @@ class RoomWatch:
             )
         else:
             self.shortage = f"the disk of data_dir {left}"
-        self.room = Room.FULL if least < self._reserve_bytes // 2 else Room.LOW
+        self.room = Room.FULL if least < half else Room.LOW
 
 
 def _free_bytes(folder: Path) -> int:

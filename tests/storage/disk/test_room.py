@@ -76,3 +76,14 @@ def test_what_is_full_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     assert small_disk.shortage == ("the disk of data_dir is nearly full: 300 MiB are left, storage.reserve_mib is 512")
     disk_of(monkeypatch, 100 * GIB, lambda _: 80 * GIB)
     assert watch(tmp_path, journal_room=0)() is Room.FULL
+
+
+@pytest.mark.parametrize(
+    ("free_mib", "reusable_mib", "room"), [(300, 211, Room.LOW), (300, 212, Room.OK), (255, 9_000, Room.FULL)]
+)
+def test_reusable_pages_count_towards_half_of_the_reserve(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free_mib: int, reusable_mib: int, room: Room
+) -> None:
+    disk_of(monkeypatch, 100 * GIB, lambda _: free_mib * MIB)
+    rooms = {"map_room": lambda: 900 * GIB, "journal_room": lambda: 1 << 62, "reusable": lambda: reusable_mib * MIB}
+    assert RoomWatch(tmp_path, 512 * MIB, **rooms).room is room
