@@ -29,6 +29,7 @@ from kibubu_process.settings import (
 )
 
 _Addresses = Annotated[tuple[Address, ...], Meta(title="a list of host:port")]
+_Words = Annotated[tuple[Annotated[str, Meta(pattern=r"\A\S+\Z")], ...], Meta(title="a list of texts without spaces")]
 
 
 class ConsoleListen(Listen, frozen=True):
@@ -50,6 +51,9 @@ class Sso(Table, frozen=True, forbid_unknown_fields=True):
     issuer: Annotated[str, "the URL of an OpenID Connect provider; it calls back at /sso/back"] = ""
     client_id: Annotated[str, "the console's name there"] = ""
     secret_file: Annotated[OptionalPath, "holds the client's secret"] = None
+    require_auth_time: Annotated[bool, "refuses an ID token that does not say when the person logged in"] = False
+    acr_values: Annotated[_Words, "the levels of authentication to ask for; the token's `acr` must be one of them"] = ()
+    amr_values: Annotated[_Words, "the methods that count as a second factor; the token's `amr` must name one"] = ()
 
 
 class ConsoleFile(Table, frozen=True):

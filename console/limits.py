@@ -12,6 +12,8 @@ LEDGER_DEADLINE_S = 15.0  # a leader that is just being elected is waited for
 
 LOGINS_MAX, PERSON_LOGINS_MAX = 5_000, 10  # beyond them the oldest ends
 LOGIN_S, IDLE_S, UNFINISHED_LOGIN_S = 8 * 3_600.0, 1_800.0, 900.0
+SSO_MAX_AGE_S = 10  # the `max_age` of a sign-on: not 0, which some providers refuse
+SSO_CLOCK_SKEW_S = 20  # by which the provider's clock may be behind the console's
 PASSWORD_CHARACTERS_MIN, PASSWORD_CHARACTERS_MAX = 12, 200
 WRONG_TRIES_MAX, WRONG_TRIES_S = 5, 900.0  # so many within so long; then the next one must wait
 PASSKEYS_MAX = 10

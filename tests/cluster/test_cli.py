@@ -43,7 +43,7 @@ WITHOUT_CLUSTER = {
     ("up",), ("down",), ("bench",), ("chaos",), ("simulate",), ("fraud", "evaluate"), ("fraud", "bands"),
     ("fraud", "trial"), ("completion",),
     ("fraud", "simulate"), ("fraud", "train"), ("fraud", "analyst"), ("kill",), ("pause",), ("resume",),
-    ("backups", "init"), ("backups", "list"), ("backups", "restore"),
+    ("backups", "init"), ("backups", "list"), ("backups", "check"), ("backups", "repair"), ("backups", "restore"),
 }  # fmt: skip
 OF_A_PLAN = {"host"}  # they work on a plan's folder or on a host, never on the local cluster
 

@@ -1,7 +1,9 @@
 """Single sign-on, against a provider on loopback."""
 
 import threading
+import time
 
+import httpx
 import pytest
 
 from cluster.setup import people
@@ -9,6 +11,7 @@ from tests.console.access.invited import is_inside
 from tests.console.access.provider import Provider, new_key
 
 FAILED, NO_LOGIN = "Single sign-on did not succeed", "This sign-on has no login yet"
+NOT_CONFIRMED = "did not confirm a new login"
 
 
 @pytest.fixture(scope="module")
@@ -26,7 +29,8 @@ def serve_with(serve, tmp_path, monkeypatch):
     monkeypatch.setenv("no_proxy", "*")
     (tmp_path / "secret").touch(0o600)
     (tmp_path / "secret").write_text("secret", encoding="utf-8")
-    return lambda issuer: serve(after=f'[sso]\nissuer = "{issuer}"\nclient_id = "console"\nsecret_file = "secret"\n')
+    table = '[sso]\nissuer = "{}"\nclient_id = "console"\nsecret_file = "secret"\n{}\n'
+    return lambda issuer, settings="": serve(after=table.format(issuer, settings))
 
 
 @pytest.fixture
@@ -108,6 +112,44 @@ def test_a_provider_that_says_no_lets_nobody_in(served, provider):
     client = served.client()
     assert FAILED in client.get(provider.way_back(client, "subject-1").copy_set_param("error", "access_denied"))
     assert client.http.get("/sso", headers={"host": "other.example"}).status_code == 421
+
+
+def test_a_sign_on_asks_for_a_new_login_at_the_configured_level(serve_with, provider):
+    client = serve_with(provider.url, 'acr_values = ["gold", "silver"]').client()
+    asked = httpx.URL(client.http.get("/sso").headers["location"]).params
+    assert (asked["prompt"], asked["max_age"], asked["acr_values"]) == ("login", "10", "gold silver")
+
+
+@pytest.mark.usefixtures("amina")
+def test_an_old_session_at_the_provider_lets_nobody_in(served, sign_on):
+    now_s = int(time.time())
+    assert is_inside(sign_on(served.client(), "subject-1", auth_time=now_s))
+    for claims in ({"auth_time": now_s - 40}, {"auth_time": 0}, {}):
+        client = sign_on(served.client(), "subject-1", **claims)
+        assert (NOT_CONFIRMED in client.last.text, is_inside(client)) == (True, False), claims
+
+
+@pytest.mark.parametrize(
+    ("settings", "refused", "accepted"),
+    [
+        ("require_auth_time = true", [{}], {}),
+        ('acr_values = ["gold", "silver"]', [{}, {"acr": "bronze"}, {"acr": ["gold"]}], {"acr": "silver"}),
+        ('amr_values = ["otp", "hwk"]', [{}, {"amr": ["pwd"]}, {"amr": []}], {"amr": ["pwd", "hwk"]}),
+    ],
+)
+def test_settings_demand_their_claims_from_the_first_sign_on(serve_with, provider, invite, settings, refused, accepted):
+    amina = invite(serve_with(provider.url, settings))
+    amina.open_invitation()
+    for claims in refused:
+        assert NOT_CONFIRMED in provider.sign_on(amina.client, "subject-1", **claims).last.text, claims
+        assert not is_inside(amina.client)
+    assert is_inside(provider.sign_on(amina.client, "subject-1", auth_time=int(time.time()), **accepted))
+
+
+def test_the_log_has_the_error_code_of_the_provider(served, provider, caplog):
+    client = served.client()
+    assert FAILED in client.get(provider.way_back(client, "subject-1").copy_set_param("code", "wrong"))
+    assert "single sign-on has failed: OAuthError 'invalid_grant'" in caplog.messages
 
 
 def test_passwords_work_while_the_provider_is_down(serve_with, deaf_address, invite):
