@@ -25,6 +25,7 @@ from node.ledger.records import BATCH_TRANSFERS_MAX, PAYMENT, TRANSFER, Records,
 from node.service.audit.actors import Share, shares_of
 from node.service.audit.writing import AuditWriter, bytes_max
 from node.service.calls.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
+from node.service.calls.revocations import Revocations
 from node.service.limits import (
     CROWD_ENTRIES,
     CROWD_MIN,
@@ -100,6 +101,7 @@ class _Item:
     thresholds_version: int
     term: int | None
     shares: Sequence[Share]  # the persons who asked for it
+    revokes: bool = False  # see revocations.py
 
     @property
     def scoring(self) -> tuple[bool, int, int] | None:
@@ -141,6 +143,7 @@ class Admission:
         self._round_s = 0.0  # usual time of an entry until it is applied
         self._callers: deque[int] = deque([0], CROWD_ENTRIES)  # how many had a call here, at each of the last entries
         self._audit = AuditWriter(lambda: self.ready_term)
+        self.revocations = Revocations(self.commands_on_their_way)
         self.on_applied: Callable[[], None] = lambda: None  # after each entry that was proposed here
 
     @property
@@ -210,6 +213,7 @@ class Admission:
             raise self._metrics.queue_full("commands", "the queue of this node is full; nothing was applied")
         self._queued_transfers += n_transfers
         self._queued_commands += n_commands
+        item.revokes = n_commands > 0 and self.revocations.note(commands)
         self._waiting.append(item)
         self._wake()
         if wait_s is None:
@@ -266,6 +270,8 @@ class Admission:
             )
             if items and (too_much or (scoring and item.scoring and scoring != item.scoring)):
                 break
+            if item.revokes and payments > item.payment_count:
+                break  # an entry's commands are applied first, so it would overtake the payments before it
             self._waiting.popleft()
             self._queued_transfers -= item.transfer_count
             self._queued_commands -= len(item.commands)

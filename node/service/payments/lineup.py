@@ -1,5 +1,6 @@
 """Which payments are being decided, and which wait behind whom: an id is worked on once, and of each signer one payment
-at a time. Runs on the service's event loop alone."""
+at a time. Payments that a repeat rule compares also wait for each other, whoever signs them. Runs on the service's
+event loop alone."""
 
 from __future__ import annotations
 
@@ -11,6 +12,7 @@ from node.service.payments.calls import Answer
 from node.service.payments.claims import Claims
 from node.service.payments.columns.cleared import unpacked
 from node.service.payments.members import Job, Row
+from node.service.payments.repeats import RepeatKey
 from node.service.payments.retries import Result
 
 
@@ -20,6 +22,7 @@ class Lineup:
         self._jobs: dict[int, Job] = {}  # by id
         self._rows: dict[int, Row] = {}
         self._busy: dict[int, list[Job]] = {}  # signer's account -> who waits behind the payment being decided
+        self._alike: dict[RepeatKey, deque[Job]] = {}  # who waits behind the job that has this key
         self.claims = Claims()  # what orders that are being decided must have for themselves
         self.ready: deque[Job] = deque()  # it is their turn
 
@@ -55,6 +58,11 @@ class Lineup:
         self._jobs[job.payment_id] = job
         if alone_on:
             self.claims.add(alone_on)
+        if job.repeat_key is not None:
+            if job.repeat_key in self._alike:
+                self._alike[job.repeat_key].append(job)
+                return
+            self._alike[job.repeat_key] = deque()
         self.wait_for_turn(job)
 
     def wait_for_turn(self, job: Job) -> None:
@@ -74,6 +82,11 @@ class Lineup:
 
     def finish(self, job: Job, result: Result) -> None:
         del self._jobs[job.payment_id]
+        if job.repeat_key is not None:
+            if waiting := self._alike[job.repeat_key]:
+                self.wait_for_turn(waiting.popleft())
+            else:
+                del self._alike[job.repeat_key]
         if alone_on := job.order.signing.alone_on:
             self.claims.discard(alone_on)
             self.claims.on_decided(alone_on)

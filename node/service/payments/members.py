@@ -8,9 +8,11 @@ from kibubu.payments.v1 import payments_pb2
 from msgspec import Struct
 
 from node.service.audit.actors import Actor, Divide, by_payment_id
+from node.service.calls.revocations import Watch
 from node.service.payments.calls import Seat
 from node.service.payments.columns.cleared import Cleared
 from node.service.payments.order import Order
+from node.service.payments.repeats import RepeatKey
 from node.service.payments.retries import Listener, Result
 from node.service.payments.turn import Turn
 
@@ -22,6 +24,7 @@ class Job:
     waiting: list[tuple[Listener, int]]  # who hears the outcome; all but the first asked for what was under way already
     term: int
     is_validated: bool = False
+    repeat_key: RepeatKey | None = None
 
     @property
     def payment_id(self) -> int:
@@ -52,7 +55,8 @@ class Row(Struct, frozen=True, gc=False):
 
 
 class Members:
-    def __init__(self, jobs: list[Job]) -> None:
+    def __init__(self, jobs: list[Job], watch: Watch) -> None:
+        self.watch = watch  # begun before any of them was cleared
         self.in_order: list[Job | Row] = [*jobs]
         self.term = 0  # in which the ids of the rows were found to be new
 

@@ -87,6 +87,7 @@ class Order(Struct, frozen=True, gc=False):
     question_max: int = 0  # the last Question that the caller says it can show
     refuses_repeat: bool = False  # also without a rule of the payer's (repeats.py)
     known_until_ns: int = 0  # the payer knows of the same payments up to then, and wants this one too
+    whole_reference: str = ""  # where `reference` may hold only its beginning
 
     def refused(self, status: PaymentStatus) -> Order:
         return replace(self, refusal=first_broken(self.refusal, status))

@@ -24,6 +24,7 @@ from node.payments.by_column import PAYEE
 from node.service.audit.actors import for_same_actor, write_for
 from node.service.calls.admission import Admission
 from node.service.calls.errors import ServiceError, UnknownOutcomeError
+from node.service.calls.revocations import Watch
 from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import NO_LISTS, FraudRules
@@ -40,7 +41,7 @@ from node.service.payments.order import Order
 from node.service.payments.pace import Pace
 from node.service.payments.payee_check import REFUSED_BY_PAYEE, NoPayeeCheck, PayeeCheck
 from node.service.payments.retries import Listener, Result, Retry, needs_pin
-from node.service.payments.rounds import Rounds
+from node.service.payments.rounds import OvertakenError, Rounds
 from node.service.payments.stages.clearance import dry_run
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.risk import RiskCheck
@@ -127,7 +128,7 @@ class PaymentPipeline:
         were found to be new in `term`. One whose turn it is not has no result, and is left to `decide_all`."""
         if not term or self.queue_length + len(ids) > QUEUED_PAYMENTS_MAX:
             return {}
-        call, members, payees = Call(len(ids)), Members([]), cleared.rows[:, PAYEE].tolist()
+        call, members, payees = Call(len(ids)), Members([], Watch(set())), cleared.rows[:, PAYEE].tolist()
         for index, (number, payment_id) in enumerate(ids.items()):
             if self._lineup.takes_row(row := Row(payment_id, payees[number], cleared, number, _NO_PIN, (call, index))):
                 members.in_order.append(row)
@@ -186,7 +187,7 @@ class PaymentPipeline:
             return
         if self.queue_length >= QUEUED_PAYMENTS_MAX:
             raise self._metrics.queue_full("payments", "the payment queue of this node is full; nothing was applied")
-        self._lineup.add(Job(order, pin, [(call, index)], self._term))
+        self._lineup.add(Job(order, pin, [(call, index)], self._term, repeat_key=self._view.repeats.key_of(order)))
         self._pace.wake()
 
     def _answer_retry(self, order: Order, pin: str, first: payments_pb2.Outcome, call: Listener, index: int) -> None:
@@ -213,7 +214,8 @@ class PaymentPipeline:
         """Orders that are ready and requests that have arrived share a round: neither keeps the other waiting."""
         ready = self._lineup.ready
         asked, seats = self._arrived.take(PAYMENTS_IN_SCORE_MAX - min(len(ready), PAYMENTS_IN_CALL_MAX))
-        members = Members([ready.popleft() for _ in range(min(len(ready), PAYMENTS_IN_SCORE_MAX - len(asked)))])
+        jobs = [ready.popleft() for _ in range(min(len(ready), PAYMENTS_IN_SCORE_MAX - len(asked)))]
+        members = Members(jobs, self._admission.revocations.watch())
         if asked:
             self._take_in_arrived(asked, seats, members)
         if members.in_order:
@@ -263,9 +265,8 @@ class PaymentPipeline:
     async def _round(self, members: Members, ended: Callable[[], None]) -> None:
         results: Sequence[Answer | None] = [UnknownOutcomeError(_INTERNAL)] * len(members.in_order)
         try:
-            turn, term = members.turn()
             write_for(members.actors())
-            results = await self.rounds.run(turn, self._must_wait, term)
+            results = await self._run(members)
         except Exception as error:
             results = [self._failure(error)] * len(members.in_order)
         finally:
@@ -281,6 +282,20 @@ class PaymentPipeline:
             ended()
         if self._other_pins:
             self._judge_other_pins([member.payment_id for member in members.in_order])
+
+    async def _run(self, members: Members) -> Sequence[Answer | None]:
+        """A round that a revocation has overtaken keeps its turns, and is decided again once that is applied."""
+        while True:
+            turn, term = members.turn()
+            try:
+                return await self.rounds.run(turn, self._must_wait, term, members.watch)
+            except OvertakenError:
+                await self._admission.submit(wait_s=None, term=term)  # an empty entry, behind the revocation
+            revoked, members.watch = members.watch.accounts, self._admission.revocations.watch()
+            for place, member in enumerate(members.in_order):
+                if isinstance(member, Row) and member.signer in revoked:  # only the stages clear a payment anew
+                    job = members.in_order[place] = cast("Job", self._lineup.job(member.payment_id))
+                    job.term = members.term
 
     def _must_wait(self, order: Order) -> bool:
         if not self.payee_check.is_needed(order):
@@ -301,7 +316,7 @@ class PaymentPipeline:
         else:
             job.is_validated = True
             self._lineup.wait_for_turn(job)
-            self._pace.wake()
+        self._pace.wake()
 
     def _failure(self, error: Exception) -> ServiceError:
         if isinstance(error, ServiceError):

@@ -1,7 +1,7 @@
 """The same payment twice: same payer, payee and amount within minutes, under another id.
 
-Accounts are compared, so the form of a number does not matter. A payer's payments are decided one at a time
-(pipeline.py), so the second of two that come together finds the first.
+Accounts are compared, so the form of a number does not matter. The second of two that come together waits for the
+first (lineup.py): a customer's payments all take the customer's turn, and those of a business have a RepeatKey.
 """
 
 from __future__ import annotations
@@ -20,12 +20,14 @@ from node.ledger.records import asked_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
 from node.ledger.usage import LAST_OUT
+from node.service.bulk.references import whole_reference
 from node.service.limits import NAMES_REMEMBERED_MAX, REPEAT_WALK_MAX, REPEAT_WINDOW_S, REPEAT_WINDOW_S_MAX
 from node.service.payments.order import Order
-from node.service.payments.past import PaymentPast, id_of, receipt_text, reference_text
+from node.service.payments.past import PaymentPast, id_of, receipt_text
 from node.service.payments.repeat_index import RepeatIndex
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
+RepeatKey = tuple[int, int, int]  # payer, payee and amount
 RULE = "repeat-rule"  # the kind of document: under an account's number, seconds in digits
 REPEATED = PaymentStatus.SAME_PAYMENT_WAS_JUST_MADE
 RECORDED_AS = PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT
@@ -68,10 +70,20 @@ class Repeats:
             self._rules_s[account] = int(document.body) if document is not None else 0
         return self._rules_s[account]
 
-    def is_refused(self, order: Order, payer_kind: int, now_ns: int) -> bool:
+    def key_of(self, order: Order) -> RepeatKey | None:
+        """Return what a business's order has in common with its repeats, or None if they need not be kept apart."""
+        kind = self._store.columns.item(order.payer_account, Column.KIND)
+        if kind == _CUSTOMER or not order.terms.moves_money or not self._window_s(order, kind):
+            return None
+        return order.payer_account, order.payee_account, order.amount_minor
+
+    def _window_s(self, order: Order, payer_kind: int) -> int:
         if order.terms.kind in _NOT_CHECKED:
-            return False
-        window_s = max(self.rule_s(order.payer_account, payer_kind), REPEAT_WINDOW_S if order.refuses_repeat else 0)
+            return 0
+        return max(self.rule_s(order.payer_account, payer_kind), REPEAT_WINDOW_S if order.refuses_repeat else 0)
+
+    def is_refused(self, order: Order, payer_kind: int, now_ns: int) -> bool:
+        window_s = self._window_s(order, payer_kind)
         return window_s > 0 and any(self._same(order, now_ns - window_s * NS, order.known_until_ns))
 
     def is_surely_first(self, payer: int, payee: int, amount_minor: int, since_ns: int) -> bool:
@@ -131,7 +143,8 @@ class Repeats:
         kind, terms = int(stored.record["kind"]), order.terms
         if int(stored.record["amount_minor"]) != order.amount_minor or kind == PaymentKind.REVERSAL:
             return False
-        earlier, reference = reference_text(stored), order.reference.decode(errors="replace")
+        earlier = whole_reference(self._store, stored)
+        reference = order.whole_reference or order.reference.decode(errors="replace")
         if terms.payee_key == "paybill":
             return bill_account(earlier) == bill_account(reference)
         return earlier == reference or not (terms.reference_is_payee or terms.reference_is_payment)

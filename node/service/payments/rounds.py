@@ -19,6 +19,7 @@ from node.ledger.records import PAYMENT, TRANSFER
 from node.ledger.statuses import PaymentKind, PaymentStatus, PinVerdict
 from node.service.business.bills.keys import BillNotes
 from node.service.calls.admission import Admission, Applied
+from node.service.calls.revocations import Watch
 from node.service.fraud.client import SCORED_STEPS
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
@@ -43,6 +44,10 @@ _OPERATOR_LACKS_MONEY = PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY.name.lower()
 Decided = payments_pb2.Outcome | Packed | None
 
 
+class OvertakenError(Exception):
+    """A round was not proposed, because a command that it has not seen may forbid one of its payments."""
+
+
 class Rounds:
     """`in_flight` is shared with whoever else has transfers scored."""
 
@@ -61,9 +66,10 @@ class Rounds:
         self.last_pins: deque[PinVerdict] = deque(maxlen=PINS_LOOKED_AT)
         self.pin_was_right = False  # since the node started: its key fits the ledger
 
-    async def run(self, turn: Turn, must_wait: Callable[[Order], bool], term: int) -> list[Decided]:
+    async def run(self, turn: Turn, must_wait: Callable[[Order], bool], term: int, watch: Watch) -> list[Decided]:
         """By place. All have different ids and different signers. An order that is cleared but `must_wait` for its
-        payee goes no further, and has no outcome. In another term than `term` nothing is proposed."""
+        payee goes no further, and has no outcome. In another term than `term` nothing is proposed. Raises
+        OvertakenError if `watch` has seen a revocation for one of its accounts."""
         if turn.cleared is not None and turn.cleared.is_of_batch:
             return await self._propose([], Columns.unscored(turn.cleared), len(turn), term)
         view, now_ns = self._view, self._view.time_ns()
@@ -90,6 +96,8 @@ class Rounds:
                 staged, scored = in_order(staged, stopped), in_order(scored, stopped)
             if scored:
                 self._assess(scored, scores, places, payments, now_ns)
+            if watch.accounts and turn.involves(watch.accounts):
+                raise OvertakenError
             return await self._propose(staged, columns, len(turn), term)
         finally:
             SCORED_STEPS.set(())  # tasks that this one starts would inherit them

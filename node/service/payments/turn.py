@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from dataclasses import dataclass
 from operator import attrgetter
 
@@ -11,6 +11,7 @@ import numpy as np
 from node.ledger.history import Int64s
 from node.ledger.overlay import Payments
 from node.ledger.statuses import FraudDecision
+from node.payments.by_column import PAYER
 from node.service.payments.columns.cleared import Cleared
 from node.service.payments.order import Order
 from node.service.payments.proposal import Staged
@@ -27,6 +28,12 @@ class Turn:
     pins: Sequence[str]
     places: Sequence[int]  # of the orders, rising
     cleared: Cleared | None = None  # these have the other places
+
+    def involves(self, accounts: Set[int]) -> bool:
+        """Whether one of these accounts pays or signs."""
+        if any(one.payer_account in accounts or one.signer_account in accounts for one in self.orders):
+            return True
+        return self.cleared is not None and not accounts.isdisjoint(self.cleared.rows[:, PAYER].tolist())
 
     def __len__(self) -> int:
         return len(self.orders) + len(self.cleared or ())

@@ -244,7 +244,7 @@ class ReviewQueue:
                 break
             if self._past.end(one) or self._past.moved(one):
                 reversal.earlier.add(
-                    receipt=receipt_text(one),
+                    receipt=receipt_text(self._store, one),
                     amount_minor=int(one.record["amount_minor"]),
                     state=self.state(one) if self._past.end(one) else review_pb2.REVIEW_STATE_RELEASED,
                     approver=self._past.end_narrative(one).partition(b":")[2].decode("utf-8", "replace"),

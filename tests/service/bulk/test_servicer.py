@@ -283,7 +283,7 @@ async def test_two_that_try_a_refused_row_at_once_pay_it_once(books: Books) -> N
         node.apply_next()
     tried.append(await try_it())
     told = [(await one).status_name for one in tried]
-    assert told == ["refused_by_ledger", "payee_frozen", "ok", "ok", "ok"]
+    assert told == ["payee_frozen", "payee_frozen", "ok", "ok", "ok"]
     assert (balance(books, "otieno"), balance(books, "paybill")) == (1_100_000, 10_000_000 - 100_500)
 
 

@@ -46,6 +46,7 @@ def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order |
         amount_minor=transaction.amount_minor,
         reference=beginning(transaction.reference).encode(),
         posting=Posting(first_id=first_id),
+        whole_reference=transaction.reference,
     )
 
 

@@ -38,6 +38,12 @@ _USED = frozenset({
     int(Status.PENDING_TRANSFER_ALREADY_POSTED), int(Status.PENDING_TRANSFER_ALREADY_VOIDED),
     int(Status.PENDING_TRANSFER_EXPIRED),
 })  # fmt: skip
+_OF_SHUT_ACCOUNT = {
+    int(Status.DEBIT_ACCOUNT_FROZEN): PaymentStatus.PAYER_FROZEN,
+    int(Status.DEBIT_ACCOUNT_CLOSED): PaymentStatus.PAYER_CLOSED,
+    int(Status.CREDIT_ACCOUNT_FROZEN): PaymentStatus.PAYEE_FROZEN,
+    int(Status.CREDIT_ACCOUNT_CLOSED): PaymentStatus.PAYEE_CLOSED,
+}
 _DUPLICATE = int(OutcomeFlag.DUPLICATE)
 
 
@@ -148,7 +154,7 @@ def judge_by_legs(
         outcome.duplicate = bool(legs.flags[part.start] & _DUPLICATE)
         broken = _broken(legs.statuses[part])
         if broken:
-            status = _lacking(legs, part, terms, payer) if broken == _NO_FUNDS else _refused_by_ledger(broken, terms)
+            status = _of_broken_leg(legs, part, broken, terms, payer)
             outcome.transfer_status, outcome.transfer_status_name = broken, status_name(broken)
         elif terms.signer is _PAYER and terms.is_priced and not outcome.commission_minor and not terms.ends_abroad:
             outcome.payer_balance_minor = legs.debit_balances_minor[part.stop - 1]
@@ -158,6 +164,17 @@ def judge_by_legs(
     outcome.status, outcome.status_name = status, STATUS_NAMES[status]
     if status is not _STATUS_OK:
         outcome.gsma_category, outcome.gsma_code = gsma_error(status)
+
+
+def _of_broken_leg(legs: Legs, part: slice, broken: int, terms: KindTerms, payer: int) -> PaymentStatus:
+    if broken == _NO_FUNDS:
+        return _lacking(legs, part, terms, payer)
+    if broken in _OF_SHUT_ACCOUNT:  # it was frozen or closed after the leader's check
+        at = legs.statuses.index(broken, part.start)
+        ((debit, _),) = legs.accounts(legs.transfers[at : at + 1])
+        if debit == payer and legs.transfers["code"][at] == terms.code:  # else the account is another party's
+            return _OF_SHUT_ACCOUNT[broken]
+    return _refused_by_ledger(broken, terms)
 
 
 def _lacking(legs: Legs, part: slice, terms: KindTerms, payer: int) -> PaymentStatus:

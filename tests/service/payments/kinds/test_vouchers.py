@@ -223,7 +223,7 @@ async def test_nobody_hears_that_another_was_paid_when_nobody_was(office: Office
     office.node.apply_next()
     office.node.apply_next()
     office.node.immediate = True
-    assert [(await one).status_name for one in (first, second)] == ["refused_by_ledger"] * 2
+    assert [(await one).status_name for one in (first, second)] == ["payee_frozen", "refused_by_ledger"]
     assert (await office.redeem(3, 1, sent.voucher_secret, payer="20002")).status_name == "refused_by_ledger"
     assert (await office.redeem(4, 1, sent.voucher_secret, payer="20002")).status_name == "ok"
 
