@@ -16,6 +16,8 @@ from tests.cluster import command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 RELEASES = sorted(path.parent for path in Path(__file__).parent.glob("*/data.tar.xz"))
+# An API edge would deliver the callback to a fixed local port, which does not belong to this test.
+WITH_PENDING_CALLBACK = ("0.2.0",)
 COLUMNS = ("time", "transfer_id", "amount", "balance", "receipt")
 
 
@@ -32,7 +34,7 @@ def kibubu(release: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian 12's Python has none
         archive.extractall(layout.home)
     try:
-        lifecycle.up(layout, lambda _: None)
+        lifecycle.up(layout, lambda _: None, with_api=release.name not in WITH_PENDING_CALLBACK)
         yield partial(command.kibubu, layout)
     finally:
         lifecycle.down(layout, lambda _: None)
