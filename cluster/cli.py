@@ -52,6 +52,14 @@ COMMANDS = {
     "up": "local:up",
     "verify": "status:verify",
 }
+SECTIONS = {
+    "Run a local cluster": ("up", "down", "start", "kill", "pause", "resume"),
+    "Accounts and payments": ("account", "pay", "stop-payment", "reversal", "repeat-rule", "bulk", "transfer", "fraud"),
+    "Books and records": ("balance", "statement", "receipt", "trial-balance", "feed", "audit"),
+    "Configuration and access": ("tariff", "document", "proposal", "api", "console", "certificate"),
+    "Operations": ("status", "verify", "restart", "host", "backup", "restore", "backups", "archive"),
+    "Testing and measuring": ("bench", "chaos", "simulate"),
+}
 
 
 def _print_version(ctx: click.Context, _param: click.Parameter, is_wanted: bool) -> None:
@@ -61,7 +69,7 @@ def _print_version(ctx: click.Context, _param: click.Parameter, is_wanted: bool)
         ctx.exit()
 
 
-@click.group(cls=Root, places=COMMANDS, context_settings={"help_option_names": HELP_OPTIONS})
+@click.group(cls=Root, places=COMMANDS, sections=SECTIONS, context_settings={"help_option_names": HELP_OPTIONS})
 @click.option("--version", is_flag=True, expose_value=False, callback=_print_version, help="Show the version and exit.")
 def main() -> None:
     """Kibubu: mobile money on three nodes."""

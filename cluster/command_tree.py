@@ -32,11 +32,25 @@ class _LazyCommands(UserDict[str, Any]):
 
 
 class Root(click.Group):
-    def __init__(self, *arguments: Any, places: Mapping[str, str], **settings: Any) -> None:
-        """`places` says where each command is, as module:function under cluster.commands."""
+    def __init__(
+        self, *arguments: Any, places: Mapping[str, str], sections: Mapping[str, Sequence[str]], **settings: Any
+    ) -> None:
+        """`places` says where each command is, as module:function under cluster.commands. `sections` lists the commands
+        under each heading of the help."""
         super().__init__(*arguments, **settings)
         self.commands = _LazyCommands(places)
         self.params += _common_options(self)
+        self._sections = sections
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """A command that no section names is listed last, under "Other commands"."""
+        visible = [name for name in self.list_commands(ctx) if not self.commands[name].hidden]
+        others = sorted(set(visible).difference(*self._sections.values()))
+        width = max(map(len, visible))
+        for heading, names in {**self._sections, "Other commands": others}.items():
+            if rows := [(name.ljust(width), self.commands[name].short_help or "") for name in names if name in visible]:
+                with formatter.section(heading):
+                    formatter.write_dl(rows)
 
     def main(self, args: Sequence[str] | None = None, *more: Any, **settings: Any) -> NoReturn:
         words = list(sys.argv[1:] if args is None else args)
@@ -64,6 +78,8 @@ def _equip(command: click.Command) -> None:
     if any(param.name == _FORMAT for param in command.params):
         return
     command.params += _common_options(command)
+    # click cuts a long first sentence off with "...", but wraps a `short_help`.
+    command.short_help = command.get_short_help_str(limit=sys.maxsize)
     if isinstance(command, click.Group):
         for inner in command.commands.values():
             _equip(inner)

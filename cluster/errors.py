@@ -30,8 +30,8 @@ class CommandError(click.ClickException):
         self.code, self.fields = code, fields
 
 
-def refused(status: str) -> CommandError:
-    return CommandError(f"refused: {status}", status=status)
+def refused(status: str, advice: str = "") -> CommandError:
+    return CommandError(f"refused: {status}" + (f". {advice}" if advice else ""), status=status)
 
 
 @contextlib.contextmanager

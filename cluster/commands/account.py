@@ -31,7 +31,7 @@ _ACCOUNT = click.argument("account")
 
 @click.group()
 def account() -> None:
-    """People's accounts: register, tier, freeze, PIN, SIM swap."""
+    """Register accounts, and manage their tiers, PINs and state."""
 
 
 @account.command()
@@ -40,7 +40,9 @@ def account() -> None:
 @click.option("--tier", type=click.IntRange(0, 63), default=0, show_default=True, help="0 = without limits.")
 @IN_CURRENCY
 def register(msisdn: str, name: str, tier: int, currency: str) -> None:
-    """An account for the phone number MSISDN (254712000001). Its PIN comes with `kibubu account reset-pin`."""
+    """Register an account for a phone number.
+
+    An account for the phone number MSISDN (254712000001). Its PIN comes with `kibubu account reset-pin`."""
     from cluster.operations.accounts import handle_of
     from cluster.operations.customers import open_account
 
@@ -62,7 +64,9 @@ def register(msisdn: str, name: str, tier: int, currency: str) -> None:
 @_ACCOUNT
 @IN_CURRENCY
 def registration(account: str, currency: str) -> None:
-    """The ID, who saw it, and a PIN reset that waits; also of a phone that has not chosen its first PIN yet."""
+    """Show a customer's ID record and any pending PIN reset.
+
+    The ID, who saw it, and a PIN reset that waits; also of a phone that has not chosen its first PIN yet."""
     from cluster.operations.customers import registration_of
 
     with caller_as(OPERATOR) as caller:
@@ -76,7 +80,9 @@ def registration(account: str, currency: str) -> None:
 @click.option("--kind", default="", help="national_id, passport, ...; the usual one when left out.")
 @AS
 def record_id(account: str, number: str, born: str, kind: str, person: str) -> None:
-    """The ID that a customer has shown, or its correction. It ends a PIN reset that waits; the tier stays."""
+    """Record or correct a customer's identity document.
+
+    The ID that a customer has shown, or its correction. It ends a PIN reset that waits; the tier stays."""
     from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 
     from cluster.ids import new_id
@@ -101,7 +107,9 @@ def record_id(account: str, number: str, born: str, kind: str, person: str) -> N
 @account.command()
 @_ACCOUNT
 def show(account: str) -> None:
-    """State, tier, what was used of its limits, the last SIM swap."""
+    """Show an account's state, tier and use of its limits.
+
+    State, tier, what was used of its limits, the last SIM swap."""
     from cluster.operations.accounts import find_account
     from node.ledger.columns import AccountFlag
 
@@ -135,46 +143,48 @@ def _used(used: ledger_pb2.Usage) -> tuple[int, int, int, int]:
 @_ACCOUNT
 @click.argument("tier", type=click.IntRange(0, 63))
 def tier(account: str, tier: int) -> None:
-    """Another TIER; 0 = without limits."""
-    _update(account, set_tier=tier)
+    """Change an account's KYC tier; tier 0 has no limits."""
+    _update(account, f"has tier {tier}", set_tier=tier)
 
 
 @account.command()
 @_ACCOUNT
 @YES
 def freeze(account: str, *, yes: bool) -> None:
-    """Nothing goes in or out."""
+    """Freeze an account, so that no money goes in or out."""
     from node.ledger.columns import AccountFlag
 
     account = _confirmed(account, "This freezes {}: nothing goes in or out until it is thawed.", yes=yes)
-    _update_flags(account, add=AccountFlag.FROZEN)
+    _update_flags(account, "is frozen", add=AccountFlag.FROZEN)
 
 
 @account.command()
 @_ACCOUNT
 def thaw(account: str) -> None:
-    """The end of freezing."""
+    """Unfreeze an account."""
     from node.ledger.columns import AccountFlag
 
-    _update_flags(account, remove=AccountFlag.FROZEN)
+    _update_flags(account, "is unfrozen", remove=AccountFlag.FROZEN)
 
 
 @account.command()
 @_ACCOUNT
 @YES
 def close(account: str, *, yes: bool) -> None:
-    """For ever; only without money in it."""
+    """Close an empty account permanently."""
     from node.ledger.columns import AccountFlag
 
     account = _confirmed(account, "This closes {} for ever.", yes=yes)
-    _update_flags(account, add=AccountFlag.CLOSED)
+    _update_flags(account, "is closed", add=AccountFlag.CLOSED)
 
 
 @account.command("free-number")
 @_ACCOUNT
 @YES
 def free_number(account: str, *, yes: bool) -> None:
-    """The phone number of ACCOUNT belongs to somebody else now: it may be registered anew."""
+    """Detach a phone number from its account.
+
+    The phone number of ACCOUNT belongs to somebody else now: it may be registered anew."""
     from cluster.operations.accounts import AccountNameError, find_account, handle_of
 
     with caller_as(OPERATOR) as caller:
@@ -184,16 +194,18 @@ def free_number(account: str, *, yes: bool) -> None:
         if len(numbers) != 1:
             raise AccountNameError(f"{account}: name it by the one phone number that is to be free")
         confirm_at_terminal(lambda: f"This takes {numbers[0].value} away from {_described(found)}.", yes=yes)
-        _send(caller, found, account, remove_handle=numbers[0])
+        _send(caller, found, account, f"no longer has the number {numbers[0].value}", remove_handle=numbers[0])
 
 
 @account.command()
 @_ACCOUNT
 @YES
 def block(account: str, *, yes: bool) -> None:
-    """As its owner could from any phone: nothing goes out until the PIN is reset."""
+    """Block outgoing payments until the PIN is reset.
+
+    As its owner could from any phone: nothing goes out until the PIN is reset."""
     account = _confirmed(account, "This blocks {}: nothing goes out until its PIN is reset.", yes=yes)
-    _update(account, block=True)
+    _update(account, "is blocked until its PIN is reset", block=True)
 
 
 @account.command("reset-pin")
@@ -205,19 +217,22 @@ def block(account: str, *, yes: bool) -> None:
 @AS
 @YES
 def reset_pin(account: str, pin: str, person: str, *, yes: bool) -> None:
-    """A temporary PIN, good for nothing but choosing another; unlocks and wakes the account."""
+    """Set a temporary PIN.
+
+    A temporary PIN, good for nothing but choosing another; unlocks and wakes the account."""
     account = _confirmed(account, "This gives {} to whoever has its phone and this PIN.", person, yes=yes)
-    _update(account, person, reset_pin=pin)
+    _update(account, "has a temporary PIN", person, reset_pin=pin)
 
 
-@account.command("sim-swap")
+@account.command("sim-swap", short_help="Record a SIM swap.")
 @_ACCOUNT
 @click.option("--at", "at", type=_AT, help="When (UTC); now when left out.")
 @click.option("--never", is_flag=True, help="It was none.")
 def sim_swap(account: str, at: datetime | None, *, never: bool) -> None:
     """Note that the number's SIM was changed: large payments are refused for a while."""
     moment = at.replace(tzinfo=UTC) if at else datetime.now(UTC)
-    _update(account, set_sim_swap_time_ns=0 if never else int(moment.timestamp()) * 10**9)
+    done = "has no recorded SIM swap" if never else f"has a SIM swap recorded for {moment:%Y-%m-%d %H:%M:%S} UTC"
+    _update(account, done, set_sim_swap_time_ns=0 if never else int(moment.timestamp()) * 10**9)
 
 
 def _confirmed(account: str, plan: str, person: str = OPERATOR, *, yes: bool) -> str:
@@ -238,7 +253,7 @@ def _described(found: ledger_pb2.Account) -> str:
     return f"the account of {party_text(found)} ({money(currency_of(found.ledger).letters, found.balance_minor)})"
 
 
-def _update_flags(account: str, *, add: AccountFlag | int = 0, remove: AccountFlag | int = 0) -> None:
+def _update_flags(account: str, done: str, *, add: AccountFlag | int = 0, remove: AccountFlag | int = 0) -> None:
     from kibubu.ledger.v1 import ledger_pb2
 
     from cluster.calls import CallError
@@ -248,23 +263,24 @@ def _update_flags(account: str, *, add: AccountFlag | int = 0, remove: AccountFl
     with caller_as(OPERATOR) as caller:
         found = find_account(caller, account)
         try:
-            _send(caller, found, account, change_flags=ledger_pb2.FlagChange(add=int(add), remove=int(remove)))
+            _send(caller, found, account, done, change_flags=ledger_pb2.FlagChange(add=int(add), remove=int(remove)))
         except CallError as error:
             if "change: missing" not in str(error):
                 raise
             # The leader is still of the release before, which takes all flags at once.
             settable = found.flags & ~int(AccountFlag.PIN_TEMPORARY)
-            _send(caller, found, account, set_flags=(settable | int(add)) & ~int(remove))
+            _send(caller, found, account, done, set_flags=(settable | int(add)) & ~int(remove))
 
 
-def _update(account: str, person: str = OPERATOR, **change: Any) -> None:
+def _update(account: str, done: str, person: str = OPERATOR, **change: Any) -> None:
     from cluster.operations.accounts import find_account
 
     with caller_as(person) as caller:
-        _send(caller, find_account(caller, account), account, **change)
+        _send(caller, find_account(caller, account), account, done, **change)
 
 
-def _send(caller: Caller, found: ledger_pb2.Account, name: str, **change: Any) -> None:
+def _send(caller: Caller, found: ledger_pb2.Account, name: str, done: str, **change: Any) -> None:
+    """`done` says what holds for the account once the change is applied, as in "is frozen"."""
     from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
     from cluster.ids import new_id
@@ -281,13 +297,31 @@ def _send(caller: Caller, found: ledger_pb2.Account, name: str, **change: Any) -
     if result.status == COMMAND_WAITS:
         output.result(proposals.waits(f"{found.name or name} (#{found.account_number})", result.proposal_id))
         return
+    if result.status_name == "account_has_balance":
+        raise refused(result.status_name, _why_not_closed(found, name))
     if result.status not in COMMAND_DONE:
         raise refused(result.status_name)
     output.result(
-        f"{found.name or name} (#{found.account_number}) changed at position {result.position}",
+        f"{found.name or name} (#{found.account_number}) {done} (position {result.position})",
         status="ok",
         position=result.position,
     )
+
+
+def _why_not_closed(found: ledger_pb2.Account, name: str) -> str:
+    letters = currency_of(found.ledger).letters
+    if pending_minor := found.debits_pending_minor + found.credits_pending_minor:
+        reason = (
+            f"it holds {money(letters, found.balance_minor)} and has pending payments of "
+            f"{money(letters, pending_minor)}. Wait for those to end, then pay the balance out"
+        )
+    elif found.balance_minor < 0:
+        reason = f"it still owes {money(letters, -found.balance_minor)}. Have that repaid first"
+    elif found.balance_minor:
+        reason = f"it still holds {money(letters, found.balance_minor)}. Pay the balance out first"
+    else:
+        reason = "its balance has just changed. See `kibubu balance`"
+    return f"Cannot close {found.name or name} (#{found.account_number}): {reason}."
 
 
 account.add_command(open_outlet)

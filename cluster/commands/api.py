@@ -12,7 +12,7 @@ from cluster.commands.api_listen import listen
 
 @click.group()
 def api() -> None:
-    """Businesses that connect by HTTP: their keys, approvals and callbacks."""
+    """Manage businesses' API keys, approvals and callbacks."""
 
 
 api.add_command(approval)

@@ -26,13 +26,17 @@ _OPERATION_ID = click.argument("operation_id", type=click.UUID)
 
 @click.group()
 def approval() -> None:
-    """Payments above a business's own limit. Its second person decides under /kibubu/v1, or an operator here."""
+    """Decide payments above a business's own limit.
+
+    Payments above a business's own limit. Its second person decides under /kibubu/v1, or an operator here."""
 
 
 @approval.command("list")
 @click.argument("business", default="")
 def list_approvals(business: str) -> None:
-    """What waits, of all businesses or of one, newest first."""
+    """List pending approvals.
+
+    What waits, of all businesses or of one, newest first."""
     with caller_as(OPERATOR) as caller:
         found = list(_waiting(caller, business))
     output.result("\n".join(map(_line, found)) or "nothing waits", operations=[_fields(one) for one in found])
@@ -55,7 +59,9 @@ def _waiting(caller: Caller, business: str = "") -> Iterator[operations.Operatio
 @AS
 @YES
 def approve(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
-    """It goes ahead. Not by who holds the key that asked for it, or has made its secret."""
+    """Approve a pending payment.
+
+    It goes ahead. Not by who holds the key that asked for it, or has made its secret."""
     from kibubu.business.v1 import operations_pb2 as operations
 
     _decide(operation_id, operations.DECISION_APPROVE, person, "approved", yes=yes)
@@ -66,7 +72,9 @@ def approve(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
 @AS
 @YES
 def reject(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
-    """It fails, and the business gets its callback."""
+    """Reject a pending payment.
+
+    It fails, and the business gets its callback."""
     from kibubu.business.v1 import operations_pb2 as operations
 
     _decide(operation_id, operations.DECISION_REJECT, person, "rejected", yes=yes)

@@ -29,7 +29,9 @@ _Call = Callable[..., Any]
 
 @click.group()
 def callback() -> None:
-    """What a business was sent and has answered, and the secret that signs it."""
+    """Inspect and resend callbacks, and manage their secrets.
+
+    What a business was sent and has answered, and the secret that signs it."""
 
 
 @callback.command("list")
@@ -39,7 +41,7 @@ def callback() -> None:
 @IN_CURRENCY
 @AS
 def list_deliveries(business: str, since: str | None, state: str | None, currency: str, person: str) -> None:
-    """The deliveries of BUSINESS, oldest first."""
+    """List a business's callback deliveries, oldest first."""
     from kibubu.business.v1 import callbacks_pb2 as pb
 
     count = 0
@@ -59,7 +61,9 @@ def list_deliveries(business: str, since: str | None, state: str | None, currenc
 @IN_CURRENCY
 @AS
 def show(business: str, number: int, currency: str, person: str) -> None:
-    """One delivery with its attempts, newest first."""
+    """Show a delivery and its attempts.
+
+    One delivery with its attempts, newest first."""
     from kibubu.business.v1 import callbacks_pb2 as pb
 
     with _calls(person, business) as call:
@@ -127,7 +131,9 @@ def switch_on(business: str, url: str, person: str) -> None:
 @AS
 @YES
 def secret(business: str, overlap_hours: int | None, currency: str, person: str, *, rotate: bool, yes: bool) -> None:
-    """The secrets that sign the callbacks of BUSINESS, the current one first."""
+    """Show or change the secrets that sign callbacks.
+
+    The secrets that sign the callbacks of BUSINESS, the current one first."""
     from kibubu.business.v1 import callbacks_pb2 as pb
 
     if overlap_hours is not None and not rotate:

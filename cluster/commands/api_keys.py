@@ -53,14 +53,18 @@ def _terms(*, are_required: bool) -> Callable[[_Command], _Command]:
 
 @click.group("key")
 def keys() -> None:
-    """A business's credentials: an id and a secret, for OAuth 2.0, Basic authentication or X-API-Key."""
+    """Manage businesses' API keys.
+
+    A business's credentials: an id and a secret, for OAuth 2.0, Basic authentication or X-API-Key."""
 
 
 @keys.command()
 @click.argument("business")
 @_terms(are_required=True)
 def create(business: str, person: str, **terms: Any) -> None:
-    """A new key of BUSINESS (a short name, as mama-mboga). Its secret is shown this once."""
+    """Create an API key for a business.
+
+    A new key of BUSINESS (a short name, as mama-mboga). Its secret is shown this once."""
     from kibubu.business.v1.keys_pb2 import Key
 
     key = Key(key_id=str(uuid.uuid4()), business=business)
@@ -73,7 +77,7 @@ def create(business: str, person: str, **terms: Any) -> None:
 @click.argument("business", default="")
 @click.option("--withdrawn", is_flag=True, help="Also those that were withdrawn.")
 def list_keys(business: str, *, withdrawn: bool) -> None:
-    """The keys of all businesses, or of one."""
+    """List the API keys of all businesses, or of one."""
     from cluster.operations import api_keys
 
     with caller_as(OPERATOR) as caller:
@@ -86,7 +90,9 @@ def list_keys(business: str, *, withdrawn: bool) -> None:
 @_KEY_ID
 @_terms(are_required=False)
 def change(key_id: str, person: str, **terms: Any) -> None:
-    """What is named is replaced (all accounts, all rights); the rest stays."""
+    """Change an API key's accounts or rights.
+
+    What is named is replaced (all accounts, all rights); the rest stays."""
     from cluster.operations import api_keys
 
     with caller_as(person) as caller:
@@ -104,7 +110,7 @@ def change(key_id: str, person: str, **terms: Any) -> None:
 @AS
 @YES
 def rotate(key_id: str, overlap_hours: int, person: str, *, yes: bool) -> None:
-    """A new secret for the same key."""
+    """Replace an API key's secret."""
     from cluster.operations import api_keys
 
     with caller_as(person) as caller:
@@ -115,7 +121,7 @@ def rotate(key_id: str, overlap_hours: int, person: str, *, yes: bool) -> None:
     output.result(f"the old secret and its tokens end {when} the new one is in force", overlap_s=overlap_hours * 3_600)
 
 
-@keys.command()
+@keys.command(short_help="Revoke an API key.")
 @_KEY_ID
 @AS
 @YES
@@ -138,7 +144,9 @@ def withdraw(key_id: str, person: str, *, yes: bool) -> None:
 @AS
 @YES
 def business_account(name: str, approval_above: str, business: str, currency: str, person: str, *, yes: bool) -> None:
-    """Which payments of a till, paybill or agent (NAME as till:123456) wait for the business's second person."""
+    """Set which payments of an account need an approval.
+
+    Which payments of a till, paybill or agent (NAME as till:123456) wait for the business's second person."""
     from cluster.operations import api_keys, proposals
 
     with caller_as(person) as caller:

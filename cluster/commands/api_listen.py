@@ -33,7 +33,7 @@ def line_to_paste(layout: Layout) -> str:
     )
 
 
-@click.command()
+@click.command(short_help="Receive callbacks here and check their signatures.")
 @click.option("--port", type=click.IntRange(1, 65_535), help="Of 127.0.0.1; 7185 with the usual ports.")
 @click.option("--business", default=SANDBOX_BUSINESS, show_default=True, help="Whose secrets sign them.")
 @click.option("--once", is_flag=True, help="End after the first callback whose signature is right.")

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _END_OF_TIME_NS = (1 << 63) - 1
 
 
-@click.group()
+@click.group(short_help="Move old history into Parquet files, and check them.")
 def archive() -> None:
     """Move old history into Parquet files, where it takes less room and stays readable."""
 
@@ -29,12 +29,14 @@ def archive() -> None:
 @archive.command()
 @AS
 def status(person: str) -> None:
-    """How much each node has moved, and what its scrubber has found wrong with the files."""
+    """Show the state of each node's archive.
+
+    How much each node has moved, and what its scrubber has found wrong with the files."""
     with _archives(person) as archives:
         _report(archives.node_ids, archives.state)
 
 
-@archive.command()
+@archive.command(short_help="Check every archive file on every node.")
 @AS
 def check(person: str) -> None:
     """Read every file on every node, and name those that are missing, damaged or foreign."""
@@ -42,7 +44,7 @@ def check(person: str) -> None:
         _report(archives.node_ids, archives.check)
 
 
-@archive.command()
+@archive.command(short_help="Move old history into the archive.")
 @click.option("--before", type=DAY, help="The first day (UTC) that stays in the ledger's own file.")
 @click.option("--all", "everything", is_flag=True, help="All history up to now.")
 @confirmation.YES

@@ -12,7 +12,7 @@ from cluster.commands.person import AS, IN_CURRENCY, caller_as
 from kibubu_process.country_clock import clock_of
 
 
-@click.command()
+@click.command(short_help="List the changes that staff have made.")
 @click.option("--person", "of_person", default="", help="Only this person: the name in the certificate.")
 @click.option("--method", default="", help="Only this gRPC method, such as CreateTransfers or UpdateAccounts.")
 @click.option("--from", "from_day", type=DAY, help="First day, as 2026-11-24, in the country of --currency.")

@@ -19,7 +19,7 @@ _FOLDER = click.argument("folder", type=click.Path(path_type=Path))
 _GENERATION = re.compile(r"--generation \S+")
 
 
-@click.command()
+@click.command(short_help="Copy a node's ledger into a folder.")
 @_FOLDER
 @click.option("--node", type=click.Choice(NODE_IDS), default=NODE_IDS[0], show_default=True, help="Whose ledger.")
 @click.option("--check", is_flag=True, help="Take none: read through the one that is in FOLDER.")
@@ -54,7 +54,7 @@ def _cluster_position(layout: Layout) -> int:
     return max((int(status.commit_position) for status in found if status), default=0)
 
 
-@click.command()
+@click.command(short_help="Restore the local cluster from a backup folder.")
 @_FOLDER
 @confirmation.YES
 def restore(folder: Path, *, yes: bool) -> None:

@@ -12,10 +12,10 @@ from cluster.errors import CommandError
 
 @click.group()
 def backups() -> None:
-    """The store of timed backups; as root on a node's host."""
+    """Manage the store of scheduled backups, as root on a host."""
 
 
-@backups.command()
+@backups.command(short_help="Create the backup repository.")
 def init() -> None:
     """Make the repository that /etc/kibubu/backup.env names: once, at one host."""
     from cluster.operations.backups import call_as_node
@@ -26,7 +26,9 @@ def init() -> None:
 
 @backups.command("list")
 def list_copies() -> None:
-    """The copies that were checked by restoring them, the youngest ledger first."""
+    """List the verified copies.
+
+    The copies that were checked by restoring them, the youngest ledger first."""
     from rich.console import Group
     from rich.table import Table
 
@@ -58,7 +60,7 @@ def check() -> None:
     output.result(f"Every copy can be read ({len(checked['copies'])} in all).", **checked)
 
 
-@backups.command()
+@backups.command(short_help="Delete the damaged copies, so that backups succeed again.")
 @confirmation.YES
 def repair(*, yes: bool) -> None:
     """Delete the damaged copies, so that new backups succeed again."""
@@ -73,7 +75,7 @@ def repair(*, yes: bool) -> None:
     )
 
 
-@backups.command()
+@backups.command(short_help="Restore this host's node from a copy.")
 @click.argument("copy", required=False)
 @click.option("--join", is_flag=True, help="At the other hosts: take the copy that the first one has restored.")
 @confirmation.YES

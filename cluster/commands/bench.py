@@ -85,7 +85,9 @@ def bench(
     peer: tuple[str, Path | None] | None,
     **options: Any,
 ) -> None:
-    """Transfers, payments, calls and screens a second on a temporary cluster: a table, a JSON file and plots."""
+    """Measure throughput on a temporary cluster.
+
+    Transfers, payments, calls and screens a second on a temporary cluster: a table, a JSON file and plots."""
     from cluster.bench.settings import BULK, GRID, QUICK, TABLE
 
     options |= {"compare": compare, "peer": peer}

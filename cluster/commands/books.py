@@ -35,7 +35,9 @@ def statement(
     account: str, limit: int, from_day: datetime | None, to_day: datetime | None, csv_file: Path | None,
     pdf_file: Path | None, *, for_customer: bool,
 ) -> None:  # fmt: skip
-    """The transfers of ACCOUNT (a phone number, till:..., #number), newest first. Days are those of its country."""
+    """List an account's transfers.
+
+    The transfers of ACCOUNT (a phone number, till:..., #number), newest first. Days are those of its country."""
     from cluster.operations import statements
     from cluster.operations.statement_files import TooLongError
     from cluster.operations.statements import Wanted
@@ -57,7 +59,9 @@ def statement(
 @click.argument("account")
 @click.option("--at", "moment", help="At the beginning of this moment, as 2026-11-24 or '2026-11-24 17:30'.")
 def balance(account: str, moment: str | None) -> None:
-    """What ACCOUNT has, and what of it is free; or what it had."""
+    """Show an account's balance.
+
+    What ACCOUNT has, and what of it is free; or what it had."""
     from cluster.operations import books, naming
     from cluster.operations.accounts import find_account
 
@@ -85,7 +89,9 @@ def balance(account: str, moment: str | None) -> None:
 @click.command("trial-balance")
 @click.option("--day", type=DAY, help="At the end of this day, as 2026-11-24; without it, now.")
 def trial_balance(day: datetime | None) -> None:
-    """Debits and credits of every ledger by kind of account; they must be equal, and are shown to be."""
+    """Show the trial balance of every ledger.
+
+    Debits and credits of every ledger by kind of account; they must be equal, and are shown to be."""
     from cluster.operations import books
 
     chosen = day_of("--day", day)
@@ -128,7 +134,7 @@ _COLUMNS = ("debits_minor", "credits_minor", "balance_minor", "span_debits_minor
 @click.command()
 @click.argument("code")
 def receipt(code: str) -> None:
-    """The payment that a receipt is of."""
+    """Look up a payment by its receipt."""
     from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
     from cluster.operations import naming

@@ -39,7 +39,9 @@ _AGAINST = click.option("--against", multiple=True, help="Compare with this batc
 
 @click.group()
 def bulk() -> None:
-    """Many payments from one business: submitted by one person, approved by another."""
+    """Submit, review and approve bulk payments.
+
+    Many payments from one business: submitted by one person, approved by another."""
     collect_seldom()  # a batch is a million objects, and no garbage
 
 
@@ -56,7 +58,9 @@ def submit(
     file: Path, payer: str, batch_id: str, currency: str, errors: Path | None, saved: Saved, person: str, *,
     allow_duplicates: bool,
 ) -> None:  # fmt: skip
-    """FILE is a table (CSV or .xlsx) with the columns phone, amount and reference. Nothing is paid yet."""
+    """Submit a batch of payments for approval.
+
+    FILE is a table (CSV or .xlsx) with the columns phone, amount and reference. Nothing is paid yet."""
     import secrets
 
     from cluster.commands import bulk_views as views
@@ -108,7 +112,9 @@ def _check(submission: Submission, file: Path, errors: Path | None) -> None:
 @click.option("--csv", "csv_file", type=_NEW_FILE, help="Write every person, with both sums, to this file.")
 @AS
 def review(batch_id: str, against: Sequence[str], shown: int, csv_file: Path | None, person: str) -> None:
-    """Names, sums, and what differs from last month. Nothing is decided."""
+    """Review a batch before deciding it.
+
+    Names, sums, and what differs from last month. Nothing is decided."""
     from cluster.commands import bulk_views as views
     from cluster.operations import bulk as batches
 
@@ -151,7 +157,9 @@ def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], sho
 def approve(
     batch_id: str, against: Sequence[str], shown: int, person: str, *, run: bool, pay_again: bool | None, yes: bool
 ) -> None:
-    """By somebody else than who submitted it: shows its review, asks, and pays it."""
+    """Approve and pay a batch.
+
+    By somebody else than who submitted it: shows its review, asks, and pays it."""
     from kibubu.bulk.v1 import bulk_pb2
 
     from cluster.commands import bulk_views as views
@@ -177,7 +185,9 @@ def approve(
 @AS
 @YES
 def reject(batch_id: str, person: str, *, yes: bool) -> None:
-    """For ever: what is right in it is submitted anew."""
+    """Reject a batch.
+
+    For ever: what is right in it is submitted anew."""
     from cluster.commands import bulk_views as views
     from cluster.operations import bulk as batches
 
@@ -200,7 +210,7 @@ def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_rep
     return answer.batch
 
 
-@bulk.command()
+@bulk.command(short_help="Pay the rows of a batch that are still unpaid.")
 @click.argument("batch_id")
 @click.option("--all", "every", is_flag=True, help="Also refused rows that a later batch has, too.")
 @AS
@@ -245,7 +255,9 @@ def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
 @click.option("--errors", type=_NEW_FILE, help="Write what was refused as a CSV to mend and submit: each is paid once.")
 @click.option("--unpaid", type=_NEW_FILE, help="The same as a plain list, whose rows are not tied to these.")
 def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) -> None:
-    """The batch, its progress, and what became of each row."""
+    """Show a batch and the result of each row.
+
+    The batch, its progress, and what became of each row."""
     from kibubu.bulk.v1 import bulk_pb2
 
     from cluster.commands import bulk_views as views
@@ -275,7 +287,7 @@ def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) ->
 
 @bulk.command("list")
 def list_batches() -> None:
-    """All batches, by id."""
+    """List all batches by ID."""
     from cluster.commands import bulk_views as views
     from cluster.operations import bulk as batches
 

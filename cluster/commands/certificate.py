@@ -13,10 +13,10 @@ _TO_THE_HOSTS = "`kibubu host make`, then install the bundles and hand out the s
 
 @click.group()
 def certificate() -> None:
-    """Certificates of processes and people."""
+    """Renew or revoke certificates."""
 
 
-@certificate.command()
+@certificate.command(short_help="Revoke a certificate.")
 @click.argument("name", metavar="ROLE/NAME")
 @click.option("--replace", is_flag=True, help="Put a new one in its place first; its process takes it up by itself.")
 @confirmation.YES
@@ -42,7 +42,7 @@ def withdraw(name: str, person: str, *, replace: bool, yes: bool) -> None:
     output.result(text + gap, name=name, replaced=replace, good_from_time=since)
 
 
-@certificate.command()
+@certificate.command(short_help="Renew the authority's and all processes' certificates.")
 def renew() -> None:
     """Put off the end of the authority and of all processes' certificates, while they run."""
     from cluster.setup import api_edge

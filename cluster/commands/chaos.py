@@ -15,7 +15,7 @@ from cluster.layout import layout_from_environment
 _TERMINATED = 128 + signal.SIGTERM
 
 
-@click.command()
+@click.command(short_help="Inject faults into a temporary cluster and check its books.")
 @click.option("--scenario", "names", multiple=True, help="What to do, by name (--list); may be given again.")
 @click.option("--list", "list_only", is_flag=True, help="List the scenarios and what this machine forbids.")
 @click.option("--kills", type=click.IntRange(0, 1_000), help="So many strikes, evenly; alone: kill -9 of the leader.")

@@ -15,10 +15,12 @@ from cluster.vocabulary import CONSOLE_ROLES, RIGHT_NAMES
 
 @click.group()
 def console() -> None:
-    """The people of the web console: care, analysts, finance, operations, businesses."""
+    """Manage the users of the web console.
+
+    The people of the web console: care, analysts, finance, operations, businesses."""
 
 
-@console.command()
+@console.command(short_help="Invite a user, or reset a user's login.")
 @click.argument("name")
 @click.option("--role", type=click.Choice(CONSOLE_ROLES), required=True)
 @click.option("--business", default="", help="With the role business: its short name, as mama-mboga.")
@@ -54,7 +56,7 @@ def invite(
         output.result(proposals.waits(f"the key of {name}", proposal_id))
 
 
-@console.command()
+@console.command(short_help="Remove a user.")
 @click.argument("name")
 @AS
 @YES
@@ -72,7 +74,9 @@ def remove(name: str, person: str, *, yes: bool) -> None:
 
 @console.command("people")
 def list_people() -> None:
-    """Everybody who was invited, and the role of each."""
+    """List the users and their roles.
+
+    Everybody who was invited, and the role of each."""
     from cluster.setup.people import PeopleError, read_people
 
     with cluster_errors(PeopleError):

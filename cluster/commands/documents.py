@@ -81,10 +81,10 @@ def _time_ns(at: datetime | None) -> int:
 
 @click.group()
 def tariff() -> None:
-    """Prices: dated, agreed on by all nodes, with every version kept."""
+    """Load, show and quote tariffs."""
 
 
-@tariff.command()
+@tariff.command(short_help="Load a tariff from a file.")
 @click.argument("file", type=_FILE)
 @AUTHOR
 @AS
@@ -100,7 +100,7 @@ def load(file: Path, saved: Saved, author: str, person: str, *, yes: bool, accep
 @IN_CURRENCY
 @_AT
 def show_tariff(currency: str, at: datetime | None) -> None:
-    """What each kind of payment costs."""
+    """Show the fee of each kind of payment."""
     from kibubu.config.v1 import config_pb2
 
     with caller_as(OPERATOR) as caller:
@@ -138,7 +138,9 @@ def _priced(priced: config_pb2.TariffTable, currency: Currency) -> Table:
 @IN_CURRENCY
 @_AT
 def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
-    """What a payment of AMOUNT costs: KIND is send_money, pay_bill, cash_out, ..."""
+    """Quote the fee of a payment.
+
+    What a payment of AMOUNT costs: KIND is send_money, pay_bill, cash_out, ..."""
     from kibubu.config.v1 import config_pb2
 
     money = CURRENCIES[currency]
@@ -168,7 +170,9 @@ def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
 
 @click.group()
 def document() -> None:
-    """Configuration in the log: tariffs, tiers, rates and whatever else all nodes agree on."""
+    """Manage the configuration documents in the ledger.
+
+    Configuration in the log: tariffs, tiers, rates and whatever else all nodes agree on."""
 
 
 @document.command()
@@ -183,7 +187,9 @@ def document() -> None:
 def put(
     kind: str, file: Path, saved: Saved, key: str, author: str, person: str, *, yes: bool, accept_unusual: bool
 ) -> None:
-    """A new version of a document, from FILE; the older ones stay. Where two persons must agree, it is proposed."""
+    """Store or propose a new version of a document.
+
+    A new version of a document, from FILE; the older ones stay. Where two persons must agree, it is proposed."""
     _put(kind, key, file, saved, author, person, yes=yes, accept_unusual=accept_unusual)
 
 
@@ -192,7 +198,7 @@ def put(
 @click.argument("key")
 @click.option("--version", type=click.IntRange(1), default=None, help="Another than the one in force.")
 def show_document(kind: str, key: str, version: int | None) -> None:
-    """The body of a document, as it was put."""
+    """Print a document."""
     from kibubu.config.v1 import config_pb2
 
     request = config_pb2.GetDocumentRequest(kind=kind, key=key, version=version or 0)
@@ -210,7 +216,9 @@ def show_document(kind: str, key: str, version: int | None) -> None:
 @click.argument("kind")
 @click.argument("key", default="")
 def list_documents(kind: str, key: str) -> None:
-    """What is in force of a KIND; with KEY, all versions of it."""
+    """List documents or their versions.
+
+    What is in force of a KIND; with KEY, all versions of it."""
     from kibubu.config.v1 import config_pb2
     from rich.table import Table
 

@@ -32,7 +32,9 @@ _NameOf = Callable[[int], str] | None
     "--names/--no-names", default=None, help="Add each transfer's kind and people; the default on a terminal."
 )
 def feed(position: int, *, follow: bool, payments: bool, names: bool | None) -> None:
-    """The change feed as JSON, a line for each event: what was committed, in order, once."""
+    """Print the change feed as JSON lines.
+
+    The change feed as JSON, a line for each event: what was committed, in order, once."""
     import asyncio
 
     from cluster.operations import naming

@@ -22,13 +22,15 @@ from cluster.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError, existing_lay
 
 @click.group()
 def fraud() -> None:
-    """The fraud check: what is held, labels, costs, and the model: simulate, train, evaluate, take into use."""
+    """Review held payments, and manage the fraud model.
+
+    The fraud check: what is held, labels, costs, and the model: simulate, train, evaluate, take into use."""
 
 
 @fraud.command()
 @click.option("--size", type=click.IntRange(1, 500), default=50, show_default=True)
 def queue(*, size: int) -> None:
-    """The payments that are held, oldest first."""
+    """List held payments, oldest first."""
     from cluster.operations import review
 
     with caller_as(OPERATOR) as caller:
@@ -40,7 +42,9 @@ def queue(*, size: int) -> None:
 @fraud.command()
 @click.argument("payment", type=ID)
 def show(*, payment: bytes) -> None:
-    """A held payment: why it is held, and what both accounts did before."""
+    """Show a held payment and why it is held.
+
+    A held payment: why it is held, and what both accounts did before."""
     from cluster.operations import review
 
     with caller_as(OPERATOR) as caller:
@@ -48,7 +52,7 @@ def show(*, payment: bytes) -> None:
     output.wide_result(shown, 140, highlight=False, markup=False)
 
 
-@fraud.command()
+@fraud.command(short_help="Release a held payment to its payee.")
 @click.argument("payment", type=ID)
 @AS
 @click.option("--comment", default="", help="Why, in a few words; kept in the ledger.")
@@ -58,7 +62,7 @@ def release(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
     _decide(payment, person, comment, release=True, yes=yes)
 
 
-@fraud.command()
+@fraud.command(short_help="Refuse a held payment.")
 @click.argument("payment", type=ID)
 @AS
 @click.option("--comment", default="", help="Why, in a few words; kept in the ledger.")
@@ -84,7 +88,9 @@ def _decide(payment: bytes, person: str, comment: str, *, release: bool, yes: bo
 @click.option("--remove", is_flag=True, help="This analyst may no longer log in; open logins end.")
 @YES
 def analyst(*, name: str, remove: bool, yes: bool) -> None:
-    """A login by token alone to the console's held payments, and a certificate that it opens: prints a new token,
+    """Create a token login for a fraud analyst.
+
+    A login by token alone to the console's held payments, and a certificate that it opens: prints a new token,
     which is kept nowhere else; an older one ends. `kibubu console invite` makes logins with a second factor."""
     from cluster.host.record import CARRY, require_plan_folder
     from cluster.operations import refused_certificates
@@ -118,7 +124,7 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
         raise click.ClickException(str(error)) from error
 
 
-@fraud.command("label")
+@fraud.command("label", short_help="Label a payment as fraudulent or honest.")
 @click.argument("payment", type=ID)
 @click.argument("verdict", type=click.Choice(["fraud", "honest"]))
 @click.option("--source", type=click.Choice(["customer_report", "confirmed", "reversal"]), default="customer_report")
@@ -143,7 +149,9 @@ def label_payment(*, payment: bytes, verdict: str, source: str, comment: str, au
     help="A CSV file; without it the screen.",
 )
 def list_labels(*, mature_days: int, file: str) -> None:
-    """What payments turned out to be: analysts' verdicts, and what was said later."""
+    """List the labels of payments.
+
+    What payments turned out to be: analysts' verdicts, and what was said later."""
     from cluster.operations import labels
 
     until_ns = time.time_ns() - mature_days * labels.DAY_NS if mature_days else 0
@@ -160,7 +168,9 @@ def list_labels(*, mature_days: int, file: str) -> None:
 
 @fraud.group()
 def thresholds() -> None:
-    """Costs and thresholds of the fraud check: the same on every node, every version kept."""
+    """Show or change the fraud check's thresholds.
+
+    Costs and thresholds of the fraud check: the same on every node, every version kept."""
 
 
 def _sidecars() -> tuple[str, ...]:
@@ -172,7 +182,7 @@ def _sidecars() -> tuple[str, ...]:
 
 @thresholds.command("show")
 def show_thresholds() -> None:
-    """What is in force, and who set it."""
+    """Show the current thresholds."""
     from cluster.operations import thresholds as settings
 
     with caller_as(OPERATOR) as caller:

@@ -29,7 +29,9 @@ _HISTORY = click.option(
 def change_model(
     *, use: Path | None, force: bool, challenge: Path | None, roll_back: bool, history: Path, yes: bool
 ) -> None:
-    """Which models the running sidecar has; take another into use, at once and after its checks."""
+    """Show or change the model in use.
+
+    Which models the running sidecar has; take another into use, at once and after its checks."""
     from cluster.host.record import CARRY
     from cluster.operations import models
 
@@ -65,7 +67,9 @@ def change_model(
 @AS
 @YES
 def change_mode(*, mode: str | None, author: str, person: str, yes: bool) -> None:
-    """Whether the model only watches, as in a new cluster, or decides; without a word, which it does."""
+    """Show or set whether the model decides or only watches.
+
+    Whether the model only watches, as in a new cluster, or decides; without a word, which it does."""
     from cluster.operations import fraud_mode
 
     with caller_as(person) as caller:
@@ -82,7 +86,9 @@ def change_mode(*, mode: str | None, author: str, person: str, yes: bool) -> Non
 @click.option("--size", type=click.IntRange(0, 10_000), default=20, show_default=True, help="Payments to list.")
 @_HISTORY
 def show_impact(*, days: int, size: int, history: Path) -> None:
-    """Honest customers whom the check met or would have met, by group, and the newest such payments."""
+    """Report how the fraud check affects honest customers.
+
+    Honest customers whom the check met or would have met, by group, and the newest such payments."""
     from cluster.operations.fraud_history import ClusterLog
     from fraud.commands import read_ledger
     from fraud.ledger.impact import impact_of

@@ -28,7 +28,9 @@ if TYPE_CHECKING:
 def evaluate_model(
     *, data: Path | None, customers: int, days: int, seed: int, leave_one_out: bool, target: Path
 ) -> None:
-    """The model against rules alone, logistic regression and LightGBM, on the same days: a table and an HTML report."""
+    """Compare the model with rules and other models.
+
+    The model against rules alone, logistic regression and LightGBM, on the same days: a table and an HTML report."""
     from fraud.commands import evaluate
 
     with expected(ValueError, OSError):
@@ -44,7 +46,9 @@ def evaluate_model(
 @click.option("--seed", type=int, default=11, show_default=True)
 @click.option("--model", type=click.Path(path_type=Path), help="A folder; without it the shipped model.")
 def choose_band(*, data: Path | None, customers: int, days: int, seed: int, model: Path | None) -> None:
-    """Whom questions would reach, and what they would save, by cost and least probability: * are the defaults."""
+    """Estimate the reach and savings of step-up challenges.
+
+    Whom questions would reach, and what they would save, by cost and least probability: * are the defaults."""
     from fraud import commands
 
     with expected(ValueError, OSError):
@@ -60,7 +64,9 @@ def choose_band(*, data: Path | None, customers: int, days: int, seed: int, mode
 @click.option("--beside", type=click.Path(path_type=Path), help="Another one; without it that of release 0.1.0.")
 @click.option("--curve", is_flag=True, help="Also at other shares of fraud, and if people answered otherwise.")
 def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | None, curve: bool) -> None:
-    """What thieves who know the rules get away with, and whom the check meets among honest people, in one town."""
+    """Test the fraud check against simulated thieves.
+
+    What thieves who know the rules get away with, and whom the check meets among honest people, in one town."""
     from fraud.commands import try_models
     from fraud.model import FIRST, SHIPPED
 
@@ -77,7 +83,9 @@ def try_model(*, customers: int, seed: int, model: Path | None, beside: Path | N
 @click.option("--seed", type=int, default=7, show_default=True)
 @click.option("--output", "target", type=click.Path(path_type=Path), default=Path("history.parquet"), show_default=True)
 def simulate_town(*, customers: int, days: int, seed: int, target: Path) -> None:
-    """A town of mobile-money users with thieves and swindlers in it, as Parquet for `train` and `evaluate`."""
+    """Generate simulated payments for training.
+
+    A town of mobile-money users with thieves and swindlers in it, as Parquet for `train` and `evaluate`."""
     from fraud.commands import simulate_to
 
     with expected(ValueError, OSError), progress.bar("simulating") as bar:
@@ -85,7 +93,7 @@ def simulate_town(*, customers: int, days: int, seed: int, target: Path) -> None
     output.result(file=target, payments=payments)
 
 
-@click.command("train")
+@click.command("train", short_help="Train a fraud model.")
 @click.option(
     "--data", type=click.Path(path_type=Path),
     help="A history to learn from, or `ledger`: the running cluster's own; without it one is simulated.",

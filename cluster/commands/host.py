@@ -26,7 +26,7 @@ _ROOT = click.option(
 
 @click.group(commands=[host_keys.keys, host_keys.authority, host_keys.pin_key])
 def host() -> None:
-    """A cluster on your own machines, from one plan."""
+    """Install and run a cluster on your own machines."""
 
 
 def _report(made: Made) -> None:
@@ -39,7 +39,7 @@ def _report(made: Made) -> None:
     output.result(text, written=made.written, requests=made.requests, unplanned=made.unplanned)
 
 
-@host.command()
+@host.command(short_help="Make certificates and host bundles from a plan.")
 @PLAN
 @click.option("--new", "is_new", is_flag=True, help="The cluster does not exist yet: make its authority and PIN key.")
 def make(plan_file: Path, *, is_new: bool) -> None:
@@ -51,7 +51,7 @@ def make(plan_file: Path, *, is_new: bool) -> None:
         _report(making.make(read_plan(plan_file), is_new=is_new))
 
 
-@host.command()
+@host.command(short_help="Import certificates signed by your own authority.")
 @PLAN
 @click.argument("answers", metavar="CERTIFICATE...", type=_FILE, nargs=-1, required=True)
 @click.option("--authority", type=_FILE, help="The certificates to trust, up to their root; needed the first time.")
@@ -72,7 +72,9 @@ def accept(plan_file: Path, answers: tuple[Path, ...], authority: Path | None) -
 @click.option("--overwrite", is_flag=True, help="Also over files that were written by hand, or by a newer bundle.")
 @_ROOT
 def install(file: BinaryIO, root: Path, *, overwrite: bool) -> None:
-    """On a host: make users, folders and units, and put BUNDLE's files in place (- reads it from standard input).
+    """Install a bundle on this host.
+
+    On a host: make users, folders and units, and put BUNDLE's files in place (- reads it from standard input).
     It starts and stops nothing."""
     from cluster.host import installing
     from cluster.host.bundle import installed, unpack
@@ -89,7 +91,9 @@ def install(file: BinaryIO, root: Path, *, overwrite: bool) -> None:
 @host.command()
 @_ROOT
 def check(root: Path) -> None:
-    """On a host: check clock, disk, names, ports, certificates, modes and settings, and say what to do."""
+    """Check this host's setup.
+
+    On a host: check clock, disk, names, ports, certificates, modes and settings, and say what to do."""
     from cluster.host import checking
     from cluster.host.findings import PROBLEM
 
@@ -100,7 +104,7 @@ def check(root: Path) -> None:
         raise errors.CommandError(f"this host is not ready: {', '.join(topics)}")
 
 
-@host.command()
+@host.command(short_help="Initialise a new cluster.")
 @click.option(
     "--wait", "wait_s", type=click.IntRange(0), default=300, show_default=True, metavar="SECONDS",
     help="For all nodes to answer; their first start compiles.",
@@ -120,7 +124,7 @@ def begin(wait_s: int, person: str) -> None:
     output.result(text, nodes=layout.node_ids, currency=layout.currency)
 
 
-@host.command()
+@host.command(short_help="Prepare a replacement for a lost host.")
 @PLAN
 @click.argument("name", metavar="HOST")
 @confirmation.YES
@@ -145,7 +149,9 @@ def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
 @click.argument("version")
 @_ROOT
 def use(version: str, root: Path) -> None:
-    """On a host: have the services run /opt/kibubu/VERSION from their next start on, if it can read their settings
+    """Switch this host to another installed release.
+
+    On a host: have the services run /opt/kibubu/VERSION from their next start on, if it can read their settings
     and the ledger."""
     from cluster.host import program
 

@@ -26,7 +26,7 @@ _WITHOUT = click.option("--without", multiple=True, metavar="NAME", help="A host
 _INSTALL = "install the bundles, host by host"
 
 
-@click.command()
+@click.command(short_help="Show the authorities and PIN keys in use.")
 @_PLAN
 @click.option("--check", is_flag=True, help="Fail unless all use the authorities and the PIN key of PLAN's folder.")
 @_WAIT
@@ -44,7 +44,7 @@ def keys(plan_file: Path, wait_s: int, *, check: bool) -> None:
     output.result("\n".join(map(described, found)), processes=found)
 
 
-@click.command("pin-key")
+@click.command("pin-key", short_help="Rotate the PIN key.")
 @_PLAN
 @_WAIT
 @confirmation.YES
@@ -58,7 +58,7 @@ def pin_key(plan_file: Path, wait_s: int, *, yes: bool) -> None:
         output.result(f"the successor is {fingerprint}", pin_key=fingerprint)
 
 
-@click.group()
+@click.group(short_help="Replace the certificate authority without downtime.")
 def authority() -> None:
     """Change the certificate authority while payments go on: begin, staff, hosts, drop."""
 
@@ -67,7 +67,9 @@ def authority() -> None:
 @_PLAN
 @click.option("--authority", "outside", type=_FILE, help="The certificates of an outside one, up to their root.")
 def begin(plan_file: Path, outside: Path | None) -> None:
-    """Step 1: make a new authority, and bundles that trust both."""
+    """Create the new authority (step 1).
+
+    Step 1: make a new authority, and bundles that trust both."""
     from cluster.host import authority_change
 
     with _bundling(plan_file, f"{_INSTALL}; `kibubu host authority staff`") as plan:
@@ -81,7 +83,9 @@ def _later_step(function: Callable[..., None]) -> click.Command:
 
 @_later_step
 def staff(plan_file: Path, **options: Any) -> None:
-    """Step 2: new certificates for the staff, once every process trusts both."""
+    """Issue new staff certificates (step 2).
+
+    Step 2: new certificates for the staff, once every process trusts both."""
     next_step = "each person takes their folder of staff/ and says `kibubu status`; `kibubu host authority hosts`"
     with _bundling(plan_file, next_step) as plan:
         _report(_change(plan, **options).certify_staff())
@@ -89,7 +93,9 @@ def staff(plan_file: Path, **options: Any) -> None:
 
 @_later_step
 def hosts(plan_file: Path, **options: Any) -> None:
-    """Step 3: new certificates for processes and analysts, once all other callers have used theirs."""
+    """Issue new process and analyst certificates (step 3).
+
+    Step 3: new certificates for processes and analysts, once all other callers have used theirs."""
     with _bundling(plan_file, f"{_INSTALL}; `kibubu host authority drop`") as plan:
         _report(_change(plan, **options).certify_hosts())
 
@@ -97,7 +103,9 @@ def hosts(plan_file: Path, **options: Any) -> None:
 @_later_step
 @confirmation.YES
 def drop(plan_file: Path, *, yes: bool, **options: Any) -> None:
-    """Step 4: make bundles that trust only the new authority, once nobody needs the old one."""
+    """Stop trusting the old authority (step 4).
+
+    Step 4: make bundles that trust only the new authority, once nobody needs the old one."""
     warning = "With these bundles, every certificate of the old authority is refused."
     with _bundling(plan_file, f"{_INSTALL}; hand out the staff's folders again; keep a new copy of this one") as plan:
         _change(plan, **options).drop(lambda: confirmation.confirm(warning, yes=yes))

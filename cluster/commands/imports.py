@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kibubu_tables.table import Saved
 
 
-@click.command("import")
+@click.command("import", short_help="Open an account for each row of a table.")
 @FILE
 @click.option("--tier", type=click.IntRange(0, TIER_MAX), help="For lines that name none; 0 = without limits.")
 @IN_CURRENCY
@@ -44,7 +44,7 @@ def import_accounts(
         hand_back(table, errors, {})
 
 
-@click.command("import-labels")
+@click.command("import-labels", short_help="Import labels from a table.")
 @FILE
 @ERRORS
 @as_saved

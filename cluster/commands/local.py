@@ -40,7 +40,7 @@ def _layout() -> Layout:
         return layout_from_environment()
 
 
-@click.command()
+@click.command(short_help="Start the local cluster.")
 @click.option("--prometheus/--no-prometheus", default=True, help="Start Prometheus too, and Grafana if there is one.")
 @click.option("--empty", is_flag=True, help="A new ledger gets system accounts alone: no customers, no money.")
 def up(*, prometheus: bool, empty: bool) -> None:
@@ -112,7 +112,7 @@ def _print_demo(layout: Layout) -> None:
     click.echo(f"  {command_name()} transfer 254712000001 254712000002 500")
 
 
-@click.command()
+@click.command(short_help="Stop the local cluster.")
 def down() -> None:
     """Stop what `up` started, and nothing else."""
     from cluster.operations import lifecycle
@@ -122,7 +122,7 @@ def down() -> None:
     output.result(None if stopped else "nothing was running", processes_stopped=stopped)
 
 
-@click.command()
+@click.command(short_help="Kill a node with SIGKILL.")
 @_NODE
 @YES
 def kill(node: str, *, yes: bool) -> None:
@@ -133,7 +133,7 @@ def kill(node: str, *, yes: bool) -> None:
     _act(processes.kill, node, "killed")
 
 
-@click.command()
+@click.command(short_help="Suspend a node's process.")
 @_NODE
 @YES
 def pause(node: str, *, yes: bool) -> None:
@@ -144,7 +144,7 @@ def pause(node: str, *, yes: bool) -> None:
     _act(processes.pause, node, "paused")
 
 
-@click.command()
+@click.command(short_help="Resume a suspended node.")
 @_NODE
 def resume(node: str) -> None:
     """Let a paused node go on."""
@@ -169,7 +169,7 @@ def _act(action: Callable[[Path], bool], node: str, done: str) -> None:
     output.result(f"{done} {node}", node=node, state=done)
 
 
-@click.command()
+@click.command(short_help="Start a node that was killed.")
 @_NODE
 def start(node: str) -> None:
     """Start a node that was killed, and wait until it answers."""
@@ -181,7 +181,7 @@ def start(node: str) -> None:
     output.result(f"started {node}" if started else f"{node} runs already", node=node, started=started)
 
 
-@click.command()
+@click.command(short_help="Restart nodes without failing a request.")
 @click.option("--rolling", is_flag=True, help="All nodes, one after the other, the leader last; payments go on.")
 @click.option(
     "--with", "command", default="", help="Restarts {node} on {host}, as 'ssh {host} systemctl restart kibubu-node'."

@@ -23,7 +23,9 @@ from cluster.vocabulary import COMMAND_DONE
 @IN_CURRENCY
 @AS
 def open_outlet(kind: str, number: str, name: str, phone: str, pin: str, currency: str, person: str) -> None:
-    """An account for an agent, a till or a pay bill, with the NUMBER that customers type."""
+    """Open an account for an agent, a till or a pay bill.
+
+    An account for an agent, a till or a pay bill, with the NUMBER that customers type."""
     from cluster.operations import customers
 
     if not (number.isascii() and number.isdecimal()):

@@ -34,7 +34,9 @@ def pay(
     kind: str, payer: str, payee: str, amount_minor: int | None, pin: str, reference: str, original: str, secret: str,
     to: str, payment_id: bytes | None, answer: str, currency: str, *, yes: bool, again: bool,
 ) -> None:  # fmt: skip
-    """PAYER (a number, agent:..., till:..., paybill:...) pays AMOUNT to PAYEE: a quote, then the payment.
+    """Quote and make a payment.
+
+    PAYER (a number, agent:..., till:..., paybill:...) pays AMOUNT to PAYEE: a quote, then the payment.
 
     What is reversed, refunded, redeemed or asked for has its payee and amount from there; leave them out."""
     from cluster.ids import new_id
@@ -67,14 +69,16 @@ def _ask(question: str) -> str:
 @click.argument("payment")
 @IN_CURRENCY
 def stop_payment(payer: str, payment: str, currency: str) -> None:
-    """PAYER (a number) takes back a send that waits: PAYMENT is its receipt or id."""
+    """Cancel a payment that is still waiting.
+
+    PAYER (a number) takes back a send that waits: PAYMENT is its receipt or id."""
     from cluster.operations import payments
 
     with caller_as("operator") as caller:
         output.result(payments.stop(caller, payer, payment, currency))
 
 
-@click.command()
+@click.command(short_help="Set the window in which repeated payments are refused.")
 @click.argument("business")
 @click.argument("minutes", type=click.IntRange(0, REPEAT_MINUTES_MAX))
 @IN_CURRENCY
@@ -95,13 +99,15 @@ def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None
 
 @click.group()
 def reversal() -> None:
-    """Payments that are to be taken back: the money is reserved until somebody decides."""
+    """Propose and decide reversals of payments.
+
+    Payments that are to be taken back: the money is reserved until somebody decides."""
 
 
 @reversal.command("list")
 @AS
 def list_(person: str) -> None:
-    """What waits, oldest first."""
+    """List pending reversals, oldest first."""
     from cluster.operations import payments
 
     with caller_as(person) as caller:
@@ -115,7 +121,9 @@ def list_(person: str) -> None:
 @click.option("--id", "payment_id", type=ID, help="32 hex digits: ask again for what is unknown under the same id.")
 @AS
 def propose(original: str, amount_minor: str, payment_id: bytes | None, person: str, *, return_fee: bool) -> None:
-    """Of the payment with the receipt or id ORIGINAL, AMOUNT or all that is left; another person decides."""
+    """Propose a reversal.
+
+    Of the payment with the receipt or id ORIGINAL, AMOUNT or all that is left; another person decides."""
     from cluster.ids import new_id
     from cluster.operations import payments
 
@@ -129,7 +137,9 @@ def propose(original: str, amount_minor: str, payment_id: bytes | None, person: 
 @AS
 @YES
 def approve(payment: str, person: str, *, yes: bool) -> None:
-    """The payer gets the money back. PAYMENT is the reversal's receipt, or the original's; not by who proposed it."""
+    """Approve a reversal.
+
+    The payer gets the money back. PAYMENT is the reversal's receipt, or the original's; not by who proposed it."""
     _decide(payment, person, release=True, yes=yes)
 
 
@@ -138,7 +148,9 @@ def approve(payment: str, person: str, *, yes: bool) -> None:
 @AS
 @YES
 def refuse(payment: str, person: str, *, yes: bool) -> None:
-    """The money stays with the receiver. PAYMENT is the reversal's receipt, or the original's."""
+    """Reject a reversal.
+
+    The money stays with the receiver. PAYMENT is the reversal's receipt, or the original's."""
     _decide(payment, person, release=False, yes=yes)
 
 

@@ -15,13 +15,15 @@ _ID = click.argument("proposal_id")
 
 @click.group()
 def proposal() -> None:
-    """What waits for a second person: documents, accounts, transfers. The document `two_persons` says which do."""
+    """Review changes that need a second person's approval.
+
+    What waits for a second person: documents, accounts, transfers. The document `two_persons` says which do."""
 
 
 @proposal.command("list")
 @click.option("--decided", is_flag=True, help="Also what was decided in the last week.")
 def list_proposals(*, decided: bool) -> None:
-    """What waits, oldest day first."""
+    """List pending proposals, oldest day first."""
     from cluster.operations import proposals
 
     with caller_as(OPERATOR) as caller:
@@ -31,7 +33,7 @@ def list_proposals(*, decided: bool) -> None:
 @proposal.command()
 @_ID
 def show(proposal_id: str) -> None:
-    """What it changes, line by line."""
+    """Show what a proposal changes."""
     from cluster.operations import proposals
 
     with caller_as(OPERATOR) as caller:
@@ -44,7 +46,9 @@ def show(proposal_id: str) -> None:
 @AS
 @click.option("--yes", is_flag=True, help="Do not ask after showing it.")
 def approve(proposal_id: str, person: str, *, yes: bool) -> None:
-    """Shows it; then it happens, at once and once. Not by who proposed it."""
+    """Approve a proposal.
+
+    Shows it; then it happens, at once and once. Not by who proposed it."""
     from cluster.operations import proposals
 
     with caller_as(person) as caller:
@@ -60,7 +64,9 @@ def approve(proposal_id: str, person: str, *, yes: bool) -> None:
 @AS
 @YES
 def refuse(proposal_id: str, person: str, *, yes: bool) -> None:
-    """It does not happen; whoever wants it must ask anew."""
+    """Reject a proposal.
+
+    It does not happen; whoever wants it must ask anew."""
     from cluster.operations import proposals
 
     with caller_as(person) as caller:

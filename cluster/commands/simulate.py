@@ -17,7 +17,9 @@ from cluster import output
 @click.option("--start", type=click.IntRange(0), default=1, show_default=True, help="The first seed.")
 @click.option("--jobs", type=click.IntRange(1, 256), default=2, show_default=True, help="Processes.")
 def simulate(*, seeds: int, start: int, jobs: int) -> None:
-    """Whole clusters in virtual time, with faults; a failing seed is shrunk and can be replayed."""
+    """Run simulated clusters with faults in virtual time.
+
+    Whole clusters in virtual time, with faults; a failing seed is shrunk and can be replayed."""
     import tempfile
 
     from cluster import extras, home

@@ -16,7 +16,9 @@ _PASSES_S = 1.0  # `status` does not report trouble that ends within this time
 @click.command()
 @click.option("--check", is_flag=True, help="Exit with 1 unless all nodes are well and have the same settings.")
 def status(*, check: bool) -> None:
-    """Role, term, positions, lag, hash, transfers a second and storage of each node; which other processes run; whether
+    """Show the health of the nodes and the other processes.
+
+    Role, term, positions, lag, hash, transfers a second and storage of each node; which other processes run; whether
     payments succeed."""
     from cluster.operations import inspection, processes
     from cluster.operations.same_settings import setting_lines
@@ -38,7 +40,7 @@ def status(*, check: bool) -> None:
         sys.exit(1)
 
 
-@click.command()
+@click.command(short_help="Recompute balances and hashes, and compare the nodes.")
 def verify() -> None:
     """Recompute every balance and the hash chain on every node, and compare the nodes."""
     from cluster.operations import inspection

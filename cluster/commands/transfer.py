@@ -13,7 +13,7 @@ from cluster.money import currency_of, money, parse_amount_minor
 from cluster.vocabulary import CODE_OPERATOR, STATUS_OK, STATUS_WAITS
 
 
-@click.command()
+@click.command(short_help="Move money directly between two accounts.")
 @click.argument("debit")
 @click.argument("credit")
 @click.argument("amount_minor", metavar="AMOUNT")  # as typed, for its currency is that of DEBIT

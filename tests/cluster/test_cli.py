@@ -9,7 +9,8 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from cluster.cli import main
+from cluster.cli import SECTIONS, main
+from cluster.command_tree import Root
 from cluster.commands.local import _print_addresses
 from cluster.layout import Layout
 from cluster.setup.config_files import prepare
@@ -36,6 +37,42 @@ def test_every_command_is_there_and_explains_itself(tmp_path: Path) -> None:
         code, explained = kibubu(tmp_path, name, "--help")
         assert code == 0
         assert len(explained.splitlines()[2].strip()) > 10
+
+
+def help_pages(group: click.Group, *words: str) -> Iterator[str]:
+    yield CliRunner().invoke(main, [*words, "--help"], terminal_width=78).output
+    for name, command in group.commands.items():
+        if isinstance(command, click.Group):
+            yield from help_pages(command, *words, name)
+
+
+def test_no_summary_is_cut_off() -> None:
+    lines = [line for page in help_pages(main) for line in page.splitlines() if not line.startswith("Usage:")]
+    assert [line for line in lines if line.endswith("...")] == []
+
+
+def test_help_is_grouped_and_each_summary_is_one_line_that_begins_with_a_verb() -> None:
+    verbs = {
+        "Cancel", "Copy", "Inject", "Install", "Kill", "List", "Load", "Look", "Manage", "Measure", "Move", "Print",
+        "Propose", "Quote", "Recompute", "Register", "Renew", "Restart", "Restore", "Resume", "Review", "Run", "Set",
+        "Show", "Start", "Stop", "Submit", "Suspend",
+    }  # fmt: skip
+    page = next(help_pages(main))
+    for heading, names in SECTIONS.items():
+        rows = [line.split() for line in page.partition(f"\n{heading}:\n")[2].partition("\n\n")[0].splitlines()]
+        assert [row[0] for row in rows] == [name for name in names if name in main.commands]
+        assert {row[1].rstrip(",") for row in rows} <= verbs
+
+
+def test_a_command_without_a_section_is_still_listed() -> None:
+    root = Root("kibubu", places={"up": "local:up", "down": "local:down"}, sections={"Begin": ["up"], "Empty": ["x"]})
+    assert (
+        CliRunner()
+        .invoke(root, ["--help"])
+        .output.endswith(
+            "Begin:\n  up    Start the local cluster.\n\nOther commands:\n  down  Stop the local cluster.\n"
+        )
+    )
 
 
 # They make a cluster, a town or a model of their own, or read nothing of one.

@@ -55,6 +55,15 @@ async def kibubu(*arguments: object, fails: bool = False) -> str:
     return " ".join(result.output.replace("│", " ").split())
 
 
+async def test_account_commands_say_what_they_did_or_what_to_do(books: Books) -> None:
+    phone = "254712000001"
+    for words, done in (("freeze", "is frozen"), ("thaw", "is unfrozen"), ("block", "is blocked")):
+        assert f") {done} " in await kibubu("account", words, phone)
+    said = await kibubu("account", "close", phone, fails=True)
+    assert "refused: account_has_balance. Cannot close Wanjiku" in said
+    assert "it still holds KES 10,000.00. Pay the balance out first." in said
+
+
 async def submit(file: Path, batch_id: str, *more: object, fails: bool = False) -> str:
     return await kibubu("bulk", "submit", file, "--from", "Paybill: 888880", "--id", batch_id, *more, fails=fails)
 
