@@ -104,15 +104,15 @@ def test_other_commands_refuse_a_script_that_does_not_say_yes(monkeypatch: pytes
 
 # They only read, only add, are undone by another command, or refuse by themselves what would do harm.
 WITHOUT_A_QUESTION = {
-    "": "backup balance bench chaos completion down feed receipt repeat-rule restart resume simulate start statement "
-    "status stop-payment trial-balance up verify",
+    "": "audit backup balance bench chaos completion down feed receipt repeat-rule restart resume simulate start "
+    "statement status stop-payment trial-balance up verify",
     "account": "open record-id register registration show sim-swap thaw tier",
     "api": "listen",
     "api approval": "list",
     "api callback": "list show switch-on",
     "api key": "change create list",
     "archive": "check status",
-    "backups": "init list",
+    "backups": "check init list",
     "bulk": "list review show submit",
     "certificate": "renew",
     "certificates": "renew",
