@@ -149,6 +149,7 @@ def receipt(code: str) -> None:
         payer_name = naming.payer_name(caller, answer.payment)
     payment, outcome = answer.payment, answer.outcome
     kind = payments_pb2.PaymentKind.Name(payment.kind).removeprefix("PAYMENT_KIND_").lower()
+    kind = kind if payment.kind else "manual_debit"
     payee = " ".join(part for part in (payment.payee, outcome.payee_name) if part)
     fee = currency_named(payment.currency).text(outcome.fee_minor)
     output.result(

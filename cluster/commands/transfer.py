@@ -21,7 +21,10 @@ from cluster.vocabulary import CODE_OPERATOR, STATUS_OK, STATUS_WAITS
 @AS
 @YES
 def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | None, person: str, *, yes: bool) -> None:
-    """Move AMOUNT from DEBIT to CREDIT (phone numbers, till:..., system:..., #number), in the currency of DEBIT."""
+    """Move AMOUNT from DEBIT to CREDIT (phone numbers, till:..., system:..., #number), in the currency of DEBIT.
+
+    Say why with --reason. A debit of a customer, an agent or a business gets a receipt, and both parties get an SMS.
+    """
     from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
     from cluster.ids import new_id
@@ -56,8 +59,11 @@ def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | No
         return
     if result.status != STATUS_OK:
         raise refused(result.status_name)
+    receipt = next(iter(answer.receipts), "")
     output.result(
         f"{currency.letters} {currency.text(moved_minor)} moved at position {result.position}; {debit} has "
-        f"{currency.text(result.debit_balance_minor)}, {credit} has {currency.text(result.credit_balance_minor)}",
+        f"{currency.text(result.debit_balance_minor)}, {credit} has {currency.text(result.credit_balance_minor)}"
+        + (f"; receipt {receipt}" if receipt else ""),
+        receipt=receipt or None,
         **fields_of(result),
     )

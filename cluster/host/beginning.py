@@ -10,11 +10,13 @@ from contextlib import suppress
 from functools import partial
 
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
+from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from msgspec.structs import replace
 
 from cluster.calls import Caller, CallError
 from cluster.host.record import RECORD, read_record, write_record
 from cluster.host.services import HostError
+from cluster.ids import fixed_id
 from cluster.layout import Layout
 from cluster.operations import fraud_mode
 from cluster.operations.health import node_status, wait_healthy
@@ -24,6 +26,7 @@ from cluster.progress import Say
 from cluster.setup import system_accounts
 
 WELL_TIMEOUT_S = 60.0
+SECOND_APPROVER = b'transfers = ["issue", "other"]\n'
 
 
 def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
@@ -46,8 +49,19 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
         raise HostError(f"{'; '.join(map(str, left))}; the same command goes on from here")
     if not system_accounts.are_there(caller, layout.currency):
         say(str(fraud_mode.change(caller, fraud_mode.WATCH, layout.person).text))
+        say(_require_second_approver(caller, layout.person))
     system_accounts.seed_currency(caller, layout.currency)
     write_record(layout.home, replace(record, tickets={}, has_begun=True))
+
+
+def _require_second_approver(caller: Caller, author: str) -> str:
+    """Issuing is included, because one operator could otherwise let a customer's account owe and then debit it."""
+    request = config_pb2.PutDocumentRequest(
+        request_id=fixed_id("second approver"), kind="two_persons", body=SECOND_APPROVER, author=author,
+        replaces_version=0,
+    )  # fmt: skip
+    caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
+    return "manual transfers and new API keys need a second approver (the document two_persons)"
 
 
 def _wait_for_all(layout: Layout, caller: Caller, wait_s: float) -> None:

@@ -12,9 +12,12 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
 from cluster.ids import fixed_id
+from cluster.json_fields import name_in
 from cluster.operations.accounts import LEDGER_KES
 from cluster.setup.first_accounts import SeedError
 from cluster.vocabulary import CODE_OPERATOR, STATUS_OK
+from kibubu_client.records import pack_transfer, replies_from_bytes
+from node.ledger.statuses import Status
 
 ROUNDS = 6  # among three accounts, each gets 24 lines
 BILL_MINOR = 10_000_000
@@ -23,22 +26,24 @@ BILL_MINOR = 10_000_000
 def trade(caller: Caller, accounts: Sequence[int]) -> None:
     """Each pays each other the same, so the balances stay. Raises SeedError."""
     transfers = [
-        ledger_pb2.Transfer(
-            id=fixed_id(f"sandbox trade {number} {payer} {payee}"),
-            debit_account=payer,
-            credit_account=payee,
-            amount_minor=number * 10_000,
+        pack_transfer(
+            int.from_bytes(fixed_id(f"sandbox trade {number} {payer} {payee}"), "big"),
+            payer,
+            payee,
+            number * 10_000,
             ledger=LEDGER_KES,
             code=CODE_OPERATOR,
-            narrative=f"invoice {number}",
+            narrative=f"invoice {number}".encode(),
         )
         for number in range(1, ROUNDS + 1)
         for payer, payee in permutations(accounts, 2)
     ]
-    request = ledger_pb2.CreateTransfersRequest(transfers=transfers)
-    for result in caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers, request).results:
-        if result.status != STATUS_OK:
-            raise SeedError(f"its history: {result.status_name}")
+    # Packed transfers are no manual debits, so nobody gets an SMS about them.
+    request = ledger_pb2.CreateTransfersPackedRequest(transfers=b"".join(transfers))
+    answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfersPacked, request)
+    for status in replies_from_bytes(answer.replies)["status"].tolist():
+        if status != STATUS_OK:
+            raise SeedError(f"its history: {name_in(Status, status)}")
 
 
 def present_bill(caller: Caller, secret: str, paybill: str, msisdn: str, reference: str) -> None:

@@ -62,6 +62,8 @@ def _addressed(event: feed_pb2.Event, writers: Writers, owes: _Owes) -> Iterator
                 writer = _writer(details, side, writers)
                 text = _text(details, event.copy.original.timestamp_ns, side, writer)
                 yield side.name, side.msisdn, joined(writer.say(sentences.COPY), text)  # nobody takes it for more money
+    elif what == "manual_debit":
+        yield from _of_manual_debit(event, writers, owes)
     elif what == "pay_request":
         asked, request = event.pay_request, event.pay_request.request
         if owes("payer", asked.payer_account if asked.HasField("payer_account") else None):
@@ -75,6 +77,22 @@ def _addressed(event: feed_pb2.Event, writers: Writers, owes: _Owes) -> Iterator
         if owes("owner", account.account_number):
             writer = writers[account.language, account.currency]
             yield "owner", account.msisdn, notices.changed(account, event.timestamp_ns, writer)
+
+
+def _of_manual_debit(event: feed_pb2.Event, writers: Writers, owes: _Owes) -> Iterator[tuple[str, str, str]]:
+    details, payment = event.manual_debit, event.manual_debit.payment
+    for party, account, msisdn, language, sentence, available_minor in (
+        ("payer", details.payer_account, payment.payer_msisdn, details.payer_language, sentences.DEBITED,
+         details.payer_available_minor),
+        ("payee", details.payee_account, details.payee_msisdn, details.payee_language, sentences.CREDITED,
+         details.payee_available_minor),
+    ):  # fmt: skip
+        if msisdn and owes(party, account):
+            writer = writers[language, payment.currency]
+            fields = {"receipt": details.outcome.receipt, "amount": writer.money(payment.amount_minor)}
+            news = writer.say(sentence, **fields, **writer.moment(event.timestamp_ns))
+            balance = writer.say(sentences.SHORT_ENDING.balance, balance=writer.money(available_minor))
+            yield party, msisdn, joined(news, balance, writer.where_to_get_help)
 
 
 def _account_of(details: feed_pb2.PaymentEvent, side: Side) -> int:

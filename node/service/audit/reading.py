@@ -24,7 +24,7 @@ from node.storage.books.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.replies import stored_payment, stored_transfer
 
-_SLACK_MS = 1  # entries with the same clock reading are stored a nanosecond apart
+_SLACK_MS = 10  # the ledger's time may be a little ahead of the leader's stamps
 _VERSIONS_AT_ONCE = 100
 
 

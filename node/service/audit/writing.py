@@ -14,12 +14,18 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
+import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
+from node.ledger.entry import PAYMENT_TICK_NS
+from node.ledger.records import TRANSFER
 from node.service.audit.actors import Actor, Share
 
 INDEX_KIND, INDEX_KEY = "audit_index", "all"
 WINDOW_MS = 1_000
+MANUAL_CODE = 1_001  # the transfer code of `kibubu transfer` (manual_debits.py)
+MANUAL_METHODS = frozenset({"CreateTransfers", "DecideProposal"})  # programs send CreateTransfersPacked
+_MANUAL_LEAD_NS = 1_000_000  # leaves room for entries that do not pass admission, and for the last leader's clock
 _STREAM_GAP_NS = 100_000_000  # entries that follow each other more closely open a window
 _RECORD_BYTES, _INDEX_BYTES = 64, 128  # upper bounds, without the texts of a record
 _WORD_BYTES = 8
@@ -27,6 +33,7 @@ _PADDINGS = [  # by the length modulo 8: the kernels would have to copy transfer
     raft_pb2.Commands(padding=bytes((-length - 3) % _WORD_BYTES + 1)).SerializeToString() if length else b""
     for length in range(_WORD_BYTES)
 ]
+_Spans = tuple[list[int], list[int], list[int]]  # of commands, payments and transfers
 
 
 class Submission(Protocol):
@@ -34,6 +41,8 @@ class Submission(Protocol):
     def shares(self) -> Sequence[Share]: ...
     @property
     def commands(self) -> Sequence[raft_pb2.Command]: ...
+    @property
+    def transfers(self) -> bytes: ...
     @property
     def payment_count(self) -> int: ...
     @property
@@ -49,18 +58,24 @@ def bytes_max(shares: Sequence[Share]) -> int:
 class AuditWriter:
     def __init__(self, ready_term: Callable[[], int]) -> None:
         self._ready_term = ready_term
-        self._latest_ns = 0  # of all entries: the ledger's time does not go back with the clock
+        self._latest_ns = 0  # the ledger's time after the last entry, which does not go back with the clock
         self._last_ns = 0  # of the last entry with records
         self._proposed_until_ns = 0  # the end of the last window that was proposed
         self._open_until_ns = self._open_term = 0  # the last window that is known to be in the log
         self._proposed: dict[int, tuple[int, int]] = {}  # end and term of a window, by the identity of its entry
 
-    def section(self, items: Sequence[Submission], commands: bytes, now_ns: int) -> bytes:
-        """Returns the command section of an entry, extended by the records of its submissions."""
-        now_ns = self._latest_ns = max(now_ns, self._latest_ns)
-        spans = _spans_by_actor(items)
+    def add_records(self, items: Sequence[Submission], commands: bytes, stamp_ns: int) -> tuple[bytes, int]:
+        """Returns an entry's command section with the records of its submissions, and the entry's time.
+
+        A receipt is made of a tick of the ledger's time. Applying an entry reserves ticks only for its payments, so an
+        entry with manual debits is stamped late enough to have ticks for them too.
+        """
+        spans, ticks = _spans_by_actor(items)
+        if any(actor.method in MANUAL_METHODS for actor in spans) and (manual := _manual_count(items)):
+            stamp_ns = max(stamp_ns + _MANUAL_LEAD_NS, self._latest_ns) + (ticks + manual) * PAYMENT_TICK_NS
+        now_ns = self._latest_ns = max(stamp_ns, self._latest_ns + ticks * PAYMENT_TICK_NS)
         if not spans:
-            return commands
+            return commands, stamp_ns
         added = raft_pb2.Commands()
         for actor, (of_commands, of_payments, of_transfers) in spans.items():
             added.audit.add(
@@ -72,7 +87,7 @@ class AuditWriter:
             added.commands.append(self._index_command(id(items), now_ns, term))
         self._last_ns = now_ns
         section = commands + added.SerializeToString()  # protobuf joins the repeated fields of both
-        return section + _PADDINGS[len(section) % _WORD_BYTES]
+        return section + _PADDINGS[len(section) % _WORD_BYTES], stamp_ns
 
     def _index_command(self, entry: int, now_ns: int, term: int) -> raft_pb2.Command:
         """A reader follows a window only up to the next version, so a version inside a window opens one too."""
@@ -90,8 +105,14 @@ class AuditWriter:
             self._open_until_ns, self._open_term = window
 
 
-def _spans_by_actor(items: Iterable[Submission]) -> dict[Actor, tuple[list[int], list[int], list[int]]]:
-    spans: dict[Actor, tuple[list[int], list[int], list[int]]] = {}
+def _manual_count(items: Iterable[Submission]) -> int:
+    codes = (np.frombuffer(item.transfers, TRANSFER)["code"] for item in items if item.shares)
+    return sum(int(np.count_nonzero(one == MANUAL_CODE)) for one in codes)
+
+
+def _spans_by_actor(items: Iterable[Submission]) -> tuple[dict[Actor, _Spans], int]:
+    """Also returns the number of the entry's payments."""
+    spans: dict[Actor, _Spans] = {}
     commands = payments = transfers = 0
     for item in items:
         for share in item.shares:
@@ -107,7 +128,7 @@ def _spans_by_actor(items: Iterable[Submission]) -> dict[Actor, tuple[list[int],
         commands += len(item.commands)
         payments += item.payment_count
         transfers += item.transfer_count
-    return spans
+    return spans, payments
 
 
 def _extend(bounds: list[int], base: int, offsets: range) -> None:

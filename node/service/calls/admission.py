@@ -292,11 +292,11 @@ class Admission:
         commands = [command for item in items for command in item.written]
         transfers = b"".join([item.transfers for item in items]) if len(items) > 1 else items[0].transfers
         scored, model, thresholds = next((item.scoring for item in items if item.scoring), (False, 0, 0))
-        now_ns = self._time_ns()
         written = raft_pb2.WrittenCommands(commands=commands).SerializeToString() if commands else b""
+        written, stamp_ns = self._audit.add_records(items, written, self._time_ns())
         data = encode_entry(
-            now_ns,
-            commands=self._audit.section(items, written, now_ns),
+            stamp_ns,
+            commands=written,
             payments=_joined_payments(items),
             transfers=transfers,
             scored=scored,

@@ -16,6 +16,7 @@ from node.ledger.history import AppliedBatch
 from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS
+from node.service.audit import manual_debits
 from node.service.calls.codec import stored_message
 from node.service.feed import plain, whole
 from node.service.feed.allowance import can_send_minor
@@ -215,6 +216,10 @@ class FeedReader:
                 event.copy.CopyFrom(notice)
                 if original := self.payment_at(notice.original.position, notice.original.offset):
                     event.copy.original.CopyFrom(original)
+                yield event
+            elif isinstance(notice, manual_debits.ManualDebit):
+                event = _event(opened.batch, offset)
+                event.manual_debit.CopyFrom(manual_debits.event_of(self._view, notice))
                 yield event
             elif isinstance(notice, StoredPayment):
                 event = _event(opened.batch, offset)

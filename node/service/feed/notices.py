@@ -1,5 +1,5 @@
 """What people are told that is no payment: that a business asks them to pay, that their PIN is another one, that their
-account is blocked, that a reversal is disputed. Each was a command of the log."""
+account is blocked, that a reversal is disputed, that an operator has debited them."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import CommandStatus
+from node.service.audit.manual_debits import ManualDebit, debits_in
 from node.service.business import stored
 from node.service.business.consents.notices import CONSENT, consent_notice
 from node.service.customers.notices import customer_notice
@@ -23,7 +24,14 @@ from node.storage.books.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 TEXT_COPY = "text_copy"  # a document without a body, whose key is the text's id: position.offset.party
-Notice = StoredPayment | feed_pb2.PayRequestEvent | feed_pb2.AccountEvent | feed_pb2.ConsentEvent | feed_pb2.TextCopy
+Notice = (
+    StoredPayment
+    | ManualDebit
+    | feed_pb2.PayRequestEvent
+    | feed_pb2.AccountEvent
+    | feed_pb2.ConsentEvent
+    | feed_pb2.TextCopy
+)
 _LATER = {Answer.KIND: 1, disputes.KIND: 1, stored.KIND: 2, CONSENT: 2, TEXT_COPY: 3}
 
 
@@ -41,6 +49,7 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Itera
             outcome = remembered.outcome if remembered is not None else None
             if outcome is not None and (outcome.position, outcome.status) == (position, CommandStatus.OK):
                 yield notice
+    yield from debits_in(store, opened)
 
 
 def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> Notice | None:

@@ -14,6 +14,7 @@ from kibubu_client.phones import normalised
 from node.ledger.columns import Column
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments.receipts import place_of
+from node.service.audit import manual_debits
 from node.service.calls.admission import Admission
 from node.service.calls.auth import role_of
 from node.service.calls.codec import id_from_bytes
@@ -125,6 +126,8 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             if place is not None:
                 receipt = request.receipt.strip().upper()
                 found = await asyncio.to_thread(self._stored.lookup_receipt, place, receipt)
+                if not found.found and role_of(context.auth_context()) == "operator":
+                    found = await asyncio.to_thread(manual_debits.lookup_receipt, self._view, place, receipt)
             else:
                 found = self._stored.lookup(payment_id)
             if not found.found:

@@ -13,6 +13,7 @@ from node.ledger import layout
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KindTerms, terms_of
+from node.service.audit.manual_debits import ManualReceipts
 from node.service.bulk.references import whole_reference
 from node.service.payments.past import PaymentPast, receipt_text, reference_as_id
 from node.service.statements.moves import Move
@@ -49,7 +50,7 @@ class Lines:
 
     def __init__(self, store: LedgerStore, names: Names, account: int, to_ns: int) -> None:
         self._store, self._past, self._names = store, PaymentPast(store), names
-        self._account, self._to_ns = account, to_ns
+        self._account, self._to_ns, self._manual = account, to_ns, ManualReceipts(store)
 
     def of(self, moves: Sequence[Move], *, is_posted: bool = False) -> StatementLine | None:
         """`moves`: newest first. None = money that has not arrived: its payee must neither count on it, nor learn
@@ -97,6 +98,7 @@ class Lines:
         payment = move.payment
         if payment is None:
             words = _OF_ISSUE if move.code == TransferCode.ISSUE else _OF_TRANSFER
+            line.receipt = self._manual.of(move.leg)
             other = self._names.of_account(int(move.leg.record["credit_account" if pays else "debit_account"]))
         else:
             line.kind, line.receipt = int(payment.record["kind"]), receipt_text(self._store, payment)

@@ -19,6 +19,8 @@ from node.ledger.history import Int64s
 from node.ledger.records import OFFSET_BITS, REPLY, TRANSFER, Records
 from node.ledger.statuses import CommandStatus, Status
 from node.ledger.usage import SIM_SHIFT
+from node.service.audit.manual_debits import ManualReceipts
+from node.service.audit.writing import MANUAL_CODE
 from node.service.calls.admission import Admission, Applied
 from node.service.calls.auth import person_of, role_of
 from node.service.calls.codec import (
@@ -110,7 +112,12 @@ class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
             if not request.transfers:
                 return ledger_pb2.CreateTransfersResponse()
             replies, proposal_id = await self._create(pack_transfers(request.transfers), context)
-            return ledger_pb2.CreateTransfersResponse(results=result_messages(replies), proposal_id=proposal_id)
+            response = ledger_pb2.CreateTransfersResponse(results=result_messages(replies), proposal_id=proposal_id)
+            if MANUAL_CODE in (codes := [transfer.code for transfer in request.transfers]):
+                receipts = ManualReceipts(self._store)
+                for code, result in zip(codes, response.results, strict=True):
+                    response.receipts.append("" if result.status else receipts.at(code, result.position, result.offset))
+            return response
 
     async def _create(self, packed: bytes, context: Any) -> tuple[Records, str]:
         """Replies, and the proposal that some of them have become, where the operator wants two persons for them."""

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from kibubu.ledger.v1 import ledger_pb2
 
 from node.ledger.records import OFFSET_BITS, reference_of
+from node.service.audit.manual_debits import ManualReceipts
 from node.service.payments.past import receipt_text
 from node.storage.books.ledger_store import LedgerStore, StoredTransfer
 from node.storage.books.past import newest_move_before
@@ -56,8 +57,11 @@ class Receipts:
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
         self._known = {0: ("", 0)}
+        self._manual = ManualReceipts(store)
 
     def with_kind(self, stored: StoredTransfer) -> tuple[str, int]:
+        if receipt := self._manual.of(stored):
+            return receipt, 0
         group = int(stored.record["group_id_hi"]) << 64 | int(stored.record["group_id_lo"])
         if group not in self._known:
             paid = self._store.lookup_payment(group)

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from kibubu.admin.v1 import admin_pb2
+from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.calls import Caller, CallError, NotAppliedError, operator_tls
 from cluster.host.beginning import begin
@@ -23,6 +24,7 @@ from cluster.remote import RemoteLayout
 from cluster.setup.certificates import ensure_certificates
 from node.service.beginning import Beginning
 from node.service.calls.errors import InvalidRequestError
+from node.service.documents.two_persons import two_persons_from
 from tests.cluster.one_node import served
 from tests.consensus.harness import Cluster
 
@@ -95,6 +97,9 @@ def test_a_beginning_that_broke_off_goes_on(nodes: Nodes, interrupted_at: str, v
     assert nodes.voters() == IDS
     assert find_account(nodes, "system:UGX/fees").ledger == 800
     assert fraud_mode.read(nodes) == fraud_mode.WATCH
+    wanted = config_pb2.GetDocumentRequest(kind="two_persons", key="all")
+    rules = nodes.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, wanted).document
+    assert two_persons_from(rules.body).transfers == {"issue", "other"}
 
 
 def test_lost_disks_get_no_vote_by_it(nodes: Nodes) -> None:

@@ -196,7 +196,7 @@ async def test_only_two_persons_loosen_what_needs_two(office: Operators) -> None
 
 def test_the_sample_names_what_there_is() -> None:
     assert KINDS["two_persons"]("", SAMPLE.read_bytes()) == "all"
-    assert two_persons_from(SAMPLE.read_bytes()).transfers == {"issue"}
+    assert two_persons_from(SAMPLE.read_bytes()).transfers == {"issue", "other"}
 
 
 async def test_one_decision_counts_whoever_decides_at_once(office: Operators) -> None:

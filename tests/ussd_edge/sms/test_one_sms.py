@@ -55,6 +55,7 @@ def every_event() -> Iterator[feed_pb2.Event]:
     yield payment(7, payer_available_minor=2_000_00)  # the float runs out
     yield payment(12, "HELD", decide_by_time_ns=0)
     yield disputed(payment(12, "HELD"))
+    yield feed_pb2.Event(manual_debit=payment(0).payment)
     own_airtime = payment(4)
     own_airtime.payment.payment.payee = own_airtime.payment.payment.payer_msisdn
     yield own_airtime

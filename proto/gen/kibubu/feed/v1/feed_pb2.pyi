@@ -510,6 +510,7 @@ class Event(_message.Message):
     DISPUTE_FIELD_NUMBER: _builtins.int
     CONSENT_FIELD_NUMBER: _builtins.int
     COPY_FIELD_NUMBER: _builtins.int
+    MANUAL_DEBIT_FIELD_NUMBER: _builtins.int
     position: _builtins.int
     offset: _builtins.int
     """within the position: payments first, then transfers, ended reservations, notices"""
@@ -546,6 +547,10 @@ class Event(_message.Message):
     def copy(self) -> Global___TextCopy:
         """a notice: customer care has a text sent again"""
 
+    @_builtins.property
+    def manual_debit(self) -> Global___PaymentEvent:
+        """a notice: an operator has debited an account by hand; the payment has no kind"""
+
     def __init__(
         self,
         *,
@@ -561,12 +566,13 @@ class Event(_message.Message):
         dispute: Global___PaymentEvent | None = ...,
         consent: Global___ConsentEvent | None = ...,
         copy: Global___TextCopy | None = ...,
+        manual_debit: Global___PaymentEvent | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "pay_request", b"pay_request", "payment", b"payment", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "consent", b"consent", "copy", b"copy", "customer", b"customer", "dispute", b"dispute", "manual_debit", b"manual_debit", "offset", b"offset", "pay_request", b"pay_request", "payment", b"payment", "payment_kind", b"payment_kind", "position", b"position", "timestamp_ns", b"timestamp_ns", "transfer", b"transfer", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["payment", "transfer", "pay_request", "account", "customer", "dispute", "consent", "copy", "manual_debit"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 

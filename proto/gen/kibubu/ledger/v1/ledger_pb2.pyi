@@ -575,19 +575,25 @@ class CreateTransfersResponse(_message.Message):
 
     RESULTS_FIELD_NUMBER: _builtins.int
     PROPOSAL_ID_FIELD_NUMBER: _builtins.int
+    RECEIPTS_FIELD_NUMBER: _builtins.int
     proposal_id: _builtins.str
     """with status 125 or 126"""
     @_builtins.property
     def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransferResult]: ...
+    @_builtins.property
+    def receipts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """One for each transfer, if any has the code 1001. Only a manual debit that moved money has a receipt (docs/payments.md)."""
+
     def __init__(
         self,
         *,
         results: _abc.Iterable[Global___TransferResult] | None = ...,
         proposal_id: _builtins.str = ...,
+        receipts: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["proposal_id", b"proposal_id", "results", b"results"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["proposal_id", b"proposal_id", "receipts", b"receipts", "results", b"results"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
