@@ -14,6 +14,8 @@ from node.payments.kinds import KINDS, KindTerms
 from node.payments.tariffs import Tariff
 
 _AGENT = int(AccountKind.AGENT)
+RING_ACCOUNTS = 10
+RING_SENDS_MAX = 10  # in which one account passes its deposit on
 _VOUCHER = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REDEEM_VOUCHER)
 
 
@@ -30,13 +32,7 @@ def reaches_floats(terms: KindTerms) -> bool:
 
 def best_circle(tariff: Tariff) -> Circle:
     """The one that earns most: a deposit and a way back, in one piece. Prices change at the bands' borders alone."""
-    tables = (*tariff.tables.values(), *tariff.commissions.values())
-    amounts = {
-        minor
-        for table in tables
-        for upper in (table.minimum_minor, *table.uppers_minor)
-        for minor in (upper, upper + 1)
-    }
+    amounts = _borders_minor(tariff)
     return max(
         (
             Circle(earned_minor, amount_minor, kinds)
@@ -46,6 +42,39 @@ def best_circle(tariff: Tariff) -> Circle:
         ),
         default=Circle(0, 0, ()),
     )
+
+
+def best_ring(tariff: Tariff) -> Circle:
+    """Returns the most profitable ring: RING_ACCOUNTS accounts each get a deposit of `amount_minor`, and send it to one
+    of them, which takes the sum out in one piece."""
+    rings = [Circle(0, 0, ())]
+    for amount_minor in sorted(_borders_minor(tariff)):
+        deposit_minor = _earned_minor(tariff, (PaymentKind.CASH_IN,), amount_minor)
+        send_minor = _cheapest_sends_minor(tariff, amount_minor)
+        if deposit_minor is None or send_minor is None:
+            continue
+        pooled_minor = RING_ACCOUNTS * deposit_minor - (RING_ACCOUNTS - 1) * send_minor
+        for _, *back in _circles(tariff):
+            if (out_minor := _earned_minor(tariff, tuple(back), RING_ACCOUNTS * amount_minor)) is not None:
+                kinds = (PaymentKind.CASH_IN, PaymentKind.SEND_MONEY, *back)
+                rings.append(Circle(pooled_minor + out_minor, amount_minor, kinds))
+    return max(rings, key=lambda ring: ring.earned_minor)
+
+
+def _cheapest_sends_minor(tariff: Tariff, amount_minor: int) -> int | None:
+    """Returns the least that it costs to send the amount in equal parts, or None if no part has a price."""
+    fees = {n: tariff.fee(PaymentKind.SEND_MONEY, -(-amount_minor // n)) for n in range(1, RING_SENDS_MAX + 1)}
+    return min((parts * fee.fee_minor for parts, fee in fees.items() if fee is not None), default=None)
+
+
+def _borders_minor(tariff: Tariff) -> set[int]:
+    tables = (*tariff.tables.values(), *tariff.commissions.values())
+    return {
+        minor
+        for table in tables
+        for upper in (table.minimum_minor, *table.uppers_minor)
+        for minor in (upper, upper + 1)
+    }
 
 
 def _circles(tariff: Tariff) -> list[tuple[PaymentKind, ...]]:

@@ -10,7 +10,7 @@ from itertools import pairwise
 from kibubu_process.country_clock import COUNTRY_CLOCKS, Clock
 from node.ledger.currencies import CURRENCIES, Currency
 from node.ledger.statuses import PaymentKind
-from node.payments.circles import best_circle
+from node.payments.circles import RING_ACCOUNTS, best_circle, best_ring
 from node.payments.tariffs import KIND_NAMES, Table, Tariff
 
 TIMES_UNUSUAL = 10  # a point that is misplaced by one digit
@@ -59,6 +59,13 @@ def tariff_changes(before: Tariff | None, after: Tariff) -> Changes:
     circle = circle_text(after)
     if circle and circle != (circle_text(before) if before is not None else ""):
         changes.add(circle)
+    ring = best_ring(after)
+    if ring.earned_minor > (best_ring(before).earned_minor if before is not None else 0):
+        changes.add(
+            f"{RING_ACCOUNTS} established accounts that each pass on a deposit of {ring.amount_minor} minor units by "
+            f"{', '.join(KIND_NAMES[kind] for kind in ring.kinds[1:])} earn an agent {ring.earned_minor} a day, which "
+            "the operator pays"
+        )
     return changes
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from node.ledger.statuses import PaymentKind
-from node.payments.circles import best_circle
+from node.payments.circles import best_circle, best_ring
 from node.payments.kinds import KINDS
 from node.payments.tariffs import load_tariffs
 
@@ -38,3 +38,13 @@ def test_vouchers_that_cost_no_more_than_a_send_earn() -> None:
 def test_without_deposits_there_is_no_circle() -> None:
     tables = {kind: table for kind, table in SAMPLE.tables.items() if kind is not K.CASH_IN}
     assert best_circle(replace(SAMPLE, tables=tables)) == (0, 0, ())
+
+
+def test_a_ring_of_accounts_earns_although_no_single_circle_does() -> None:
+    """Ten deposits earn 8 each and are passed on by free sends. Withdrawing the sum costs 29 and earns 12."""
+    assert best_ring(SAMPLE) == (6_300, 10_001, (K.CASH_IN, K.SEND_MONEY, K.CASH_OUT))
+
+
+def test_no_ring_earns_without_a_commission_for_deposits() -> None:
+    commissions = {kind: table for kind, table in SAMPLE.commissions.items() if kind is not K.CASH_IN}
+    assert best_ring(replace(SAMPLE, commissions=commissions)) == (0, 0, ())

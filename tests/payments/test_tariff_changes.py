@@ -50,7 +50,8 @@ def test_each_change_is_told(text: str, lines: list[str], unusual: int) -> None:
 def test_a_currency_without_cents_and_without_prices_before() -> None:
     text = SAMPLE.replace('"KES"', '"UGX"').replace("ledger = 404", "ledger = 800")
     first = tariff_of(text.encode(), "first")
-    (line,) = tariff_changes(None, first).lines
+    line, ring = tariff_changes(None, first).lines
+    assert ring.startswith("10 established accounts that each pass on a deposit of 101 minor units by send_money, ")
     assert line.startswith("the first prices in UGX: send_money, ")
     after = tariff_of(text.replace("[101, 500, 7]", "[101, 500, 8]").encode(), "next")
     assert tariff_changes(first, after).lines[0] == "send_money 101-500: 7 -> 8"

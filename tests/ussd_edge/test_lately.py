@@ -2,11 +2,25 @@
 
 from __future__ import annotations
 
+import pytest
+
+from tests.ussd_edge.phone import ENGLISH
 from ussd_edge.lately import Lately
 from ussd_edge.limits import LATELY_PER_SECOND_MAX
+from ussd_edge.menu import resuming
+from ussd_edge.menu.answers import Answer, Waiting
 from ussd_edge.store import EmbeddedStore
 
 
 async def test_one_phone_more_gets_the_plain_menu() -> None:
     lately = Lately(EmbeddedStore(), lambda: 5_000)
     assert [await lately.lost_ms() for _ in range(LATELY_PER_SECOND_MAX + 1)] == [5_000] * LATELY_PER_SECOND_MAX + [0]
+
+
+def test_a_payment_received_is_not_reported_as_sent() -> None:
+    asking = resuming.lately(2_000_000, ENGLISH)
+    next(asking)
+    received = Waiting(123, "Otieno", 50_000, time_ns=1_999_000 * 10**6, is_received=True)
+    with pytest.raises(StopIteration) as stop:
+        asking.send(Answer("ok", waiting=(received,)))
+    assert stop.value.value == ""

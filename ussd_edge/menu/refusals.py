@@ -93,6 +93,7 @@ REFUSED = {
     "number_has_account": N_("This number has an account. Is the line new? {care}"),
     "number_had_another_holder": N_("Somebody else had this number before. We must free it first. {care}"),
     "name_malformed": N_("Two names or more, in letters."),
+    "name_not_allowed": N_("This name cannot be registered. Enter the names on the ID."),
     "id_kind_not_taken": N_("We do not take this kind of ID."),
     "id_number_malformed": N_("That is not an ID number."),
     "birth_date_malformed": N_("That is not a date of birth."),

@@ -24,7 +24,8 @@ _ID_KINDS = {
 }  # fmt: skip
 _FIELD_OF = {
     **dict.fromkeys(("number_malformed", "number_has_account", "number_had_another_holder"), fields.NEW_NUMBER),
-    "name_malformed": fields.NAMES, "id_kind_not_taken": fields.ID_KIND, "id_number_malformed": fields.ID_NUMBER,
+    **dict.fromkeys(("name_malformed", "name_not_allowed"), fields.NAMES),
+    "id_kind_not_taken": fields.ID_KIND, "id_number_malformed": fields.ID_NUMBER,
     "id_used_before": fields.ID_NUMBER, "birth_date_malformed": fields.BIRTH_DATE, "too_young": fields.BIRTH_DATE,
 }  # fmt: skip
 _REGISTERED = N_("Registered. {number} dials now, enters the ID number and chooses a PIN. Deposit after that.")

@@ -83,7 +83,7 @@ def lately(lost_ms: int, words: Words) -> Asking[str]:
     """The last thing that this phone sent in the minutes before the store lost its memory; "" = nothing."""
     from_ns, until_ns = (lost_ms - RESUME_S_MAX * 1_000) * 1_000_000, lost_ms * 1_000_000
     for one in (yield AskReturnable()).waiting:
-        if from_ns < one.time_ns < until_ns and not one.is_requested:
+        if from_ns < one.time_ns < until_ns and not (one.is_requested or one.is_received):
             order = Order(Kind.SEND_MONEY, one.other_number, one.amount_minor)
             return payment_texts.recap_of(words, order, Answer("ok", one.name, time_ns=one.time_ns))
     return ""

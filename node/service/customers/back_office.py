@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kibubu.customers.v1 import customers_pb2
+from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import asdict
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
@@ -12,6 +13,7 @@ from node.service.calls.errors import InvalidRequestError
 from node.service.customers import blocks
 from node.service.customers.decisions import Decision, putting, refused
 from node.service.customers.identity import ID_KINDS, read_birth_date, read_id_number
+from node.service.customers.names import marked
 from node.service.customers.records import Answer, Customer, Identity
 from node.service.customers.standing import Phone, Standings
 from node.service.customers.statuses import CustomerStatus
@@ -54,7 +56,7 @@ class BackOffice:
         customer = Customer(
             registration_id=registration_id,
             msisdn=phone.msisdn,
-            name=standings.view.parties.name_of(account),
+            name=self._unmarked_name(phone),
             identity=self._identity(request.identity, phone.currency),
             tier=standings.column(account, Column.TIER) & TIER_MASK,
             register_time_ns=standings.view.time_ns(),
@@ -62,14 +64,23 @@ class BackOffice:
         )
         if standings.id_is_used(phone.currency, customer, but_by=account):
             return refused(CustomerStatus.ID_USED_BEFORE)
-        answer, command = Answer(OK), putting(account, customer, person)
+        answer, commands = Answer(OK), [putting(account, customer, person)]
+        if customer.name != standings.view.parties.name_of(account):
+            commands.append(raft_pb2.Command(set_name=raft_pb2.SetName(account_number=account, name=customer.name)))
         if self._two_persons.of_later_pin(account):  # who chooses the ID chooses what resets the PIN
-            proposal_id, command = self._proposals.proposing(person, [command])
+            proposal_id, command = self._proposals.proposing(person, commands)
+            commands = [command]
             answer = Answer(CustomerStatus.WAITS_FOR_ANOTHER_PERSON, proposal_id=proposal_id)
         # Older releases did not mark their blocks, so what is locked when it gets its first ID may have been stolen.
         is_doubtful = blocks.is_locked(self._store, account) and standings.customer(account) is None
         marks = [blocks.mark_of(self._store, account)] if is_doubtful else []
-        return Decision(answer, [standings.with_claim(phone.currency, customer, account)], [command, *marks])
+        return Decision(answer, [standings.with_claim(phone.currency, customer, account)], [*commands, *marks])
+
+    def _unmarked_name(self, phone: Phone) -> str:
+        """Returns the account's name without the mark that it got because nobody had seen its ID."""
+        name, before = self._standings.view.parties.name_of(phone.account), self._standings.customer(phone.account)
+        mark = self._standings.settings(phone.currency).unverified_mark
+        return before.name if before is not None and name == marked(before.name, mark) else name
 
     def _phone_of(self, account: int) -> Phone:
         ledger = self._standings.column(account, Column.LEDGER) if account <= self._store.accounts_total else 0
@@ -85,6 +96,8 @@ class BackOffice:
             raise InvalidRequestError(
                 f"identity.id_number: {ID_CHARACTERS_MIN} to {ID_CHARACTERS_MAX} digits, or digits and letters"
             )
+        if not (settings := self._standings.settings(currency)).has_id_form(kind, number):
+            raise InvalidRequestError(f"identity.id_number: must match {settings.id_forms[kind]}, the form of {kind}")
         if (born := read_birth_date(shown.birth_date, self._standings.today(currency))) is None:
             raise InvalidRequestError(f"identity.birth_date: a day of the last {AGE_YEARS_MAX} years, as 1990-12-31")
         return Identity(kind, number, born.isoformat())

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.currencies import CURRENCIES
 from node.service.customers.decisions import Decision, refused
+from node.service.customers.names import marked
 from node.service.customers.new_pin import setting, with_notice, wrong_id_number
 from node.service.customers.permits import Permit, Purpose, grant_of
 from node.service.customers.records import Answer, Registration
@@ -41,8 +42,8 @@ def open_account(standings: Standings, phone: Phone, permit: Permit) -> Decision
     waiting = _permitted(standings, phone, permit)
     if waiting is None:
         return refused(CustomerStatus.PERMIT_NOT_VALID)
-    customer = waiting.customer
-    if not standings.settings(phone.currency).offers_registration(by_agent=customer.id_was_seen):
+    customer, settings = waiting.customer, standings.settings(phone.currency)
+    if not settings.offers_registration(by_agent=customer.id_was_seen):
         return refused(CustomerStatus.REGISTRATION_NOT_OFFERED)
     if standings.id_is_used(phone.currency, customer):
         return refused(CustomerStatus.ID_USED_BEFORE)
@@ -50,7 +51,7 @@ def open_account(standings: Standings, phone: Phone, permit: Permit) -> Decision
         ledger=CURRENCIES[phone.currency].number,
         kind=AccountKind.CUSTOMER,
         flags=AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS,
-        name=customer.name,
+        name=customer.name if customer.id_was_seen else marked(customer.name, settings.unverified_mark),
         tier=customer.tier,
         handles=[raft_pb2.AccountHandle(key="msisdn", value=phone.msisdn)],
     )

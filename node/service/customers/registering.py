@@ -4,6 +4,7 @@ shown that it is in the hands of the person who was meant."""
 from __future__ import annotations
 
 import re
+from collections.abc import Container
 
 from kibubu.customers.v1 import customers_pb2
 from kibubu.feed.v1 import feed_pb2
@@ -14,6 +15,7 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.statuses import PaymentStatus
 from node.service.customers.decisions import Decision
 from node.service.customers.identity import age_years, read_birth_date, read_id_number, read_name
+from node.service.customers.names import contains_business, is_reserved
 from node.service.customers.permits import Purpose, grant_of
 from node.service.customers.records import Answer, Customer, Identity, Notice, Registration, Tally, read
 from node.service.customers.standing import DAY_NS, SHUT, Standings
@@ -27,8 +29,17 @@ _LANGUAGE = re.compile(r"(?:[a-z]{2,3})?")
 class Application:
     """One request, on the state of the ledger now: it is made anew after any waiting."""
 
-    def __init__(self, standings: Standings, request: customers_pb2.RegisterRequest, agent: int = 0) -> None:
-        """`agent`: the account of one who has shown a key instead of a phone and its PIN."""
+    def __init__(
+        self,
+        standings: Standings,
+        request: customers_pb2.RegisterRequest,
+        agent: int = 0,
+        *,
+        businesses: Container[str] = (),
+    ) -> None:
+        """`agent`: the account of one who has shown a key instead of a phone and its PIN. `businesses`: the names, as
+        BusinessNames has them, that this registration must not use."""
+        self._businesses = businesses
         self._standings, self._request = standings, request
         self._settings = standings.settings(request.currency)
         self._phone = standings.phone(request.currency, request.msisdn)
@@ -76,9 +87,14 @@ class Application:
         request, shown = self._request, self._request.identity
         if self._is_judged(request.name) and not read_name(request.name):
             return CustomerStatus.NAME_MALFORMED
+        if is_reserved(request.name, self._settings.reserved_names) or contains_business(
+            request.name, self._businesses
+        ):
+            return CustomerStatus.NAME_NOT_ALLOWED
         if self._id_kind not in self._settings.tier_by_id:
             return CustomerStatus.ID_KIND_NOT_TAKEN
-        if self._is_judged(shown.id_number) and not read_id_number(shown.id_number):
+        number = read_id_number(shown.id_number)
+        if self._is_judged(shown.id_number) and not (number and self._settings.has_id_form(self._id_kind, number)):
             return CustomerStatus.ID_NUMBER_MALFORMED
         today = self._standings.today(request.currency)
         born = read_birth_date(shown.birth_date, today)

@@ -3,7 +3,8 @@ waiting."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Callable, Container
 from functools import partial
 from typing import Any
 
@@ -31,6 +32,7 @@ from node.service.customers.decisions import (
     refused,
 )
 from node.service.customers.identity import read_id_number
+from node.service.customers.names import BusinessNames
 from node.service.customers.permits import Permit, Purpose, grant_of, keyed_hash, permit_in, signed
 from node.service.customers.records import Answer
 from node.service.customers.registering import Application
@@ -51,6 +53,7 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
     ) -> None:
         self._view, self._pipeline, self._barrier, self._guard = view, pipeline, barrier, guard
         self._standings = Standings(view)
+        self._business_names = BusinessNames(view)
         self._log = DecisionLog(view, admission, guard)
         self._office = BackOffice(self._standings, Proposals(view.store, admission, view.time_ns))
 
@@ -63,8 +66,11 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
 
     async def Register(self, request: customers_pb2.RegisterRequest, context: Any) -> CustomerResponse:  # noqa: N802
         async with self._guard.call("Register", context, leader_only=True):
+            businesses: Container[str] = ()
+            if not request.agent_msisdn and request.currency in CURRENCIES:  # an agent reads the name from an ID
+                businesses = await asyncio.to_thread(self._business_names.current, CURRENCIES[request.currency].number)
             phone = await self._phone(request.currency, request.msisdn)
-            validated = Application(self._standings, request).validated()
+            validated = Application(self._standings, request, businesses=businesses).validated()
             if request.validate_only:
                 return self._response(validated)
             agent = self._standings.phone(request.currency, request.agent_msisdn)

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 from typing import Annotated
 
@@ -14,8 +15,10 @@ from node.ledger.currencies import CURRENCIES
 from node.ledger.tiers import Tiers
 from node.ledger.usage import TIERS_MAX
 from node.service.customers.identity import ID_KINDS
+from node.service.customers.names import skeleton
 
 KIND = "customers"
+MARK_CHARACTERS_MAX = 12
 _LIMITS = ("payment_maximum_minor", "day_minor", "week_minor", "month_minor", "balance_maximum_minor")
 
 
@@ -27,6 +30,13 @@ class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
     self_registration_tier: Annotated[int, between(0, TIERS_MAX - 1)] = 0  # 0 = not offered
     self_registrations_day_max: Annotated[int, between(1, 1_000_000)] = 1_000
     pin_reset_wait_h: Annotated[int, between(0, 720)] = 0  # 0 = not offered
+    reserved_names: tuple[str, ...] = ("Kibubu", "Customer Care", "Customer Service")  # no name may contain one
+    unverified_mark: str = ""  # follows the name of an account whose ID nobody has seen
+    id_forms: dict[str, str] = msgspec.field(default_factory=dict)  # a regular expression for each kind of ID
+
+    def has_id_form(self, id_kind: str, id_number: str) -> bool:
+        """`id_number` is normalised. A kind of ID without a form takes any number."""
+        return re.fullmatch(self.id_forms.get(id_kind, ".+"), id_number) is not None
 
     @property
     def usual_id_kind(self) -> str:
@@ -48,7 +58,23 @@ def settings_from(body: bytes) -> CustomerSettings:
         raise ValueError(f"tier_by_id.{min(unknown)[:40]}: unknown; there are {', '.join(ID_KINDS)}")
     if settings.self_registration_tier and not settings.tier_by_id:
         raise ValueError("self_registration_tier: needs a kind of ID in tier_by_id")
+    if not all(map(skeleton, settings.reserved_names)):
+        raise ValueError("reserved_names: each must contain a letter")
+    mark = settings.unverified_mark
+    if len(mark) > MARK_CHARACTERS_MAX or not (mark.isascii() and mark.isprintable()):
+        raise ValueError(f"unverified_mark: must be at most {MARK_CHARACTERS_MAX} printable ASCII characters")
+    for kind, form in settings.id_forms.items():
+        _check_id_form(kind, form)
     return settings
+
+
+def _check_id_form(kind: str, form: str) -> None:
+    if kind not in ID_KINDS:
+        raise ValueError(f"id_forms.{kind[:40]}: unknown; there are {', '.join(ID_KINDS)}")
+    try:
+        re.compile(form)
+    except (re.error, OverflowError, RecursionError) as error:
+        raise ValueError(f"id_forms.{kind}: must be a regular expression: {error}") from error
 
 
 def check_document(key: str, body: bytes) -> str:

@@ -21,6 +21,7 @@ class CustomerStatus(IntEnum):
     BIRTH_DATE_MALFORMED = 208
     TOO_YOUNG = 209
     ID_USED_BEFORE = 210  # an open account in this currency has it
+    NAME_NOT_ALLOWED = 211  # it contains the operator's name, or a business's where nobody sees the ID
     # coming by a PIN (220)
     RESET_NEEDS_CUSTOMER_CARE = 220  # it does not say why: a thief may be asking
     ID_TRIES_USED_UP = 221

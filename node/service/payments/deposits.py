@@ -4,40 +4,70 @@ live on splitting, for the money costs its fee once, when it leaves again.
 So all that one agent deposits to one account within a local day earns the commission of the largest piece. That of
 their sum would not do: a small piece that lifts the sum into the next band keeps its reward when the large one is
 given back.
+
+An agent could split a deposit over many SIM cards instead, and collect the money again by free sends. So the accounts
+that an agent can create at will count as one account: those whose ID nobody has seen, and those that this agent has
+registered in the last NEW_CUSTOMER_DAYS days.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+
 from node.ledger.statuses import TransferCode
+from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_IN
 from node.payments.tariffs import Fee, Tariff
+from node.service.customers.records import Customer, read
 from node.service.payments.order import Order
 from node.service.payments.past import payment_id_of
 from node.service.payments.view import LedgerView
 
-WALK_MAX = 200  # of the receiver's transfers of the day: each takes the leader a tenth of a millisecond
+WALK_MAX = 200  # of one account's transfers of the day: each takes the leader a tenth of a millisecond
+NEW_CUSTOMER_DAYS = 30
 
 
 def paid_as_one(view: LedgerView, order: Order, fee: Fee, tariff: Tariff, now_ns: int) -> Fee:
     """The fee with the commission that is left for this piece."""
-    largest_minor = _largest_since(view, order, tariff.clock.midnight_ns(now_ns))
+    agent, payee, since_ns = order.payer_account, order.payee_account, tariff.clock.midnight_ns(now_ns)
+    is_pooled = partial(_is_unproven, view, agent, now_ns)
+    if is_pooled(payee):
+        largest_minor = _largest_since(view, order, since_ns, agent, is_pooled)
+    elif int(view.store.columns[payee, LAST_IN]) >= since_ns:
+        largest_minor = _largest_since(view, order, since_ns, payee, lambda account: account == payee)
+    else:
+        largest_minor = 0
     earned_minor = tariff.commission_minor(order.terms.kind, largest_minor) if largest_minor else 0
     return fee._replace(commission_minor=max(fee.commission_minor - earned_minor, 0))
 
 
-def _largest_since(view: LedgerView, order: Order, since_ns: int) -> int:
-    """The largest earlier piece that has not gone back whole, up to the order's own amount. Beyond WALK_MAX transfers
-    one is assumed, or pieces could be hidden behind others."""
-    store, payee, largest_minor = view.store, order.payee_account, 0
-    if int(store.columns[payee, LAST_IN]) < since_ns:
-        return 0
-    for walked, transfer in enumerate(store.history(payee, store.newest_move(payee)[1])):
+def _is_unproven(view: LedgerView, agent: int, now_ns: int, account: int) -> bool:
+    """Returns whether this agent could have made the account's holder up."""
+    customer = read(view.store, Customer, account)
+    if customer is None:  # an operator has opened it
+        return False
+    is_new = now_ns < customer.register_time_ns + NEW_CUSTOMER_DAYS * DAY_S * NS
+    return not customer.id_was_seen or (is_new and customer.agent_account == agent)
+
+
+def _largest_since(
+    view: LedgerView, order: Order, since_ns: int, walked_account: int, counts: Callable[[int], bool]
+) -> int:
+    """Returns the agent's largest earlier deposit to an account that `counts`, up to the order's own amount.
+
+    A deposit that has gone back whole is left out. Beyond WALK_MAX transfers of `walked_account` one is assumed, or
+    pieces could be hidden behind other transfers.
+    """
+    largest_minor = 0
+    for walked, transfer in enumerate(view.past.transfers(walked_account)):
         if transfer.timestamp_ns < since_ns or largest_minor >= order.amount_minor:
             break
         if walked == WALK_MAX:
             return order.amount_minor
         record, minor = transfer.record, int(transfer.record["amount_minor"])
         is_piece = int(record["debit_account"]) == order.payer_account and int(record["code"]) == TransferCode.PRINCIPAL
-        if is_piece and minor > largest_minor and view.past.returned_minor(payment_id_of(transfer)) < minor:
+        is_larger = is_piece and minor > largest_minor and counts(int(record["credit_account"]))
+        if is_larger and view.past.returned_minor(payment_id_of(transfer)) < minor:
             largest_minor = minor
     return min(largest_minor, order.amount_minor)

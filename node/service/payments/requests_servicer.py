@@ -8,6 +8,7 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
 from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
 from node.payments.gsma import gsma_error
+from node.service.business.operation_limits import REQUESTS_OF_BUSINESS_MAX
 from node.service.calls.admission import Admission
 from node.service.calls.auth import role_of
 from node.service.calls.codec import id_from_bytes
@@ -90,7 +91,13 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
             raise self._guard.queue_full(
                 "pay_requests", "another request to this customer is being written; nothing was applied"
             )
-        if len(self._requests.open_of(account)) >= OPEN_REQUESTS_MAX:
+        merchants = [self._requests.merchant_account(one) for one in self._requests.open_of(account)]
+        if merchants.count(self._requests.merchant_account(new)) >= REQUESTS_OF_BUSINESS_MAX:
+            raise self._guard.queue_full(
+                "pay_requests",
+                f"merchant: has {REQUESTS_OF_BUSINESS_MAX} open requests to this customer; nothing was applied",
+            )
+        if len(merchants) >= OPEN_REQUESTS_MAX:
             raise self._guard.queue_full(
                 "pay_requests", f"payer_msisdn: has {OPEN_REQUESTS_MAX} open requests; nothing was applied"
             )

@@ -26,7 +26,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
-from itertools import islice
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -412,6 +412,15 @@ class LedgerDb:
     def account_by_handle(self, ledger: int, key: str, value: str) -> int:
         found = self._get("handles", handle_key(ledger, key, value))
         return int.from_bytes(found, "big") if found else 0
+
+    def accounts_with_handle(self, ledger: int, key: str) -> list[int]:
+        prefix = handle_key(ledger, key, "")
+        with self._env.begin() as txn:
+            cursor = txn.cursor(self._db["handles"])
+            items = takewhile(
+                lambda item: bytes(item[0]).startswith(prefix), cursor if cursor.set_range(prefix) else ()
+            )
+            return [int.from_bytes(unseal("handles", handle, number), "big") for handle, number in items]
 
     def profile(self, account_number: int) -> Profile | None:
         value = self._get("profiles", number_key(account_number))

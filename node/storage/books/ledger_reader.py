@@ -134,6 +134,12 @@ class LedgerReader:
                 return number
         return self._db.account_by_handle(ledger, key, value)
 
+    def accounts_with_handle(self, ledger: int, key: str) -> set[int]:
+        """Returns the accounts that have a handle of this key. Some may have lost it since the last checkpoint."""
+        recent = [item for memtable in self._memtables() for item in memtable.handles.copy().items()]
+        found = {number for handle, number in recent if number and handle[:2] == (ledger, key)}
+        return found.union(self._db.accounts_with_handle(ledger, key))
+
     def remembered(self, request_id: bytes) -> Remembered | None:
         for memtable in self._memtables():
             found = memtable.requests.get(request_id)

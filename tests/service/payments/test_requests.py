@@ -11,7 +11,9 @@ import grpc
 import pytest
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
+from node.ledger.columns import AccountKind
 from node.payments.plan import derived_id
+from node.service.business.operation_limits import REQUESTS_OF_BUSINESS_MAX
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.feed.events import FeedReader
@@ -248,11 +250,23 @@ async def test_who_came_second_to_a_refused_payment_hears_no_lie(shop: Shop) -> 
     assert (await shop.pay(4, 1)).status_name == "ok"
 
 
+async def test_one_business_cannot_fill_a_customers_list(shop: Shop) -> None:
+    for number in range(1, REQUESTS_OF_BUSINESS_MAX + 1):
+        assert (await shop.ask(number)).status_name == "ok"
+    with pytest.raises(grpc.aio.AioRpcError, match="merchant: has 5 open requests to this customer"):
+        await shop.ask(99)
+    assert (await shop.ask(1)).duplicate
+    assert (await shop.ask(98, merchant="888880")).status_name == "ok"
+    assert (await shop.ask(97, payer_msisdn=OTIENO)).status_name == "ok"
+
+
 async def test_a_customer_has_so_many_open_and_no_more(shop: Shop) -> None:
     for number in range(1, OPEN_REQUESTS_MAX + 1):
-        assert (await shop.ask(number)).status_name == "ok"
-    with pytest.raises(grpc.aio.AioRpcError, match="open requests") as caught:
-        await shop.ask(99)
+        merchant = "123456" if number <= REQUESTS_OF_BUSINESS_MAX else "888880"
+        assert (await shop.ask(number, merchant=merchant)).status_name == "ok"
+    shop.node.set_pin(shop.node.account("till", "654321", kind=AccountKind.TILL), PIN)
+    with pytest.raises(grpc.aio.AioRpcError, match="payer_msisdn: has 10 open requests") as caught:
+        await shop.ask(98, merchant="654321")
     assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
     assert [one.pay_request_id for one in (await shop.waiting()).requests] == [raw(n) for n in range(1, 11)]
     await shop.decline(3)

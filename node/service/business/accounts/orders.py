@@ -31,6 +31,7 @@ _REASONS: dict[int, tuple[common.Reason.ValueType, str]] = {
     CustomerStatus.NUMBER_HAS_ACCOUNT: (common.REASON_WRONG_STATE, "msisdn"),
     CustomerStatus.NUMBER_HAD_ANOTHER_HOLDER: (common.REASON_WRONG_STATE, "msisdn"),
     CustomerStatus.NAME_MALFORMED: (common.REASON_INVALID, "name"),
+    CustomerStatus.NAME_NOT_ALLOWED: (common.REASON_INVALID, "name"),
     CustomerStatus.ID_KIND_NOT_TAKEN: (common.REASON_INVALID, "id_kind"),
     CustomerStatus.ID_NUMBER_MALFORMED: (common.REASON_INVALID, "id_number"),
     CustomerStatus.BIRTH_DATE_MALFORMED: (common.REASON_INVALID, "birth_date"),

@@ -19,7 +19,7 @@ def ask(draft: Draft, requests: PayRequests, operation: Operation) -> None:
         sentence = "another request to this customer is being written; nothing was applied"
         raise RefusedError(REASON_UNAVAILABLE, "payer", sentence, retry_after_s=1)
     version, body = draft.newest(OPEN, str(account))
-    askers = _others(draft, requests, OpenPayRequests.FromString(body), operation.business) if body else {}
+    askers = _others(draft, requests, OpenPayRequests.FromString(body), operation) if body else {}
     askers[operation.operation_id] = operation.business
     listed = OpenPayRequests(pay_request_ids=[*askers], businesses=[*askers.values()])
     draft.append(OPEN, str(account), listed.SerializeToString())
@@ -27,15 +27,19 @@ def ask(draft: Draft, requests: PayRequests, operation: Operation) -> None:
     operation.expire_time_ns = draft.now_ns + (operation.order.pay.expire_s or ANSWER_S_DEFAULT) * NS
 
 
-def _others(draft: Draft, requests: PayRequests, listed: OpenPayRequests, business: str) -> dict[bytes, str]:
+def _others(draft: Draft, requests: PayRequests, listed: OpenPayRequests, operation: Operation) -> dict[bytes, str]:
     """What stays on the list. The requests themselves are read only where the list does not show that there is room."""
+    business = operation.business
     if (businesses := listed.businesses[:]) and all(businesses):
         pairs = zip(listed.pay_request_ids[:], businesses, strict=True)
         askers = {request_id: asker for request_id, asker in pairs if draft.may_be_open(request_id)}
         if _has_room(askers, business):
             return askers
     askers = _still_open(draft, requests, listed)
-    if not _has_room(askers, business):
+    # Requests that the same account has made from its phone count as the business's too.
+    by_phone = (requests.find(request_id) for request_id, asker in askers.items() if not asker)
+    own = [one for one in by_phone if one is not None and requests.merchant_account(one) == operation.account_number]
+    if not _has_room(askers | {one.pay_request_id: business for one in own}, business):
         raise RefusedError(REASON_PAYER_BUSY, "payer", "too many requests wait for this customer's answer")
     return askers
 

@@ -142,6 +142,16 @@ async def test_it_is_not_paid_while_its_end_is_on_the_way(shop: Shop) -> None:
     assert (ending(await cancelling), shop.gained(shop.till)) == ("cancelled", 0)
 
 
+async def test_requests_by_phone_and_by_api_share_one_limit(shop: Shop) -> None:
+    for number in range(1, REQUESTS_OF_BUSINESS_MAX):
+        by_phone = payments_pb2.RequestPaymentRequest(
+            pay_request_id=raw(number), merchant=shop.till.number, payer_msisdn=shop.customer.phone, amount_minor=100,
+            currency="KES",
+        )  # fmt: skip
+        await shop.requests.RequestPayment(by_phone, Context("operator"))
+    assert [ending(await shop.submit(pay(shop.customer, shop.till))) for _ in range(2)] == ["pending", "payer_busy"]
+
+
 async def test_a_business_leaves_room_for_others_on_a_phone(shop: Shop) -> None:
     orders = [pay(shop.customer, shop.till)] * REQUESTS_OF_BUSINESS_MAX + [pay(shop.customer, shop.paybill)]
     answers = await shop.submit_all([*map(shop.submission, orders)])

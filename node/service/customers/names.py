@@ -1,0 +1,81 @@
+"""Keeps customers from registering under the name of the operator or of a business.
+
+Other people read an account's name in the operator's own SMS, so such a name would lend a swindler its authority.
+"""
+
+from __future__ import annotations
+
+import threading
+import unicodedata
+from collections.abc import Container, Iterable
+from itertools import combinations
+
+from node.ledger.columns import Column
+from node.ledger.currencies import BY_NUMBER
+from node.ledger.tiers import NS
+from node.service.payments.parties import BUSINESS_KEYS
+from node.service.payments.view import LedgerView
+
+RELOAD_S = 3_600  # a business that was renamed is found within this time
+NEW_ACCOUNTS_MAX = 10_000  # that are read one by one; beyond that, loading all businesses again is cheaper
+SHOWN_CHARACTERS_MAX = 24  # screens and SMS cut longer names
+_LOOKALIKES = str.maketrans({"l": "i", "v": "u"})
+_LEGAL_FORMS = frozenset({"ltd", "limited", "plc", "inc", "co", "sa", "sarl", "lda"})
+
+
+def skeleton(name: str) -> str:
+    """Returns the form in which names are compared: only letters, without case, accents or lookalikes."""
+    return "".join(filter(str.isalpha, unicodedata.normalize("NFKD", name).casefold())).translate(_LOOKALIKES)
+
+
+def is_reserved(name: str, reserved_names: Iterable[str]) -> bool:
+    return any(skeleton(reserved) in skeleton(name) for reserved in reserved_names)
+
+
+def contains_business(name: str, businesses: Container[str]) -> bool:
+    """Compares each run of two words or more, because one word is often a person's name as well."""
+    words = name.replace("-", " ").split()
+    runs = (words[start:end] for start, end in combinations(range(len(words) + 1), 2) if end - start > 1)
+    return any(skeleton("".join(run)) in businesses for run in runs)
+
+
+def marked(name: str, mark: str) -> str:
+    """Appends the mark, and shortens the name so that screens and SMS do not cut the mark off."""
+    if not mark:
+        return name
+    room, words = SHOWN_CHARACTERS_MAX - len(mark) - 1, name.split()
+    while len(words) > 2 and len(" ".join(words)) > room:
+        words.pop(-2)
+    return f"{' '.join(words)[:room].rstrip()} {mark}"
+
+
+class BusinessNames:
+    """The skeletons of the names of tills, paybills and agents."""
+
+    def __init__(self, view: LedgerView) -> None:
+        self._store, self._time_ns = view.store, view.time_ns
+        self._names: dict[int, set[str]] = {}  # by ledger
+        self._accounts_read = self._reload_ns = 0
+        self._reading = threading.Lock()
+
+    def current(self, ledger: int) -> Container[str]:
+        """Call it in a thread: it may read the profile of every business."""
+        with self._reading:
+            total = self._store.accounts_total
+            if self._time_ns() >= self._reload_ns or total - self._accounts_read > NEW_ACCOUNTS_MAX:
+                handles = ((one, key) for one in BY_NUMBER for key in BUSINESS_KEYS)
+                accounts = (account for one in handles for account in self._store.accounts_with_handle(*one))
+                self._names, self._reload_ns = self._added({}, accounts), self._time_ns() + RELOAD_S * NS
+            else:
+                self._added(self._names, range(self._accounts_read + 1, total + 1))
+            self._accounts_read = total
+            return self._names.get(ledger, frozenset())
+
+    def _added(self, names: dict[int, set[str]], accounts: Iterable[int]) -> dict[int, set[str]]:
+        for account in accounts:
+            profile = self._store.profile(account)
+            if profile is not None and any(key in BUSINESS_KEYS for key, _ in profile.handles):
+                words = (word for word in profile.name.split() if word.casefold().strip(".") not in _LEGAL_FORMS)
+                ledger = int(self._store.applied_row(account)[Column.LEDGER])
+                names.setdefault(ledger, set()).add(skeleton("".join(words)))
+        return names
