@@ -14,7 +14,7 @@ from api_edge.callbacks.addresses import AddressRules
 from api_edge.dialects import discover
 from api_edge.sandbox.phones import Behaviour
 from api_edge.sandbox.sandbox import Sandbox
-from api_edge.settings import EdgeSettings
+from api_edge.settings import PUSH_EXPIRE_S_DEFAULT, EdgeSettings
 from kibubu_client import Client, TlsFiles
 from kibubu_client.phones import currency_of_phone
 from kibubu_process.addresses import is_loopback
@@ -58,6 +58,9 @@ class ApiFile(Table, frozen=True, forbid_unknown_fields=True):
         Meta(title="a list of paths for each dialect"),
         "under which a dialect is served beside its usual ones",
     ] = field(default_factory=dict)
+    push_expire_s: Annotated[
+        int, Meta(ge=30, le=3_600), "how many seconds a customer has to answer a Daraja STK push"
+    ] = PUSH_EXPIRE_S_DEFAULT
     callbacks: Callbacks = Callbacks()
     development: Annotated[Development, "never where the money is real"] = Development()
     sandbox: Annotated[SandboxTable | None, "phones that answer by themselves; needs `development.sandbox`"] = None
@@ -125,4 +128,5 @@ def _settings(file: ApiFile) -> EdgeSettings:
         sandbox=_sandbox(file),
         trusted_proxies=tuple(map(ip_network, file.trusted_proxies)),
         prefixes=file.prefixes,
+        push_expire_s=file.push_expire_s,
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl
 
 import falcon.asgi
 from kibubu.business.v1.common_pb2 import Credential
-from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key
+from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key, Right
 from kibubu.business.v1.operations_pb2 import Answer, Lookup, Operation, Order, Submission
 
 from api_edge.callbacks.addresses import URL_CHARACTERS_MAX, AddressRules
@@ -116,12 +116,15 @@ class Request:
     async def submit(
         self, order: Order, idempotency_key: str, *, callback_url: str = "", callback_field: str = "callback_url",
         context: bytes = b"", content: bytes = b"", keeps_refusals: bool = False, is_content_whole: bool = False,
+        rights: Sequence[Right.ValueType] | None = None, attempt_id: bytes = b"", short_code: str = "",
+        expire_s: int = 0,
     ) -> Answer:  # fmt: skip
         """Returns once the operation is in the log. `callback_field`: the dialect's name for the address."""
         submission = Submission(
             dialect=self.dialect, idempotency_key=idempotency_key, context=context, content=content,
             callback_url=self.checked_url(callback_url, callback_field), keeps_refusals=keeps_refusals,
-            is_content_whole=is_content_whole,
+            is_content_whole=is_content_whole, rights=rights, attempt_id=attempt_id, short_code=short_code,
+            expire_s=expire_s,
         )  # fmt: skip
         submission.credential.CopyFrom(self.credential)  # the constructor would encode and decode them
         submission.order.CopyFrom(order)

@@ -9,6 +9,8 @@ from api_edge.callbacks.addresses import AddressRules
 from api_edge.sandbox.sandbox import Sandbox
 from kibubu_process.addresses import Network
 
+PUSH_EXPIRE_S_DEFAULT = 60
+
 
 @dataclass(frozen=True, slots=True)
 class EdgeSettings:
@@ -17,3 +19,4 @@ class EdgeSettings:
     sandbox: Sandbox | None = None
     trusted_proxies: tuple[Network, ...] = ()
     prefixes: Mapping[str, Sequence[str]] = field(default_factory=dict)  # by dialect, beside its own
+    push_expire_s: int = PUSH_EXPIRE_S_DEFAULT

@@ -27,6 +27,14 @@ class BusinessAccountCalls(Calls):
         response: pb.GetConsentResponse = await self._business_read("GetConsent", request)
         return response
 
+    async def business_consents(self, request: pb.ListBusinessConsentsRequest) -> pb.ListBusinessConsentsResponse:
+        response: pb.ListBusinessConsentsResponse = await self._business_read("ListBusinessConsents", request)
+        return response
+
+    async def cancel_consent(self, request: pb.CancelConsentRequest) -> pb.CancelConsentResponse:
+        response: pb.CancelConsentResponse = await self._business_read("CancelConsent", request)
+        return response
+
     async def consents(self, request: pb.ListConsentsRequest) -> pb.ListConsentsResponse:
         response: pb.ListConsentsResponse = await self._business_read("ListConsents", request)
         return response

@@ -72,9 +72,12 @@ class Attempts:
 
 
 def _verdict(dialect: Dialect, event: Event, answer: Answer) -> Verdict | None:
-    if event.HasField("validation") and answer.status in _SUCCESS and dialect.read_validation is not None:
+    """A readable refusal counts with any HTTP status. An acceptance counts only with 2xx."""
+    if event.HasField("validation") and answer.status and dialect.read_validation is not None:
         with suppress(RefusedError):
-            return dialect.read_validation(answer.body)
+            verdict = dialect.read_validation(answer.body)
+            if verdict is not None and (answer.status in _SUCCESS or not verdict.accepted):
+                return verdict
     return None
 
 

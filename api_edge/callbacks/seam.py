@@ -19,4 +19,4 @@ class Rendered(NamedTuple):
 RenderCallback = Callable[[callbacks_pb2.Event], Rendered | None]
 """The same event gives the same bytes. None = the dialect sends nothing for it."""
 ReadValidation = Callable[[bytes], callbacks_pb2.Verdict | None]
-"""Reads the body of a 2xx answer. None = it is not understood, and the registered default decides."""
+"""Reads the body of an answer. None = it is not understood, and the registered default decides."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kibubu.business.v1.keys_pb2 import KeyAccount, Right
+from kibubu.business.v1.keys_pb2 import KeyAccount, Repeats, Right
 
 from api_edge.amounts import amount_text
 from api_edge.credentials import secret_credential
@@ -29,6 +29,8 @@ async def get_key(request: Request) -> Response:
         "accounts": [_account(account) for account in key.accounts],
         "daily_max": {currency: amount_text(minor, currency) for currency, minor in key.daily_max_minor.items()},
         "requests_per_second_max": key.requests_per_s_max,
+        "repeats": Repeats.Name(key.repeats or Repeats.REPEATS_RETRY).removeprefix("REPEATS_").lower(),
+        "collects_from_own_accounts": key.collects_from_own_accounts,
     }
     return json_response(200, described)
 
@@ -61,6 +63,8 @@ ENDPOINTS = (
             "accounts": [{"kind": "till", "number": "123456", "currency": "KES", "approval_above": "50000.00"}],
             "daily_max": {"KES": "200000.00"},
             "requests_per_second_max": 100,
+            "repeats": "refuse",
+            "collects_from_own_accounts": False,
         },
     ),
 )

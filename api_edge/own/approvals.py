@@ -58,8 +58,10 @@ def _operation_id(request: Request) -> bytes:
 
 def _described(operation: operations.Operation) -> dict[str, Any]:
     """What it does not have is left out."""
-    payment = operation.transaction
+    payment, batch = operation.transaction, operation.batch
     money = payment if payment.currency else operation.spending
+    if operation.order.HasField("submit_batch"):  # its spending is only what it has paid in the end
+        money = operations.Spending(amount_minor=batch.total_minor, currency=batch.currency)
     described = {
         "id": str(uuid.UUID(bytes=operation.operation_id)),
         "dialect": operation.dialect,
@@ -69,12 +71,17 @@ def _described(operation: operations.Operation) -> dict[str, Any]:
         "waits_for": _WAITS.get(operation.wait),
         "amount": money.currency and amount_text(money.amount_minor, money.currency),
         "currency": money.currency,
-        "payer": _party(payment.payer),
-        "payee": _party(payment.payee),
+        "payer": described_party(payment.payer) or described_party(batch.payer),
+        "payee": described_party(payment.payee),
         "reference": payment.reference,
         "receipt": payment.receipt,
+        "rows": batch.accepted_rows,
+        "rejected_rows": batch.rejected_rows,
+        "repeated_rows": batch.repeated_rows,
+        "start_time": batch.start_time_ns and time_text(batch.start_time_ns),
         "maker": operation.maker,
         "checker": operation.checker,
+        "canceller": operation.canceller,
         "create_time": time_text(operation.create_time_ns),
         "expire_time": operation.wait and operation.expire_time_ns and time_text(operation.expire_time_ns),
         "error": operation.HasField("refusal") and reason_name(operation.refusal),
@@ -83,7 +90,7 @@ def _described(operation: operations.Operation) -> dict[str, Any]:
     return {name: value for name, value in described.items() if value}
 
 
-def _party(party: Party) -> dict[str, str]:
+def described_party(party: Party) -> dict[str, str]:
     return {"kind": party.kind, "number": party.number, "name": party.name} if party.number else {}
 
 

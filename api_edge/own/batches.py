@@ -5,7 +5,8 @@ from __future__ import annotations
 from kibubu.business.v1.accounts_pb2 import GetPayoutBatchRequest, Window
 
 from api_edge.amounts import amount_text
-from api_edge.own.approvals import OFFSET_MAX, PAGE_DEFAULT, PAGE_MAX
+from api_edge.fields import time_text
+from api_edge.own.approvals import OFFSET_MAX, PAGE_DEFAULT, PAGE_MAX, described_party
 from api_edge.own.described import Endpoint
 from api_edge.request import Request, raise_refusal
 from api_edge.seam import Response, Route, json_response
@@ -29,9 +30,15 @@ async def list_rows(request: Request) -> Response:
             "amount": amount_text(row.amount_minor, row.currency),
             "reference": row.reference,
         }
+        | ({"repeats_row": row.repeats_row} if row.repeats_row else {})
         for row in page.rows
     ]
-    return json_response(200, {"rows": rows, "total": page.available})
+    batch = {
+        "payer": page.rows and described_party(page.rows[0].payer),
+        "start_time": page.batch.start_time_ns and time_text(page.batch.start_time_ns),
+    }
+    known = {name: value for name, value in batch.items() if value}
+    return json_response(200, {"rows": rows, "total": page.available, **known})
 
 
 ENDPOINTS = (
@@ -42,6 +49,8 @@ ENDPOINTS = (
         answer={
             "rows": [{"payee": "254712000002", "name": "Otieno", "amount": "900.00", "reference": "May"}],
             "total": 1,
+            "payer": {"kind": "till", "number": "123456", "name": "Mama Mboga"},
+            "start_time": "2027-01-31T06:00:00.000Z",
         },
         query={"offset": "How many to skip.", "limit": f"1 to {PAGE_MAX}; {PAGE_DEFAULT} without it."},
     ),

@@ -45,17 +45,18 @@ async def switch_on(request: Request) -> Response:
 async def get_addresses(request: Request) -> Response:
     found = await request.client.get_addresses(request.credential, _account_number(request))
     raise_refusal(found)
-    return _registration(found.registration)
+    validation = {"is_validation_on": not found.registration.is_validation_off}
+    return json_response(200, _registration(found.registration) | validation)
 
 
 async def remove_addresses(request: Request) -> Response:
     none = pb.Registration()
     raise_refusal(await request.client.register_addresses(request.credential, _account_number(request), none))
-    return _registration(none)
+    return json_response(200, _registration(none))
 
 
-def _registration(registration: pb.Registration) -> Response:
-    return json_response(200, {name: getattr(registration, name) for name in _REGISTRATION})
+def _registration(registration: pb.Registration) -> dict[str, object]:
+    return {name: getattr(registration, name) for name in _REGISTRATION}
 
 
 def _account_number(request: Request) -> int:
@@ -97,7 +98,7 @@ ENDPOINTS = (
         Route("GET", "/callback-addresses/{kind}/{number}", "getAddresses", get_addresses),
         _TAG,
         "What is registered for a till or paybill",
-        answer=_REGISTRATION,
+        answer=_REGISTRATION | {"is_validation_on": False},
         query=_CURRENCY,
     ),
     Endpoint(

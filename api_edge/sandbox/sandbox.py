@@ -12,6 +12,7 @@ import secrets
 from collections.abc import Callable, Mapping
 
 from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import Key, PutKeyRequest
 from kibubu.business.v1.operations_pb2 import Answer, Submission
 from kibubu.payments.v1.payments_pb2 import Payment
@@ -24,6 +25,7 @@ from kibubu_client.phones import currency_of_phone, normalised
 
 BUSINESS = "sandbox"  # only its keys make others
 SIMULATIONS_AT_ONCE_MAX = 100
+EXAMPLE_PHONE = "44012345678"  # GSMA's examples use it; it is not a valid mobile number, so no account can have it
 
 
 class Sandbox:
@@ -39,9 +41,17 @@ class Sandbox:
                 self._tasks.create_task(self._phones[msisdn].run())
             await asyncio.Future()
 
+    def replace_example_phone(self, party: Party) -> None:
+        """Makes the phone number of GSMA's examples name the first sandbox phone that pays."""
+        if party.kind == "msisdn" and party.number.lstrip("+ ") == EXAMPLE_PHONE:
+            party.number = next((msisdn for msisdn, does in self._behaviours.items() if does == "pays"), party.number)
+
     async def submit(self, client: Client, submission: Submission) -> Answer:
         """Submits through the edge's own client, and lets the phones that may be concerned look at once."""
         order = submission.order
+        parties = [order.pay.payer, order.pay.payee, order.quotation.payer, order.quotation.payee]
+        for party in (*parties, *(row.payee for row in order.submit_batch.rows)):
+            self.replace_example_phone(party)
         number = order.pay.payer.number or order.ask_consent.account.number
         payer = self._phones.get(normalised(number, order.pay.currency or order.ask_consent.currency))
         async with payer.turn() if payer else contextlib.nullcontext():

@@ -14,6 +14,7 @@ from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
 from cluster.layout import OPERATOR
 from cluster.money import money
+from kibubu_process.country_clock import clock_of
 
 if TYPE_CHECKING:
     from kibubu.business.v1 import operations_pb2 as operations
@@ -109,6 +110,14 @@ def _line(operation: operations.Operation) -> str:
     if payment.currency:
         amount = money(payment.currency, payment.amount_minor)
         what = f"{amount} from {_party(payment.payer)} to {_party(payment.payee)}"
+    elif (batch := operation.batch).currency:
+        start = f"{clock_of(batch.currency).local(batch.start_time_ns):%Y-%m-%d %H:%M}"
+        what = (
+            f"{money(batch.currency, batch.total_minor)} from {_party(batch.payer)} in a batch of "
+            f"{batch.accepted_rows} rows, paid {f'from {start}' if batch.start_time_ns else 'at once'}"
+        )
+        if batch.repeated_rows:
+            what += f" ({batch.repeated_rows} of the rows repeat an earlier row)"
     else:
         amount = money(operation.spending.currency, operation.spending.amount_minor)
         what = f"{amount} ({operation.order.WhichOneof('kind')})"

@@ -39,6 +39,14 @@ def _terms(*, are_required: bool) -> Callable[[_Command], _Command]:
         ),
         click.option("--daily-max", metavar="AMOUNT|none", help="What it may move in a day, in --currency."),
         click.option("--rate", type=click.IntRange(1, 1_000_000), help="Requests a second at each edge; at first 100."),
+        click.option(
+            "--repeats", type=click.Choice(("refuse", "pay", "retry")),
+            help="How an equal second payment without an idempotency key is treated; a new key has refuse.",
+        ),
+        click.option(
+            "--collect-from-own-accounts", type=click.Choice(("allow", "refuse")),
+            help="Whether a merchant payment to the business may debit its own short codes; a new key has refuse.",
+        ),
         IN_CURRENCY,
         AS,
     )  # fmt: skip
@@ -161,14 +169,37 @@ def business_account(name: str, approval_above: str, business: str, currency: st
     output.result(proposals.waits(text, response.proposal_id) if response.proposal_id else text)
 
 
+@click.command()
+@click.argument("name")
+@click.argument("state", type=click.Choice(("on", "off")))
+@IN_CURRENCY
+@AS
+def validation(name: str, state: str, currency: str, person: str) -> None:
+    """Switch validation on or off for a till or paybill (NAME as paybill:888880).
+
+    While it is on, the business's registered validation URL is asked before each incoming payment.
+    """
+    from cluster.operations import api_keys
+
+    with caller_as(person) as caller:
+        account = key_account(name, currency)
+        business = api_keys.set_validation(caller, account, is_on=state == "on")
+    text = f"{business}: validation is {state} for {api_keys.account_text(account)}"
+    output.result(text, status="ok", business=business, account=account, is_validation_on=state == "on")
+
+
 def _set_terms(
     key: Key, *, holder: str | None, accounts: Sequence[str], rights: Sequence[str], daily_max: str | None,
-    rate: int | None, currency: str,
+    rate: int | None, repeats: str | None, collect_from_own_accounts: str | None, currency: str,
 ) -> None:  # fmt: skip
     from cluster.operations import api_keys
 
     key.holder = key.holder if holder is None else holder
     key.requests_per_s_max = rate or key.requests_per_s_max
+    if repeats:
+        key.repeats = api_keys.REPEATS[repeats]
+    if collect_from_own_accounts:
+        key.collects_from_own_accounts = collect_from_own_accounts == "allow"
     if accounts:
         del key.accounts[:]
         key.accounts.extend([key_account(name, currency) for name in accounts])

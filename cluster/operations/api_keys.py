@@ -15,6 +15,7 @@ from cluster.money import money
 RIGHTS = {
     name.removeprefix("RIGHT_").lower().replace("_", "-"): right for name, right in keys_pb2.Right.items() if right
 }
+REPEATS = {name.removeprefix("REPEATS_").lower(): value for name, value in keys_pb2.Repeats.items() if value}
 
 
 def new_secret() -> str:
@@ -54,6 +55,12 @@ def put_account(caller: Caller, account: KeyAccount, business: str = "") -> keys
     return caller.leader(lambda channel: KeysServiceStub(channel).PutBusinessAccount, request)
 
 
+def set_validation(caller: Caller, account: KeyAccount, *, is_on: bool) -> str:
+    """Returns the business that owns the account."""
+    request = keys_pb2.SetValidationRequest(account=account, is_on=is_on)
+    return caller.leader(lambda channel: KeysServiceStub(channel).SetValidation, request).business
+
+
 def account_text(account: KeyAccount) -> str:
     text = f"{account.kind}:{account.number} in {account.currency}"
     if account.HasField("approval_above_minor"):
@@ -69,6 +76,8 @@ def key_text(key: Key) -> str:
         "accounts": ", ".join(map(account_text, key.accounts)) or "none any more",
         "rights": ", ".join(name for name, right in RIGHTS.items() if right in key.rights),
         "limits": f"{daily or 'any amount'} a day, {key.requests_per_s_max:,} requests a second at each edge",
+        "repeats": next((name for name, value in REPEATS.items() if value == key.repeats), "retry"),
+        "collects": "from customers and its own accounts" if key.collects_from_own_accounts else "only from customers",
         "version": f"{key.version}, by {key.author}",
     }
     head = f"key {key.key_id}{' is withdrawn' if key.withdrawn else ''}"

@@ -124,5 +124,5 @@ def _has_key(caller: Caller, key_id: str) -> bool:
 def _put_key(caller: Caller, key_id: str, secret: str, holder: str, rights: list[keys_pb2.Right.ValueType]) -> None:
     accounts = [keys_pb2.KeyAccount(kind=one.key, number=one.value, currency=CURRENCY) for one in BUSINESS_ACCOUNTS]
     key = keys_pb2.Key(key_id=key_id, business=BUSINESS, holder=holder, accounts=accounts, rights=rights)
-    key.requests_per_s_max = REQUESTS_PER_S_MAX
+    key.requests_per_s_max, key.repeats = REQUESTS_PER_S_MAX, keys_pb2.REPEATS_RETRY
     caller.leader(lambda c: keys_pb2_grpc.KeysServiceStub(c).PutKey, keys_pb2.PutKeyRequest(key=key, secret=secret))

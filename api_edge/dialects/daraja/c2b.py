@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2
 from api_edge.amounts import amount_text
 from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
 from api_edge.callbacks.seam import Rendered
-from api_edge.dialects.daraja.context import own_account, timestamp
+from api_edge.dialects.daraja.context import choice, own_account, timestamp
 from api_edge.dialects.daraja.stk import ACCOUNT_KINDS
 from api_edge.fields import Fields
 from api_edge.json_body import read_json
@@ -29,7 +29,7 @@ async def register(request: Request) -> Response:
         dialect=request.dialect,
         confirmation_url=request.checked_url(confirmation_url, "ConfirmationURL"),
         validation_url=request.checked_url(validation_url, "ValidationURL"),
-        accepts_by_default=fields.choice("ResponseType", ("Completed", "Cancelled")) == "Completed",
+        accepts_by_default=choice(fields, "ResponseType", ("Completed", "Cancelled")) == "Completed",
     )
     raise_refusal(await request.client.register_addresses(request.credential, account.account_number, registration))
     return _accepted("Success")
@@ -37,7 +37,7 @@ async def register(request: Request) -> Response:
 
 async def simulate(request: Request) -> Response:
     sandbox, fields = request.require_sandbox(), request.fields()
-    kind = ACCOUNT_KINDS[fields.choice("CommandID", ACCOUNT_KINDS, "CustomerPayBillOnline")]
+    kind = ACCOUNT_KINDS[choice(fields, "CommandID", ACCOUNT_KINDS, "CustomerPayBillOnline")]
     account = own_account(request, fields, "ShortCode", kind)
     if account.kind not in ACCOUNT_KINDS.values():
         raise fields.invalid("ShortCode", "must be a till or a paybill")

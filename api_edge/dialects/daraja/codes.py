@@ -54,7 +54,7 @@ _PHONE_UNREACHABLE = 1037
 _FIELDS = {
     "amount_minor": "Amount", "payer": "PartyA", "payee": "PartyB", "account": "PartyA", "credential": "Authorization",
     "reference": "AccountReference", "original": "TransactionID", "receipt": "TransactionID",
-    "idempotency_key": "OriginatorConversationID",
+    "idempotency_key": "OriginatorConversationID", "short_code": "ReceiverParty", "validation_url": "ValidationURL",
 }  # fmt: skip
 _FIELDS_OF_KINDS = {
     "stk": {"payer": "PhoneNumber", "operation_id": "CheckoutRequestID", "idempotency_key": "Idempotency-Key"},
@@ -82,7 +82,9 @@ def result_of(operation: Operation, kind: Kind) -> tuple[int | str, str]:
     if operation.state == STATE_PENDING:
         return STILL_PENDING, "The transaction is still under processing"
     refusal = operation.refusal
-    code = _RESULTS_OF_RULES.get(refusal.rule) or _RESULTS.get(refusal.reason, OTHER_FAILURE)
+    code = _RESULTS.get(refusal.reason, OTHER_FAILURE)
+    if not refusal.left_minor:  # R000001 means that the whole payment has been reversed
+        code = _RESULTS_OF_RULES.get(refusal.rule, code)
     is_unanswered = kind == "stk" and refusal.reason == common.REASON_EXPIRED
     return _PHONE_UNREACHABLE if is_unanswered else code, _sentence(refusal, kind)
 

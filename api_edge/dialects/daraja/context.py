@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import Collection
 from functools import lru_cache
 from typing import Literal
 
@@ -56,6 +57,12 @@ def timestamp(time_ns: int, currency: str) -> int:
 @lru_cache(maxsize=64)  # under load, thousands of callbacks are of the same second
 def _digits(local_s: int) -> int:
     return int(time.strftime("%Y%m%d%H%M%S", time.gmtime(local_s)))
+
+
+def choice(fields: Fields, name: str, choices: Collection[str], default: str | None = None) -> str:
+    """Reads a choice regardless of letter case, outer spaces and the spelling `Canceled`, as client libraries vary."""
+    given = fields.text(name, default, or_number=True).strip().lower().replace("canceled", "cancelled")
+    return next((one for one in choices if one.lower() == given), "") or fields.choice(name, choices, default)
 
 
 def public_name(party: Party) -> str:

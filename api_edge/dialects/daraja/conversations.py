@@ -5,17 +5,27 @@ from __future__ import annotations
 import time
 import uuid
 from collections.abc import Awaitable
+from typing import Any
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as operations
 from kibubu.business.v1.accounts_pb2 import GetAccountRequest
 from kibubu.business.v1.common_pb2 import Party
+from kibubu.business.v1.keys_pb2 import RIGHT_READ
 from kibubu.business.v1.operations_pb2 import Answer, Notice, Operation, Order, Pay, Reverse
 
 from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
 from api_edge.dialects.daraja import results
-from api_edge.dialects.daraja.context import Context, Kind, conversation_id, operation_id_in, own_account, party_of
-from api_edge.dialects.daraja.repeats import given_key, submit_once
+from api_edge.dialects.daraja.context import (
+    Context,
+    Kind,
+    choice,
+    conversation_id,
+    operation_id_in,
+    own_account,
+    party_of,
+)
+from api_edge.dialects.daraja.repeats import given_key, is_retry_of_payment, submit_once
 from api_edge.fields import Fields
 from api_edge.refusals import RefusedError
 from api_edge.request import Request, raise_refusal
@@ -23,6 +33,7 @@ from api_edge.seam import Response, json_bytes, json_response
 
 ACCEPTED = {"ResponseCode": "0", "ResponseDescription": "Accept the service request successfully."}
 _B2C_COMMANDS = ("BusinessPayment", "SalaryPayment", "PromotionPayment")
+_CONVERSATION_FIELDS = ("OriginalConversationID", "OriginatorConversationID")
 _B2B_PAYEE_KINDS = {
     "BusinessPayBill": "paybill",
     "BusinessBuyGoods": "till",
@@ -35,7 +46,7 @@ _B2B_PAYEE_KINDS = {
 
 async def b2c(request: Request) -> Response:
     fields = request.fields()
-    fields.choice("CommandID", _B2C_COMMANDS)
+    choice(fields, "CommandID", _B2C_COMMANDS)
     pay = _pay(request, fields, operations.PURPOSE_PAY_OUT, _remarks(fields))
     pay.payee.CopyFrom(Party(kind="msisdn", number=fields.phone("PartyB", pay.currency)))
     return await _move(request, fields, "b2c", Order(pay=pay), _terms(pay))
@@ -43,7 +54,7 @@ async def b2c(request: Request) -> Response:
 
 async def b2b(request: Request) -> Response:
     fields = request.fields()
-    kind = _B2B_PAYEE_KINDS[fields.choice("CommandID", _B2B_PAYEE_KINDS)]
+    kind = _B2B_PAYEE_KINDS[choice(fields, "CommandID", _B2B_PAYEE_KINDS)]
     reference = fields.text("AccountReference", None if kind == "paybill" else _remarks(fields), or_number=True)
     pay = _pay(request, fields, operations.PURPOSE_MERCHANT_PAYMENT, reference)
     pay.payee.CopyFrom(Party(kind=kind, number=fields.text("PartyB", or_number=True)))
@@ -52,10 +63,11 @@ async def b2b(request: Request) -> Response:
 
 async def reversal(request: Request) -> Response:
     fields = request.fields()
-    currency = own_account(request, fields, "ReceiverParty").currency
+    account = own_account(request, fields, "ReceiverParty")
+    currency = account.currency
     receipt, amount_minor = fields.text("TransactionID").upper(), fields.amount_minor("Amount", currency)
     order = Order(reverse=Reverse(receipt=receipt, amount_minor=amount_minor, currency=currency))
-    return await _move(request, fields, "reversal", order, [receipt, amount_minor])
+    return await _move(request, fields, "reversal", order, [receipt, amount_minor], account.number)
 
 
 async def balance(request: Request) -> Response:
@@ -82,12 +94,21 @@ async def status(request: Request) -> Response:
 
 
 async def _original(request: Request, fields: Fields) -> Operation:
-    reference = fields.text("OriginalConversationID", "") or fields.text("OriginatorConversationID", "")
-    if "TransactionID" in fields or not reference:
-        return await request.operation(receipt=fields.text("TransactionID"))
-    if operation_id := operation_id_in(reference):
-        return await request.operation(operation_id=operation_id)
-    return await request.operation(idempotency_key=reference)
+    """Tries each name that the query gives: libraries require TransactionID, so callers send a placeholder there."""
+    references = [fields.text(name) for name in _CONVERSATION_FIELDS if name in fields]
+    lookups: list[dict[str, Any]] = []
+    if "TransactionID" in fields or not references:
+        lookups.append({"receipt": fields.text("TransactionID")})
+    for reference in references:
+        operation_id = operation_id_in(reference)
+        lookups.append({"operation_id": operation_id} if operation_id else {"idempotency_key": reference})
+    for lookup in lookups[:-1]:
+        try:
+            return await request.operation(**lookup)
+        except RefusedError as error:
+            if error.refusal.reason != common.REASON_NOT_FOUND:
+                raise
+    return await request.operation(**lookups[-1])
 
 
 def _pay(request: Request, fields: Fields, purpose: operations.Purpose.ValueType, reference: str) -> Pay:
@@ -119,26 +140,31 @@ def _context(request: Request, fields: Fields, kind: Kind, parameters: dict[str,
     return Context(kind, request.checked_url(timeout_url, "QueueTimeOutURL"), occasion, parameters)
 
 
-async def _move(request: Request, fields: Fields, kind: Kind, order: Order, terms: list[object]) -> Response:
+async def _move(
+    request: Request, fields: Fields, kind: Kind, order: Order, terms: list[object], short_code: str = ""
+) -> Response:
     """The content leaves out SecurityCredential, which libraries encrypt anew for each try."""
     url, context = _result_url(fields), _context(request, fields, kind, {})
     content = json_bytes([kind, *terms, fields.text("CommandID", ""), _remarks(fields), context.occasion, url])
 
-    def submit(key: str) -> Awaitable[Answer]:
+    def submit(key: str, attempt_id: bytes = b"") -> Awaitable[Answer]:
         return request.submit(
-            order, key, callback_url=url, callback_field="ResultURL", context=json_bytes(context), content=content
-        )
+            order, key, callback_url=url, callback_field="ResultURL", context=json_bytes(context), content=content,
+            attempt_id=attempt_id, short_code=short_code,
+        )  # fmt: skip
 
-    key = given_key(request, fields)
-    return _accepted((await submit(key)).operation if key else await submit_once(request, content, submit))
+    if key := given_key(request, fields):
+        return _accepted((await submit(key)).operation)
+    return _accepted(await submit_once(request, content, submit, is_retry_of_payment))
 
 
 async def _report(request: Request, fields: Fields, order: Order, parameters: dict[str, str | int]) -> Response:
     """An enquiry moves nothing, so each gets a fresh answer. It is an operation for the sake of its callback."""
     context = json_bytes(_context(request, fields, "enquiry", parameters))
     answer = await request.submit(
-        order, str(uuid.uuid4()), callback_url=_result_url(fields), callback_field="ResultURL", context=context
-    )
+        order, str(uuid.uuid4()), callback_url=_result_url(fields), callback_field="ResultURL", context=context,
+        rights=[RIGHT_READ],
+    )  # fmt: skip
     return _accepted(answer.operation)
 
 

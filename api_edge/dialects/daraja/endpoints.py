@@ -21,14 +21,14 @@ _C2B_ANSWER = {"OriginatorCoversationID": "", "ResponseCode": "0", "ResponseDesc
 _RESULT = {"ResultURL": f"{_URL}/result"}
 _NOTES = {"QueueTimeOutURL": f"{_URL}/timeout", "Remarks": "January", "Occasion": ""}
 _KEYED = {"OriginatorConversationID": "", **_NOTES}
-_KEY_HEADER = {"Idempotency-Key": "Your own id of this request. Without one, its content stands for it."}
+_KEY_HEADER = {"Idempotency-Key": "Your own ID of this request. Without one, an equal second request may be refused."}
 _Members = Mapping[str, object]
 
 
 async def _token(request: Request) -> Response:
     request.query().choice("grant_type", ("client_credentials",))
     answer = await request.token()
-    return json_response(200, {"access_token": answer.token, "expires_in": answer.token_lifetime_s})
+    return json_response(200, {"access_token": answer.token, "expires_in": str(answer.token_lifetime_s)})
 
 
 def _post(
@@ -44,7 +44,7 @@ ENDPOINTS = (
     Endpoint(
         Route("GET", "/oauth/v1/generate", "token", _token, is_public=True),
         "Token", "A token for the key's id and secret, by Basic authentication",
-        {"access_token": "", "expires_in": 3600}, query={"grant_type": "client_credentials"}, required=["grant_type"],
+        {"access_token": "", "expires_in": "3600"}, query={"grant_type": "client_credentials"}, required=["grant_type"],
     ),
     _post(
         "stkpush/v1/processrequest", stk.push, "STK push", "Ask a customer to pay",

@@ -2,22 +2,31 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from typing import Any
 
 from kibubu.business.v1.common_pb2 import Party
-from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, STATE_COMPLETED, Operation, Order, Pay
+from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, STATE_COMPLETED, Answer, Operation, Order, Pay
 
 from api_edge.amounts import amount_number
 from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
 from api_edge.callbacks.seam import Rendered
 from api_edge.dialects.daraja.codes import result_of
-from api_edge.dialects.daraja.context import Context, checkout_id, operation_id_in, own_account, party_of, timestamp
-from api_edge.dialects.daraja.repeats import content_key, given_key
+from api_edge.dialects.daraja.context import (
+    Context,
+    checkout_id,
+    choice,
+    operation_id_in,
+    own_account,
+    party_of,
+    timestamp,
+)
+from api_edge.dialects.daraja.repeats import given_key, is_retry_of_push, submit_once
 from api_edge.fields import Fields
 from api_edge.request import Request
 from api_edge.seam import Response, json_bytes, json_response
 
-EXPIRE_S = 60
+_ORDER_EXPIRE_S = 60  # retries are compared by the order, so the edge's setting is passed beside it
 ACCOUNT_KINDS = {"CustomerPayBillOnline": "paybill", "CustomerBuyGoodsOnline": "till"}
 _SUCCESS = "Success. Request accepted for processing"
 ACCEPTED = {"ResponseCode": "0", "ResponseDescription": _SUCCESS, "CustomerMessage": _SUCCESS}
@@ -26,22 +35,30 @@ _CONTEXT = json_bytes(Context("stk"))
 
 
 async def push(request: Request) -> Response:
-    """Another Timestamp is another prompt: a second sale of the same thing must not look paid by the first."""
     fields = request.fields()
     pay, url = _pay(request, fields), fields.text("CallBackURL", length_max=URL_CHARACTERS_MAX)
     description = fields.text("TransactionDesc", "", or_number=True)
     content = json_bytes(
         ["stk", pay.payer.number, pay.payee.kind, pay.payee.number, pay.amount_minor, pay.reference, description, url]
     )
-    key = given_key(request, fields) or content_key(content + fields.text("Timestamp", or_number=True).encode())
-    answer = await request.submit(
-        Order(pay=pay), key, callback_url=url, callback_field="CallBackURL", context=_CONTEXT, content=content
-    )
-    return json_response(200, _ids(answer.operation) | ACCEPTED)
+
+    def submit(key: str, attempt_id: bytes = b"") -> Awaitable[Answer]:
+        return request.submit(
+            Order(pay=pay), key, callback_url=url, callback_field="CallBackURL", context=_CONTEXT, content=content,
+            attempt_id=attempt_id, expire_s=request.edge.settings.push_expire_s,
+        )  # fmt: skip
+
+    if key := given_key(request, fields):
+        operation = (await submit(key)).operation
+    else:
+        # The hash becomes MerchantRequestID. With the key's ID in it, a buyer cannot compute it.
+        sender = json_bytes([fields.text("Timestamp", or_number=True), request.key.key_id])
+        operation = await submit_once(request, content + sender, submit, is_retry_of_push)
+    return json_response(200, _ids(operation) | ACCEPTED)
 
 
 def _pay(request: Request, fields: Fields) -> Pay:
-    kind = ACCOUNT_KINDS[fields.choice("TransactionType", ACCOUNT_KINDS, "CustomerPayBillOnline")]
+    kind = ACCOUNT_KINDS[choice(fields, "TransactionType", ACCOUNT_KINDS, "CustomerPayBillOnline")]
     account = own_account(request, fields, "PartyB" if "PartyB" in fields else "BusinessShortCode", kind)
     return Pay(
         purpose=PURPOSE_MERCHANT_PAYMENT,
@@ -50,7 +67,7 @@ def _pay(request: Request, fields: Fields) -> Pay:
         amount_minor=fields.amount_minor("Amount", account.currency),
         currency=account.currency,
         reference=fields.text("AccountReference", None if account.kind == "paybill" else "", or_number=True),
-        expire_s=EXPIRE_S,
+        expire_s=_ORDER_EXPIRE_S,
     )
 
 

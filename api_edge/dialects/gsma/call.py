@@ -18,6 +18,7 @@ from api_edge.dialects.gsma.context import Context, Resource, context_of
 from api_edge.dialects.gsma.errors import malformed, unknown
 from api_edge.dialects.gsma.interface import NAME, Endpoint, Json
 from api_edge.dialects.gsma.readers import Reader
+from api_edge.dialects.gsma.rights import rights_for
 from api_edge.dialects.gsma.states import first_state
 from api_edge.dialects.gsma.times import MILLISECOND_NS, time_ns_of
 from api_edge.dialects.gsma.values import Identifiers, operation_id_of, party_of
@@ -52,7 +53,10 @@ class Call:
 
     @property
     def party(self) -> Party:
-        return party_of(self.identifiers, "accountId")
+        party = party_of(self.identifiers, "accountId")
+        if (sandbox := self.request.edge.settings.sandbox) is not None:
+            sandbox.replace_example_phone(party)
+        return party
 
     @property
     def window(self) -> Window:
@@ -113,7 +117,9 @@ class Call:
             raise unknown(field)
         return operation
 
-    async def accept(self, context: Context, translate: Callable[[], Order | Awaitable[Order]]) -> Response:
+    async def accept(
+        self, context: Context, translate: Callable[[], Order | Awaitable[Order]], short_code: str = ""
+    ) -> Response:
         """Whatever is valid by the specification is answered 202. What cannot be translated fails as an operation, so
         that it has a request state and a callback like any other."""
         try:
@@ -134,6 +140,8 @@ class Call:
             content=hashlib.sha256(content).digest(),
             is_content_whole=True,
             keeps_refusals=True,
+            rights=rights_for(context),
+            short_code=short_code,
         )
         return json_response(202, first_state(answer.operation, context))
 

@@ -60,7 +60,7 @@ FIELDS = {
     "id_number": "identity[0].identityKyc.idDocument", "id_kind": "identity[0].identityKyc.idDocument",
     "status_note": "accountSubStatus", "id_check": "kycVerificationStatus", "checked_by": "kycVerificationEntity",
     "tier": "kycLevel", "holder_note": "identityStatus", "operation_id": "transactionReference",
-    "agent": "Authorization",
+    "agent": "Authorization", "short_code": "debitParty",
 }  # fmt: skip
 
 

@@ -76,6 +76,8 @@ async def refund(request: Request, fields: Fields) -> Order:
 def _pay(request: Request, fields: Fields, other_side: str, *, prefers_agent: bool = False) -> Order:
     account = own_account(request, fields.text("currency"), prefers_agent=prefers_agent)
     own, other = Party(kind=account.kind, number=account.number), party_in(fields.object(other_side), "partyId")
+    if other_side == "payer" and other.kind != "msisdn":  # the key's own short code would be debited without a PIN
+        raise invalid("payer.partyIdType", "must be MSISDN, because the payer is asked on the phone")
     payer, payee = (other, own) if other_side == "payer" else (own, other)
     pay = Pay(
         payer=payer,

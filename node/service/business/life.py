@@ -99,8 +99,9 @@ class Life:
         is_cancelled = decision == pb.DECISION_CANCEL
         if operation.wait != pb.WAIT_APPROVAL and not (is_cancelled and self.kind_of(operation).may_cancel(operation)):
             return
-        operation.decision, operation.checker = decision, person
+        operation.decision, operation.checker = decision, operation.checker or person  # an approver stays on record
         if is_cancelled:
+            operation.canceller = person
             error = RefusedError(common.REASON_CANCELLED, "", "it was cancelled")
         elif decision == pb.DECISION_REJECT:
             error = RefusedError(common.REASON_REJECTED, "", "the second person rejected it")

@@ -15,6 +15,7 @@ from node.service.business import operation_limits as limits
 from node.service.business.consents.book import shown_to
 from node.service.business.content_hashes import content_hash_of, is_repeat
 from node.service.business.life import Life, Round
+from node.service.business.operation_ids import OperationIds, has_secret
 from node.service.business.refusals import RefusedError
 from node.service.business.rounds import Rounds
 from node.service.business.seam import OrderKind
@@ -31,6 +32,8 @@ _LENGTHS_MAX = (
     ("idempotency_key", limits.IDEMPOTENCY_KEY_CHARACTERS_MAX),
     ("callback_url", limits.CALLBACK_URL_CHARACTERS_MAX),
     ("context", limits.CONTEXT_BYTES_MAX),
+    ("attempt_id", stored.ID_BYTES),
+    ("short_code", limits.NUMBER_CHARACTERS_MAX),
 )
 _FAULT = common.Refusal(reason=common.REASON_UNAVAILABLE, sentence="internal error; nothing was applied")
 
@@ -43,7 +46,7 @@ class Operations:
         self._life = Life(self.kinds)
         self.rounds = Rounds(view, self._life, claims, admission, barrier, guard)
         self._store, self._keys = view.store, keys
-        self._key_ring = view.key_ring
+        self._key_ring, self._ids = view.key_ring, OperationIds(view.store)
         claims.on_decided = lambda number: self.wake(number.to_bytes(stored.ID_BYTES, "big"))
 
     def wake(self, operation_id: bytes) -> None:
@@ -69,13 +72,16 @@ class Operations:
         return operation
 
     async def submit_all(self, submissions: Sequence[Submission]) -> list[Answer]:
+        if self._ids.needs_secret():
+            await self.write(self._ids.make_secret)
         changes: list[Callable[[Round], tuple[Key, Answer]]] = []
+        is_keyed = self._ids.secret() is not None
         for submission in submissions:
             try:
                 key = parties.key_of(self._keys, submission.credential)
                 answer = self._new(key, submission)
                 await self._prepare(key, answer.operation)
-                changes.append(partial(self._submit, key, answer, submission))
+                changes.append(partial(self._submit, key, answer, submission, is_keyed))
             except RefusedError as error:
                 changes.append(partial(_refuse, error))
         return [self._answer(result) for result in await self.rounds.write_all(changes)]
@@ -91,12 +97,15 @@ class Operations:
             raise RefusedError(common.REASON_MISSING, "order", "it is of no kind that this node knows")
         answer = Answer()
         new = answer.operation
-        new.operation_id = stored.operation_id_of(key.business, dialect, idempotency_key)
+        new.operation_id = self._ids.of(key.business, dialect, idempotency_key)
         new.content_hash = content_hash_of(submission, self._key_ring.current)
         new.business, new.key_id, new.maker, new.format = key.business, key.key_id, key.holder, stored.FORMAT
         new.dialect, new.idempotency_key = dialect, idempotency_key
         new.callback_url, new.context = submission.callback_url, submission.context
+        new.attempt_id, new.short_code = submission.attempt_id, submission.short_code
         new.order.CopyFrom(order)
+        if submission.expire_s and order.HasField("pay"):
+            new.order.pay.expire_s = submission.expire_s
         return answer
 
     async def _prepare(self, key: Key, new: Operation) -> None:
@@ -108,12 +117,19 @@ class Operations:
             except RefusedError as error:
                 new.order.refused.CopyFrom(error.refusal)
 
-    def _submit(self, key: Key, answer: Answer, submission: Submission, draft: Round) -> tuple[Key, Answer]:
+    def _submit(
+        self, key: Key, answer: Answer, submission: Submission, is_keyed: bool, draft: Round
+    ) -> tuple[Key, Answer]:
         new = answer.operation
         if (first := draft.operation(new.operation_id)) is not None:
             if not is_repeat(self._key_ring, first, submission) or not parties.concerns(key, first):
                 raise RefusedError(common.REASON_DUPLICATE, "idempotency_key", "it was used for another request")
             return key, Answer(operation=first, duplicate=True)
+        if not is_keyed and has_secret(draft):  # a retry may have been given the keyed ID meanwhile
+            sentence = "the cluster has just been upgraded; nothing was applied"
+            raise RefusedError(common.REASON_UNAVAILABLE, "idempotency_key", sentence, retry_after_s=1)
+        if submission.rights:
+            parties.require(key, *submission.rights)
         if new.ByteSize() > limits.OPERATION_BYTES_MAX:
             raise RefusedError(common.REASON_TOO_LARGE, "order", f"at most {limits.OPERATION_BYTES_MAX} bytes in all")
         if self.rounds.agenda.backlog.get(key.business, 0) >= limits.BACKLOG_MAX:

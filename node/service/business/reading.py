@@ -9,6 +9,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_READ, Key
 from node.ledger.records import answered_id
 from node.service.business import approvals, parties, stored
 from node.service.business.listing import Listing
+from node.service.business.operation_ids import OperationIds
 from node.service.business.operation_limits import OPERATIONS_PAGE_DEFAULT, OPERATIONS_PAGE_MAX
 from node.service.business.refusals import RefusedError
 from node.service.business.transactions import Transactions
@@ -21,7 +22,7 @@ _FOR_EVER_NS = 1 << 63
 class Reading:
     def __init__(self, view: LedgerView) -> None:
         self._view, self._store = view, view.store
-        self._transactions = Transactions(view)
+        self._transactions, self._ids = Transactions(view), OperationIds(view.store)
 
     def get(self, key: Key, lookup: pb.Lookup) -> pb.Operation:
         operation = self.find(key, lookup)
@@ -38,8 +39,8 @@ class Reading:
         """Among all that concerns the key's accounts, whatever its rights."""
         if lookup.receipt:
             return self._by_receipt(key, lookup.receipt)
-        by_key = stored.operation_id_of(key.business, lookup.dialect, lookup.idempotency_key)
-        operation = stored.read(self._store, lookup.operation_id or by_key)
+        operation_id = lookup.operation_id or self._ids.of(key.business, lookup.dialect, lookup.idempotency_key)
+        operation = stored.read(self._store, operation_id)
         return operation if operation is not None and parties.concerns(key, operation) else None
 
     def _by_receipt(self, key: Key, receipt: str) -> pb.Operation | None:

@@ -14,9 +14,10 @@ FORMAT = 1
 ID_BYTES = 16
 
 
-def operation_id_of(business: str, dialect: str, idempotency_key: str) -> bytes:
+def operation_id_of(business: str, dialect: str, idempotency_key: str, secret: bytes = b"") -> bytes:
+    """Callers use `OperationIds.of`, which chooses the secret."""
     name = f"{business}\x1f{len(dialect)}\x1f{dialect}{idempotency_key}"
-    return hashlib.blake2b(name.encode(), digest_size=ID_BYTES, person=b"operation").digest()
+    return hashlib.blake2b(name.encode(), digest_size=ID_BYTES, person=b"operation", key=secret).digest()
 
 
 def number_of(operation_id: bytes) -> int:

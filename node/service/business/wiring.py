@@ -13,6 +13,7 @@ from node.service.business.accounts.servicer import AccountsServicer
 from node.service.business.batches.orders import DecideBatchKind, SubmitBatchKind
 from node.service.business.bills.presenting import PresentBillKind
 from node.service.business.consents.drawing import Drawing
+from node.service.business.consents.managing import BusinessConsents
 from node.service.business.consents.orders import AskConsentKind, ChangeConsentKind
 from node.service.business.consents.servicer import ConsentsServicer
 from node.service.business.operations import Operations
@@ -57,7 +58,7 @@ class Business:
             submit_batch=SubmitBatchKind(view, pipeline, self.operations, self.keys),
             decide_batch=DecideBatchKind(self.operations),
         )
-        self.accounts = AccountsServicer(standings, self.keys, barrier, guard)
+        self.accounts = AccountsServicer(standings, self.keys, BusinessConsents(view, self.operations), barrier, guard)
         self.consents = ConsentsServicer(view, pipeline, self.operations, barrier, guard)
         self.servicer = OperationsServicer(self.operations, reading, self.keys, barrier, guard)
         self._credentials = CredentialsServicer(self.keys, barrier, guard)

@@ -16,6 +16,7 @@ from node.service.payments.view import LedgerView
 
 MERCHANTS = {int(AccountKind.TILL): "till", int(AccountKind.PAYBILL): "paybill"}
 RETURNS = (PaymentKind.REVERSAL, PaymentKind.REFUND)  # a shop would take its own money, coming back, for a sale
+ONE_URL_FOR_BOTH = "must differ from the confirmation URL while validation is on"
 
 
 class Registrations:
@@ -44,7 +45,16 @@ class Registrations:
     def _if_of_owner(self, document: Document) -> Registration | None:
         """A registration ends when its account goes to another business."""
         registration = REGISTRATION.decoded(document.body)
-        return registration if registration.business == self._keys.business_of(int(document.key)) else None
+        owned = self._keys.business_account(int(document.key))
+        if owned is None or owned.business != registration.business:
+            return None
+        registration.is_validation_off = owned.has_validation is False
+        return registration
+
+
+def has_one_url(registration: Registration) -> bool:
+    """A receiver that gets validation and confirmation at one URL would book each payment twice."""
+    return bool(registration.validation_url) and registration.validation_url == registration.confirmation_url
 
 
 def incoming_between(view: LedgerView, payer_account: int, payee_account: int) -> Incoming:

@@ -18,7 +18,7 @@ from node.service.business.refusals import RefusedError
 from node.service.callbacks import limits, records
 from node.service.callbacks.dispatch import Dispatch, Surroundings
 from node.service.callbacks.history import History
-from node.service.callbacks.registrations import MERCHANTS, Registrations
+from node.service.callbacks.registrations import MERCHANTS, ONE_URL_FOR_BOTH, Registrations, has_one_url
 from node.service.callbacks.signing import next_salts, signing_secrets
 from node.service.calls.auth import person_of, role_of
 from node.service.calls.errors import InvalidRequestError
@@ -100,7 +100,10 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             self._check_account(caller, request.account_number)
             _check_registration(registration)
             registration.DiscardUnknownFields()
-            registration.business = caller.business
+            has_validation = self._has_validation(request.account_number)
+            if has_validation and has_one_url(registration):
+                raise RefusedError(common.REASON_INVALID, "validation_url", ONE_URL_FOR_BOTH)
+            registration.business, registration.is_validation_off = caller.business, has_validation is False
             commands = self._switching_on(caller, registration.confirmation_url)
             if registration != self._registrations.of(request.account_number):  # some clients register at each start
                 account, request_id = str(request.account_number), _request_id(caller, request)
@@ -113,6 +116,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         async with self._answering(response := pb.GetAddressesResponse(), context):
             self._check_account(self._caller(request, context, RIGHT_COLLECT, RIGHT_READ), request.account_number)
             response.registration.CopyFrom(self._registrations.of(request.account_number) or pb.Registration())
+            response.registration.is_validation_off = self._has_validation(request.account_number) is False
         return response
 
     async def GetSigningSecrets(  # noqa: N802
@@ -155,6 +159,10 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         if rights:
             parties.require(key, *rights)
         return _Caller(key.business, key.key_id, key)
+
+    def _has_validation(self, account: int) -> bool | None:
+        owned = self._keys.business_account(account)
+        return owned.has_validation if owned is not None else False
 
     def _history(self, caller: _Caller) -> History:
         return History(self._store, caller.business, caller.key)

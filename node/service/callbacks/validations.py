@@ -56,7 +56,7 @@ class Validations:
         if self._view.store.columns.item(account, _KIND) not in MERCHANTS:
             return False
         registration = self._registrations.of(account)
-        return registration is not None and bool(registration.validation_url)
+        return registration is not None and bool(registration.validation_url) and not registration.is_validation_off
 
     def is_needed(self, order: Order) -> bool:
         """A payment that answers a question of the fraud check was validated before that question."""
@@ -66,7 +66,7 @@ class Validations:
         """Raises a ServiceError."""
         await self._barrier()  # the question shows that the PIN was right, which a deposed leader must not reveal
         registration = self._registrations.of(_payee(order))
-        if registration is None or not registration.validation_url:
+        if registration is None or not registration.validation_url or registration.is_validation_off:
             return True
         event = self._event(order, registration)
         report = await self._ask(registration.business, event)

@@ -106,6 +106,7 @@ class Suspension(Record, frozen=True):
 
     KIND = "account_suspension"
     business: str = ""
+    key_ids: tuple[str, ...] = ()  # the first two API keys that froze it; release 0.2.0 recorded none
 
 
 class Notice(Struct, frozen=True):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutBusinessAccountRequest, PutKeyRequest, Right
+from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutBusinessAccountRequest, PutKeyRequest, Repeats, Right
 from msgspec.structs import replace
 
 from node.ledger.currencies import CURRENCIES
@@ -13,6 +13,7 @@ from node.service.payments.parties import BUSINESS_KEYS
 from node.storage.books.ledger_store import LedgerStore
 
 _SPENDING = frozenset(map(Right.Name, (Right.RIGHT_COLLECT, Right.RIGHT_PAY_OUT, Right.RIGHT_REVERSE)))
+_NEW_KEY = StoredKey("", "", (), (), {}, 0, "", repeats="REPEATS_REFUSE", collects_from_own_accounts=False)
 
 
 def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | None, author: str) -> StoredKey:
@@ -26,7 +27,8 @@ def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | No
     if before is not None and before.business != key.business:
         raise InvalidRequestError(f"business: this key is of {before.business}, and stays so")
     after = replace(
-        before or StoredKey(key.business, "", (), (), {}, 0, ""),
+        before or _NEW_KEY,
+        business=key.business,
         holder=key.holder.strip(),
         accounts=tuple(dict.fromkeys(bound_account(store, account) for account in key.accounts)),
         rights=tuple(Right.Name(right) for right in sorted(set(key.rights))),
@@ -34,6 +36,10 @@ def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | No
         requests_per_s_max=key.requests_per_s_max or limits.REQUESTS_PER_S_DEFAULT,
         withdrawn=key.withdrawn,
     )
+    if key.repeats:
+        after = replace(after, repeats=Repeats.Name(key.repeats))
+    if key.HasField("collects_from_own_accounts"):
+        after = replace(after, collects_from_own_accounts=key.collects_from_own_accounts)
     return _with_secret(after, request, author) if request.secret or before is None else after
 
 
@@ -47,6 +53,8 @@ def _check_form(key: Key) -> None:
         raise InvalidRequestError(f"accounts: must be 1 to {limits.KEY_ACCOUNTS_MAX}, are {len(key.accounts)}")
     if not key.rights or not set(key.rights) <= set(Right.values()[1:]):
         raise InvalidRequestError(f"rights: must be at least one of {', '.join(Right.keys()[1:])}")
+    if key.repeats not in Repeats.values():
+        raise InvalidRequestError(f"repeats: must be one of {', '.join(Repeats.keys()[1:])}")
     if key.requests_per_s_max > limits.REQUESTS_PER_S_MAX:
         raise InvalidRequestError(f"requests_per_s_max: must be at most {limits.REQUESTS_PER_S_MAX}")
     if any(currency not in CURRENCIES or minor < 0 for currency, minor in key.daily_max_minor.items()):
@@ -79,7 +87,10 @@ def account_after(
     if request.account.approval_above_minor < 0:
         raise InvalidRequestError("approval_above_minor: must be 0 or more")
     is_limited = request.account.HasField("approval_above_minor")
-    return BusinessAccount(account, business, request.account.approval_above_minor if is_limited else None)
+    has_validation = before.has_validation if before is not None and before.business == business else False
+    return BusinessAccount(
+        account, business, request.account.approval_above_minor if is_limited else None, has_validation
+    )
 
 
 def _check_business(name: str) -> None:
@@ -108,6 +119,8 @@ def widens_key(before: StoredKey | None, after: StoredKey) -> bool:
         or (after.secret_hash, after.holder) != (before.secret_hash, before.holder)
         or not set(after.accounts) <= set(before.accounts)
         or not set(after.rights) <= set(before.rights)
+        or after.collects_from_own_accounts > before.collects_from_own_accounts
+        or (after.repeats == "REPEATS_PAY" and before.repeats != after.repeats)
         or any(_is_raised(minor, after.daily_max_minor.get(name)) for name, minor in before.daily_max_minor.items())
     )
 

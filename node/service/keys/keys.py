@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import msgspec
 from kibubu.business.v1.common_pb2 import Credential
-from kibubu.business.v1.keys_pb2 import Key, Right
+from kibubu.business.v1.keys_pb2 import Key, Repeats, Right
 
 from node.ledger.currencies import CURRENCIES
 from node.ledger.history import Document
@@ -74,6 +74,9 @@ class Keys:
         owned = read(self._store, BusinessAccount, account_number)
         return owned.business if owned is not None else ""
 
+    def business_account(self, account_number: int) -> BusinessAccount | None:
+        return read(self._store, BusinessAccount, account_number)
+
     def secret_makers(self, key_id: str) -> tuple[str, ...]:
         stored = read(self._store, StoredKey, key_id)
         return stored.secret_makers if stored is not None else ()
@@ -98,6 +101,7 @@ class Keys:
             rights=[right for name, right in Right.items() if name in stored.rights],
             daily_max_minor=stored.daily_max_minor, requests_per_s_max=stored.requests_per_s_max,
             version=document.version, author=document.author, update_time_ns=document.timestamp_ns,
+            repeats=Repeats.Value(stored.repeats), collects_from_own_accounts=stored.collects_from_own_accounts,
         )  # fmt: skip
         for bound in stored.accounts:
             owned = read(self._store, BusinessAccount, bound.account_number)

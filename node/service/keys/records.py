@@ -34,6 +34,9 @@ class StoredKey(Record, frozen=True):
     secret_version: int = 1  # the version of this document that brought the secret; the lifetime counts from it
     withdrawn: bool = False
     secret_makers: tuple[str, ...] = ()  # who has seen one of its secrets: persons, and Keys.hands_on
+    # These defaults are the behaviour of keys that release 0.2.0 stored. New keys get those of `changes.key_after`.
+    repeats: str = "REPEATS_RETRY"  # a name of keys.proto
+    collects_from_own_accounts: bool = True
 
 
 class SecretOwner(Record, frozen=True):
@@ -50,6 +53,9 @@ class BusinessAccount(Record, frozen=True):
     account: BoundAccount
     business: str
     approval_above_minor: int | None = None
+    # Whether a registered validation URL is called. None is an account that release 0.2.0 stored: the URL is called,
+    # and it may equal the confirmation URL.
+    has_validation: bool | None = None
 
 
 def hash_of(secret: str) -> str:

@@ -10,6 +10,9 @@ from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
 from node.ledger.statuses import CommandStatus
+from node.payments.kinds import MERCHANT_KEYS
+from node.service.callbacks.records import REGISTRATION
+from node.service.callbacks.registrations import ONE_URL_FOR_BOTH, has_one_url
 from node.service.callbacks.signing import first_salts
 from node.service.calls.admission import Admission
 from node.service.calls.auth import person_of, role_of
@@ -138,6 +141,24 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             await self._barrier()
             return keys_pb2.GetBusinessAccountResponse(business=self._keys.business_of(request.account_number))
 
+    async def SetValidation(  # noqa: N802
+        self, request: keys_pb2.SetValidationRequest, context: Any
+    ) -> keys_pb2.SetValidationResponse:
+        async with self._guard.call("SetValidation", context, leader_only=True):
+            await self._barrier()
+            account = changes.bound_account(self._store, request.account)
+            number = str(account.account_number)
+            document = self._store.document(BusinessAccount.KIND, number)
+            if document is None or account.kind not in MERCHANT_KEYS:
+                raise InvalidRequestError("account: must be a till or paybill that belongs to a business with a key")
+            before, registration = decoded(document.body, BusinessAccount), REGISTRATION.read(self._store, number)
+            if request.is_on and registration.business == before.business and has_one_url(registration):
+                raise InvalidRequestError(f"validation_url: {ONE_URL_FOR_BOTH}; the business must register another")
+            if before.has_validation != request.is_on:
+                after = replace(before, has_validation=request.is_on)
+                await self._write([putting(number, after, person_of(context.auth_context()), document.version)])
+            return keys_pb2.SetValidationResponse(business=before.business)
+
     def _own_key(self, request: keys_pb2.PutKeyRequest | keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.Key | None:
         """Of a business's person; None = one of the operator's calls."""
         if role_of(context.auth_context()) != BUSINESS:
@@ -162,7 +183,9 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         for account in key.accounts:
             business = self._keys.business_of(account.account_number)
             if not business:
-                yield putting(account.account_number, BusinessAccount(account, key.business), author, 0)
+                yield putting(
+                    account.account_number, BusinessAccount(account, key.business, has_validation=False), author, 0
+                )
             elif business != key.business:
                 raise InvalidRequestError(f"account: {account.kind} {account.number} belongs to {business}")
 

@@ -10,14 +10,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kibubu.business.v1.operations_pb2 import Submission
 from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 
 from api_edge import limits
 from cluster.layout import Layout
 from cluster.setup.certificates import TlsPaths
+from node.ledger.columns import AccountKind
 from tests.api_edge.own.test_approvals import large_pay_out
 from tests.api_edge.running import Api, running_api
 from tests.cluster.command import kibubu
+from tests.service.business.instruments import asking, batch, row
 
 
 @pytest.fixture
@@ -96,3 +99,41 @@ async def test_a_node_without_the_service_is_named_as_older(api: Api, monkeypatc
 
     monkeypatch.setattr(OperationsServiceStub, "__init__", of_newer_release)
     assert "runs an older release" in await run("approval list", fails=True)
+
+
+async def test_a_new_key_and_its_account_get_the_safe_settings_which_can_be_changed(api: Api) -> None:
+    (till,) = api.town.parties([AccountKind.TILL])
+    made = await run(f"key create soko --holder Chebet --account till:{till.number} --right read")
+    auth = shown("key", made), shown("secret", made)
+
+    async def settings() -> tuple[object, ...]:
+        key = (await api.http.get("/kibubu/v1/key", auth=auth)).json()
+        addresses = (await api.http.get(f"/kibubu/v1/callback-addresses/till/{till.number}", auth=auth)).json()
+        return key["repeats"], key["collects_from_own_accounts"], addresses["is_validation_on"]
+
+    assert await settings() == ("refuse", False, False)
+    await run(f"key change {auth[0]} --repeats pay --collect-from-own-accounts allow")
+    await run(f"validation till:{till.number} on")
+    await run(f"key change {auth[0]} --rate 500")
+    await run(f"account till:{till.number} --approval-above 100")
+    assert await settings() == ("pay", True, True)
+    assert "till or paybill" in await run(f"validation agent:{api.agent.number} on", fails=True)
+
+
+async def test_an_operator_lists_and_cancels_a_mandate(api: Api) -> None:
+    submission = Submission(credential=api.credential, idempotency_key="1", order=asking(api.customer))
+    await api.app.frame.edge.client.submit_operation(submission)
+    consent_id, kind, state, *_ = (await run("consent list duka")).split()
+    assert (kind, state) == ("mandate", "waiting")
+    assert "no such mandate" in await run(f"consent cancel soko {consent_id}", fails=True)
+    assert "cancelled" in await run(f"consent cancel duka {consent_id}")
+    assert "no consents" in await run("consent list duka")
+    assert consent_id in await run("consent list duka --ended")
+
+
+async def test_a_batch_that_awaits_approval_is_listed_with_its_payer_and_start(api: Api) -> None:
+    order = batch(row(api.customer), start_time_ns=api.town.now_ns + 86_400 * 10**9)
+    await api.app.frame.edge.client.submit_operation(
+        Submission(credential=api.credential, idempotency_key="1", order=order)
+    )
+    assert f"(till:{api.shop.number}) in a batch of 1 rows, paid from 20" in await run("approval list")

@@ -147,6 +147,7 @@ async def businesses(bank: Watched) -> None:
     def submission(order: operations_pb2.Order) -> dict[str, Any]:
         return {"credential": own, "dialect": "test", "idempotency_key": bank.new_id().hex(), "order": order}
 
+    await bank.call("SubmitOperations", "api/edge")  # the first call writes the secret of operation IDs
     asked = await bank.write("SubmitOperations", "business/duka", submissions=[submission(pay(bank.me, bank.shop))])
     operation_id = asked.answers[0].operation.operation_id
     await bank.write(
@@ -159,6 +160,10 @@ async def businesses(bank: Watched) -> None:
     await rounds.settle()
     await bank.write("EndConsent", number=consent.number, **phone)
     await rounds.settle()
+    (other,) = (await bank.call("SubmitOperations", "api/edge", submissions=[submission(asking(bank.me))])).answers
+    await bank.write("CancelConsent", follow_ups=1, business="duka", consent_id=other.operation.consent.consent_id)
+    await rounds.settle()
+    await bank.write("SetValidation", account=account | {"kind": "till", "number": bank.shop.number}, is_on=True)
 
 
 async def callbacks(bank: Watched) -> None:

@@ -90,6 +90,7 @@ async def test_customers_payments_in_the_same_round_are_not_attributed(
 async def test_background_work_that_a_persons_call_starts_is_not_attributed(bank: Bank) -> None:
     key = put_key(bank.node, "duka", [bank.shop.account])
     order = {"credential": key, "dialect": "test", "order": pay(bank.shop, bank.me)}
+    await bank.call("SubmitOperations", "api/edge")  # the first call writes the secret of operation IDs
     await asyncio.gather(
         bank.call("SubmitOperations", "business/duka", submissions=[order | {"idempotency_key": "1"}]),
         bank.call("SubmitOperations", "api/edge", submissions=[order | {"idempotency_key": "2"}]),

@@ -8,11 +8,13 @@ from kibubu.consents.v1.consents_pb2 import ApproveConsentRequest
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.service.business import stored
+from node.service.business import operation_ids, stored
 from node.service.business.consents.book import ConsentBook
+from node.service.business.operation_ids import IdSecret
 from node.service.business.wiring import Business
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
+from node.service.customers.records import encoded
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stored import StoredPayments
 from tests.service.business.instruments import asking
@@ -23,14 +25,14 @@ from tests.service.leader import Leader
 from tests.service.one_node import PIN, raw
 from tests.service.town import CURRENCY, Party, Town
 
-BUSINESS = "duka"
+BUSINESS, ID_SECRET = "duka", b"known to the test"
 _TO_PHONES = {PaymentKind.MERCHANT_PAYOUT: pb.PURPOSE_PAY_OUT, PaymentKind.CASH_IN: pb.PURPOSE_DEPOSIT}
 _PURPOSES = _TO_PHONES | {PaymentKind.CASH_OUT: pb.PURPOSE_WITHDRAWAL}
 
 
 def payment_id_of(number: int) -> int:
     """Of the order that has this number as its idempotency key."""
-    return stored.number_of(stored.operation_id_of(BUSINESS, "", str(number)))
+    return stored.number_of(stored.operation_id_of(BUSINESS, "", str(number), ID_SECRET))
 
 
 def order_to_pay(kind: PaymentKind, payer: Party, payee: Party, amount_minor: int, **consent: str) -> pb.Order:
@@ -43,6 +45,7 @@ class KeyHolders:
 
     def __init__(self, town: Town, leader: Leader) -> None:
         self._town, self._view, self._keys = town, leader.view, dict[Party, Credential]()
+        town.document(IdSecret.KIND, operation_ids.KEY, encoded(IdSecret(ID_SECRET, has_unkeyed_ids=False)))
         barrier, guard = ReadBarrier(town.node, str), Guard(town.node, leader.metrics, str)
         self._business = Business(leader.view, leader.pipeline, leader.admission, barrier, guard)
 

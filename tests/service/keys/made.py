@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import Right
+from msgspec.structs import replace
 
 from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
@@ -23,8 +25,9 @@ def put_key(
     node: OneNode, business: str, accounts: Sequence[int], *, rights: Sequence[int] = ALL_RIGHTS,
     holder: str = "amina", daily_max_minor: Mapping[str, int] | None = None, approval_above_minor: int | None = None,
     requests_per_s_max: int = REQUESTS_PER_S_MAX, key_id: str = "", secret: str = "", withdrawn: bool = False,
+    **settings: Any,
 ) -> Credential:  # fmt: skip
-    """With the `key_id` of an earlier one, it replaces that."""
+    """With the `key_id` of an earlier one, it replaces that. Without `settings` it is a key of release 0.2.0."""
     key_id = key_id or str(uuid.uuid4())
     secret = secret or f"secret-{key_id}"
     bound = tuple(_bound(node, number) for number in accounts)
@@ -35,7 +38,7 @@ def put_key(
     _put(node, hash_of(secret), SecretOwner(key_id))
     names, daily = tuple(map(Right.Name, rights)), dict(daily_max_minor or {})
     key = StoredKey(business, holder, bound, names, daily, requests_per_s_max, hash_of(secret), withdrawn=withdrawn)
-    _put(node, key_id, key)
+    _put(node, key_id, replace(key, **settings))
     return Credential(key_id=key_id, secret=secret)
 
 

@@ -102,7 +102,7 @@ async def _order(call: Call) -> Order:
     if not company and (await call.account()).party.kind == "paybill":
         pay.payee.CopyFrom(account)  # the business pays a bill of its own
     else:
-        pay.MergeFrom(Pay(payer=account, payee=company[0] if company else _own_paybill(call)))
+        pay.MergeFrom(Pay(payer=account, payee=company[0] if company else _own_paybill(call), is_collection=True))
     return Order(pay=pay)
 
 

@@ -14,6 +14,7 @@ from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.context import Context, Resource, context_of
 from api_edge.dialects.gsma.errors import pairs, unknown
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
+from api_edge.dialects.gsma.readers import reader
 from api_edge.dialects.gsma.states import has_failed
 from api_edge.dialects.gsma.times import time_text
 from api_edge.dialects.gsma.values import operation_id_of, reference_of
@@ -25,6 +26,7 @@ _NEW_STATES = {
     "inactive": consents.CONSENT_STATE_PAUSED,
     "cancelled": consents.CONSENT_STATE_CANCELLED,
 }
+read_new_status = reader({"enum": list(_NEW_STATES)})  # the specification has no way to end a mandate or link
 
 
 class Instrument(NamedTuple):

@@ -9,7 +9,13 @@ from kibubu.consents.v1.consents_pb2 import Frequency
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import named_reader
-from api_edge.dialects.gsma.resources.consents import Instrument, activity_of, consent_object, consent_reference
+from api_edge.dialects.gsma.resources.consents import (
+    Instrument,
+    activity_of,
+    consent_object,
+    consent_reference,
+    read_new_status,
+)
 from api_edge.dialects.gsma.values import identifiers_of, minor_of, party_of, present
 from api_edge.seam import Response, json_response
 
@@ -32,7 +38,7 @@ FREQUENCIES = {
     },
 }
 _TERMS = {"startDate": "start_date", "endDate": "end_date", "numberOfPayments": "payments_max"}
-_CHANGES = {name: named_reader(name) for name in ("mandateStatus", "frequencyType", *_TERMS)}
+_CHANGES = {"mandateStatus": read_new_status, **{name: named_reader(name) for name in ("frequencyType", *_TERMS)}}
 
 
 async def create_mandate(call: Call) -> Response:

@@ -11,7 +11,7 @@ from kibubu.payments.v1 import payments_pb2 as payments
 from api_edge.amounts import amount_text
 from api_edge.dialects.gsma.call import Call
 from api_edge.dialects.gsma.context import Context, context_of, echo_of
-from api_edge.dialects.gsma.errors import FIELDS, absent, refused, unknown
+from api_edge.dialects.gsma.errors import FIELDS, absent, malformed, refused, unknown
 from api_edge.dialects.gsma.interface import NAME, Json
 from api_edge.dialects.gsma.readers import reader
 from api_edge.dialects.gsma.states import STATUSES, dates_of
@@ -72,7 +72,15 @@ _NO_CURRENCY = "XXX"  # ISO 4217
 async def create_transaction(call: Call) -> Response:
     """Pay, or ask for a payment"""
     body = call.body | present(type=call.parameters.get("transactionType"))
-    return await call.accept(Context(echo=echo_of(body)), lambda: _order(body))
+    return await call.accept(Context(echo=echo_of(body)), lambda: _order(body), _refunding_account(call, body))
+
+
+def _refunding_account(call: Call, body: Json) -> str:
+    """Returns the key's short code that a refund names as its debit party, so that no other account is debited."""
+    if body.get("type") != "adjustment":
+        return ""
+    named = value_of(body.get("debitParty", ()), "accountid", "organisationid", "storeid", "serviceprovider")
+    return named if any(account.number == named for account in call.request.key.accounts) else ""
 
 
 async def create_reversal(call: Call) -> Response:
@@ -114,7 +122,9 @@ def is_transaction(operation: Operation) -> bool:
 
 def _order(body: Json) -> Order:
     original = body.get("originalTransactionReference")
-    if original and body["type"] in ("reversal", "adjustment"):
+    if original is not None and body["type"] in ("reversal", "adjustment"):
+        if not original:  # without an original, an adjustment would be a plain disbursement
+            raise malformed("originalTransactionReference", "must not be empty")
         operation_id = operation_id_of(original)
         reverse = Reverse(
             operation_id=operation_id,
@@ -141,6 +151,7 @@ def _pay(body: Json) -> Pay:
         reference=value_of(credit, "consumerno") or visible_reference(body),
         consent_id=consent_id,
         code=body.get("oneTimeCode", ""),
+        is_collection=body["type"] in ("merchantpay", "billpay", "withdrawal"),
     )
     if pay.purpose == pb.PURPOSE_INTERNATIONAL:
         abroad = body.get("internationalTransferInformation", {})

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_INVALID, REASON_WRONG_STATE
-from kibubu.business.v1.keys_pb2 import Key
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, Key
 from kibubu.feed.v1.feed_pb2 import ACCOUNT_CHANGE_BLOCKED
 from kibubu.raft.v1.raft_pb2 import ChangeFlags, Command, SetTier
 from msgspec.structs import replace
@@ -102,18 +102,34 @@ class Change:
         if order.status == pb.ACCOUNT_STATUS_OPEN and notes.id_check == pb.ID_CHECK_REJECTED:
             raise RefusedError(REASON_WRONG_STATE, "status", "its holder's ID is rejected")
         if order.status == pb.ACCOUNT_STATUS_FROZEN or order.id_check == pb.ID_CHECK_REJECTED:
-            return _NOTHING if is_frozen else self._freeze()
+            return self._freeze_again() if is_frozen else self._freeze()
         return self._thaw() if order.status and is_frozen else _NOTHING
 
     def _freeze(self) -> Decision:
         account = self._subject.account
         notice = Notice(ACCOUNT_CHANGE_BLOCKED, self._subject.currency, "", account)
         frozen = Command(change_flags=ChangeFlags(account_number=account, add=AccountFlag.FROZEN))
-        return Decision(Answer(OK, notice=notice), [(account, Suspension(self._key.business))], [frozen])
+        return Decision(
+            Answer(OK, notice=notice), [(account, Suspension(self._key.business, (self._key.key_id,)))], [frozen]
+        )
+
+    def _suspension(self) -> Suspension:
+        return read(self._standings.store, Suspension, self._subject.account) or Suspension()
+
+    def _freeze_again(self) -> Decision:
+        """Records the second key, or a leaked key could freeze the account first and so keep the power to unfreeze."""
+        suspension = self._suspension()
+        if suspension.business != self._key.business:
+            return _NOTHING
+        key_ids = tuple(dict.fromkeys((*suspension.key_ids, self._key.key_id)))[:2]
+        return Decision(Answer(OK), [(self._subject.account, replace(suspension, key_ids=key_ids))])
 
     def _thaw(self) -> Decision:
-        account = self._subject.account
-        if read(self._standings.store, Suspension, account) != Suspension(self._key.business):
+        account, suspension = self._subject.account, self._suspension()
+        if suspension.business != self._key.business:
             raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can open it again")
+        if set(suspension.key_ids) - {self._key.key_id} and RIGHT_APPROVE not in self._key.rights:
+            sentence = "another key froze this account, so unfreezing it needs the right to approve"
+            raise RefusedError(REASON_FORBIDDEN, "status", sentence)
         thawed = Command(change_flags=ChangeFlags(account_number=account, remove=AccountFlag.FROZEN))
         return Decision(Answer(OK), [(account, Suspension())], [thawed])

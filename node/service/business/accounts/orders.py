@@ -7,8 +7,8 @@ import asyncio
 from abc import abstractmethod
 
 from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.accounts_pb2 import ACCOUNT_STATUS_CLOSED, Account
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, Key
+from kibubu.business.v1.accounts_pb2 import ACCOUNT_STATUS_CLOSED, ACCOUNT_STATUS_OPEN, Account, ChangeAccount
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_OUT, Key
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
 from kibubu.customers.v1.customers_pb2 import RegisterRequest
 from msgspec.structs import replace
@@ -98,8 +98,10 @@ class RegisterCustomerKind(_AccountKind):
 
 class ChangeAccountKind(_AccountKind):
     def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> Decision:
-        parties.require(key, RIGHT_PAY_OUT)
         order = operation.order.change_account
+        only_unfreezes = order == ChangeAccount(account=order.account, status=ACCOUNT_STATUS_OPEN)
+        if not (only_unfreezes and RIGHT_APPROVE in key.rights):
+            parties.require(key, RIGHT_PAY_OUT)
         return Change(self._standings, key, self._holders.find(key, order.account), order).decided()
 
     def begin(self, draft: Draft, key: Key, operation: Operation) -> None:

@@ -19,8 +19,10 @@ from node.service.business.accounts.entries import get_entry, list_entries
 from node.service.business.accounts.holders import Holders
 from node.service.business.batches.reading import get_batch
 from node.service.business.bills.reading import Bills
+from node.service.business.consents.managing import BusinessConsents
 from node.service.business.consents.reading import get_consent, list_consents
 from node.service.business.refusals import RefusedError
+from node.service.calls.auth import role_of
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.customers.standing import Standings
@@ -31,7 +33,10 @@ R = TypeVar("R", bound=Message)
 
 
 class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
-    def __init__(self, standings: Standings, keys: Keys, barrier: ReadBarrier, guard: Guard) -> None:
+    def __init__(
+        self, standings: Standings, keys: Keys, consents: BusinessConsents, barrier: ReadBarrier, guard: Guard
+    ) -> None:
+        self._consents = consents
         self._view, self._keys, self._barrier, self._guard = standings.view, keys, barrier, guard
         self._holders, self._bills = Holders(standings), Bills(standings.view)
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
@@ -56,6 +61,18 @@ class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
         async with self._guard.call("ListConsents", context):
             return await self._read(partial(list_consents, self._view), request, pb.ListConsentsResponse)
 
+    async def ListBusinessConsents(  # noqa: N802
+        self, request: pb.ListBusinessConsentsRequest, context: Any
+    ) -> pb.ListBusinessConsentsResponse:
+        async with self._guard.call("ListBusinessConsents", context):
+            return await self._for_key_or_operator(
+                self._consents.page, request, context, pb.ListBusinessConsentsResponse
+            )
+
+    async def CancelConsent(self, request: pb.CancelConsentRequest, context: Any) -> pb.CancelConsentResponse:  # noqa: N802
+        async with self._guard.call("CancelConsent", context, leader_only=True):
+            return await self._for_key_or_operator(self._consents.cancel, request, context, pb.CancelConsentResponse)
+
     async def ListBillers(self, request: pb.ListBillersRequest, context: Any) -> pb.ListBillersResponse:  # noqa: N802
         async with self._guard.call("ListBillers", context):
             return await self._read(self._bills.list_billers, request, pb.ListBillersResponse)
@@ -71,6 +88,16 @@ class AccountsServicer(accounts_pb2_grpc.AccountsServiceServicer):
     async def GetPayoutBatch(self, request: pb.GetPayoutBatchRequest, context: Any) -> pb.GetPayoutBatchResponse:  # noqa: N802
         async with self._guard.call("GetPayoutBatch", context):
             return await self._read(partial(get_batch, self._view), request, pb.GetPayoutBatchResponse)
+
+    async def _for_key_or_operator(
+        self, handle: Callable[[Key | None, Any], Awaitable[R]], request: Any, context: Any, response: Callable[..., R]
+    ) -> R:
+        await self._barrier()
+        try:
+            is_operator = not request.HasField("credential") and role_of(context.auth_context()) == "operator"
+            return await handle(None if is_operator else parties.key_of(self._keys, request.credential), request)
+        except RefusedError as error:
+            return response(refusal=error.refusal)
 
     async def _read(self, read: Callable[[Key, Any], Awaitable[R]], request: Any, response: Callable[..., R]) -> R:
         """A business walks one list at a time, so that many calls of its own delay only itself."""

@@ -35,12 +35,15 @@ class SubmitBatchKind(OrderKind):
         parties.require(key, RIGHT_PAY_OUT)
         order, batch = operation.order.submit_batch, operation.batch
         _check(order, self._view.time_ns())
+        repeated = rows.RepeatedRows(key)
         for number, submitted in enumerate(rows.in_parts(order.rows)):
-            part = await self._operations.write(partial(self._store_part, key, operation, number, submitted))
+            part = await self._operations.write(partial(self._store_part, key, operation, number, submitted, repeated))
+            repeated.add_part(part)
             for row in part.rows:
                 if not row.HasField("refusal"):
                     operation.account_number, batch.currency = row.payer.account_number, row.currency
                     batch.accepted_rows += 1
+                    batch.repeated_rows += bool(row.repeats_row)
                     batch.total_minor += row.amount_minor
         batch.batch_id, batch.rows, batch.start_time_ns = (
             operation.operation_id.hex(),
@@ -50,12 +53,13 @@ class SubmitBatchKind(OrderKind):
         order.ClearField("rows")
 
     def _store_part(
-        self, key: Key, operation: pb.Operation, number: int, submitted: list[BatchRow], draft: Draft
-    ) -> StoredBatchPart:
+        self, key: Key, operation: pb.Operation, number: int, submitted: list[BatchRow], repeated: rows.RepeatedRows,
+        draft: Draft,
+    ) -> StoredBatchPart:  # fmt: skip
         """What an earlier try has stored stays: its operation may be on the way."""
         part = rows.read_part(draft, operation, number)
         if part is None:
-            part = rows.judged(self._view, key, submitted, operation.account_number)
+            part = rows.judged(self._view, key, submitted, operation.account_number, repeated)
             records.write(draft, rows.part_key(operation, number), part)
         return part
 
@@ -90,6 +94,8 @@ class SubmitBatchKind(OrderKind):
 
     def show(self, operation: pb.Operation) -> None:
         operation.batch.CopyFrom(described(Draft(self._view.store, 0), operation))
+        if operation.account_number:
+            operation.batch.payer.CopyFrom(parties.party_of(self._view, operation.account_number))
 
 
 def _check(order: SubmitBatch, now_ns: int) -> None:

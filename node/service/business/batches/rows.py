@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatchPart
-from kibubu.business.v1.keys_pb2 import Key
+from kibubu.business.v1.keys_pb2 import REPEATS_PAY, REPEATS_REFUSE, Key
 from kibubu.business.v1.operations_pb2 import Operation, Transaction
 
 from node.ledger.documents import BODY_BYTES_MAX
@@ -16,7 +16,7 @@ from node.service.bulk.batches import TERMS
 from node.service.business import parties, records
 from node.service.business.accounts import finding
 from node.service.business.draft import Draft
-from node.service.business.orders.checks import check_possible
+from node.service.business.orders.checks import check_currency, check_possible, with_plain_spaces
 from node.service.business.refusals import RefusedError, refused_by
 from node.service.limits import BULK_REFERENCE_CHARACTERS_MAX
 from node.service.payments.view import LedgerView
@@ -47,13 +47,45 @@ def in_parts(rows: Iterable[BatchRow]) -> Iterator[list[BatchRow]]:
     yield part
 
 
-def judged(view: LedgerView, key: Key, rows: Iterable[BatchRow], payer: int) -> StoredBatchPart:
+class RepeatedRows:
+    """Finds the rows of one batch that have the payee, amount and reference of an earlier row."""
+
+    def __init__(self, key: Key) -> None:
+        self._repeats = key.repeats
+        self._first_rows: dict[tuple[int, int, str], int] = {}
+        self._rows_before = 0
+
+    def check(self, row: BatchRow, index: int) -> None:
+        """Marks a repeated row for the approver, or raises RefusedError. `index` counts within the current part."""
+        first = self._first_rows.setdefault(_likeness(row), self._rows_before + index + 1)
+        if first <= self._rows_before + index:
+            # Without a reference two equal rows may both be intended, and keys of release 0.2.0 could rely on that.
+            if self._repeats == REPEATS_REFUSE or (row.reference and self._repeats != REPEATS_PAY):
+                sentence = f"row {first} has the same payee, amount and reference"
+                raise RefusedError(common.REASON_DUPLICATE, "reference", sentence)
+            row.repeats_row = first
+
+    def add_part(self, part: StoredBatchPart) -> None:
+        """Also takes a part that an earlier try of the same submission has stored."""
+        for number, row in enumerate(part.rows, self._rows_before + 1):
+            if not row.HasField("refusal"):
+                self._first_rows.setdefault(_likeness(row), number)
+        self._rows_before += len(part.rows)
+
+
+def _likeness(row: BatchRow) -> tuple[int, int, str]:
+    return row.payee.account_number, row.amount_minor, " ".join(row.reference.casefold().split())
+
+
+def judged(view: LedgerView, key: Key, rows: Iterable[BatchRow], payer: int, repeated: RepeatedRows) -> StoredBatchPart:
     """`payer`: that of the rows accepted so far, 0 = there are none."""
     part = StoredBatchPart(rows=rows)
-    for row in part.rows:
+    for index, row in enumerate(part.rows):
+        row.repeats_row = 0
         if not row.HasField("refusal"):
             try:
                 payer = _accept(view, key, row, payer)
+                repeated.check(row, index)
             except RefusedError as error:
                 row.refusal.CopyFrom(error.refusal)
         row.receipt, row.end_time_ns = "", view.time_ns() if row.HasField("refusal") else 0
@@ -61,8 +93,8 @@ def judged(view: LedgerView, key: Key, rows: Iterable[BatchRow], payer: int) -> 
 
 
 def _accept(view: LedgerView, key: Key, row: BatchRow, payer: int) -> int:
-    if not view.tariffs.ledger_of(row.currency):
-        raise refused_by(PaymentStatus.CURRENCY_DIFFERS)
+    check_currency(view, row.currency)
+    row.reference = with_plain_spaces(row.reference)
     if row.amount_minor <= 0:
         raise refused_by(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
     if len(row.reference) > BULK_REFERENCE_CHARACTERS_MAX or not row.reference.isprintable():

@@ -13,6 +13,7 @@ from node.service.business.accounts import finding
 from node.service.business.bills.keys import BILLERS, BILLS, bill_key, business_key
 from node.service.business.consents.terms import read_day
 from node.service.business.draft import Draft
+from node.service.business.orders.checks import with_plain_spaces
 from node.service.business.refusals import RefusedError
 from node.service.business.seam import OrderKind
 from node.service.limits import BILL_DESCRIPTION_CHARACTERS_MAX
@@ -38,6 +39,7 @@ class PresentBillKind(OrderKind):
         operation.bill.CopyFrom(bill)
 
     def _bill(self, key: Key, order: PresentBill) -> Bill:
+        order.reference = with_plain_spaces(order.reference)
         _check(order)
         named = order.biller if order.biller.number else Party(kind="paybill")
         biller = finding.own(self._view, key, named, order.currency, "biller")

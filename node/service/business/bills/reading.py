@@ -12,10 +12,12 @@ from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ, Key
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_BILL
 
 from node.ledger.columns import AccountKind, Column
+from node.service.bulk.references import whole_reference
 from node.service.business import parties, records, windows
 from node.service.business.accounts import finding
 from node.service.business.accounts.entries import Statement, list_entries, moves_of
 from node.service.business.bills.keys import BILL, BILLERS, BILLS, PAYMENTS, bill_key, business_key
+from node.service.business.orders.checks import with_plain_spaces
 from node.service.business.refusals import RefusedError
 from node.service.customers.standing import SHUT
 from node.service.payments.past import id_of
@@ -84,7 +86,7 @@ class Bills:
             accounts = [finding.needed(self._view, key, request.account).account_number]
         readable = {one for one in accounts if parties.own_account(key, one) or finding.may_read(self._view, key, one)}
         if request.reference:
-            names = [bill_key(one, request.reference.encode()) for one in accounts]
+            names = [bill_key(one, with_plain_spaces(request.reference).encode()) for one in accounts]
         else:
             names = [str(one) if one in readable else business_key(one, key.business) for one in accounts]
         lists = (windows.appended(self._store, BILLS, name, window) for name in names)
@@ -99,10 +101,13 @@ class Bills:
             seen.add(listed.body)
 
     def _payments(self, bill: pb.Bill, window: pb.Window) -> Iterator[StoredPayment]:
-        key = bill_key(bill.biller.account_number, bill.reference.encode())
-        return filter(
-            None, (self._view.past.named(one.body) for one in windows.appended(self._store, PAYMENTS, key, window))
-        )
+        """A payment is noted by the first 20 bytes of its reference, so the whole reference is compared here."""
+        biller = bill.biller.account_number
+        key = bill_key(biller, bill.reference.encode())
+        for noted in windows.appended(self._store, PAYMENTS, key, window):
+            payment = self._view.past.named(noted.body)
+            if payment is not None and bill_key(biller, whole_reference(self._store, payment).encode()) == key:
+                yield payment
 
     async def list_payments(self, key: Key, request: pb.ListBillsRequest) -> pb.ListEntriesResponse:
         """The biller sees all of them; who reads the customer's account sees the customer's."""

@@ -93,8 +93,10 @@ class AskConsentKind(_ConsentKind):
         book, order = ConsentBook(self._view, draft), operation.order.ask_consent
         consent = self._new(book, key, order)
         consent.consent_id, operation.account_number = operation.operation_id.hex(), consent.payee.account_number
-        # A phone is always asked: who signs up for something may give the business's own number.
-        is_own = consent.account.kind != "msisdn" and bool(parties.own_account(key, consent.account.account_number))
+        # A phone is always asked: a person who signs up may give the business's own phone number or wallet ID.
+        is_own = consent.account.kind in BUSINESS_KEYS and bool(
+            parties.own_account(key, consent.account.account_number)
+        )
         stored = StoredConsent(consent=consent, business=key.business, is_own=is_own, is_paused=order.is_paused)
         book.index(stored)
         if not is_own:
@@ -107,7 +109,7 @@ class AskConsentKind(_ConsentKind):
     def _new(self, book: ConsentBook, key: Key, order: AskConsent) -> Consent:
         if not order.kind or order.kind not in pb.ConsentKind.values():
             raise RefusedError(common.REASON_INVALID, "kind", "it must be a mandate, a link or a code")
-        _require_rights(key, order.kind, order.terms)
+        require_rights(key, order.kind, order.terms)
         redeemers_max = CODE_REDEEMERS_MAX if order.kind == pb.CONSENT_KIND_CODE else 0
         if len(order.redeemers) > redeemers_max:
             raise RefusedError(common.REASON_INVALID, "redeemers", f"it may have at most {redeemers_max}")
@@ -136,7 +138,7 @@ class ChangeConsentKind(_ConsentKind):
         code, order.code = order.code, ""  # the order is stored even if it fails
         stored = finding.consent(self._view, book, key, order.account, order.consent_id, code)
         consent = stored.consent
-        _require_rights(key, consent.kind, consent.terms)
+        require_rights(key, consent.kind, consent.terms)
         order.consent_id, operation.account_number = consent.consent_id, consent.payee.account_number
         if stored.HasField("request"):
             self._wake(stored.request.operation_id)
@@ -146,7 +148,7 @@ class ChangeConsentKind(_ConsentKind):
         elif order.state == pb.CONSENT_STATE_CANCELLED:
             book.cancel(stored)
         elif (wider := _change(book, stored, order)) is not None:
-            _require_rights(key, consent.kind, wider)
+            require_rights(key, consent.kind, wider)
             return self._ask_phone(book, stored, wider, operation)
         _complete(book, stored, operation)
         return None
@@ -173,7 +175,7 @@ def _change(book: ConsentBook, stored: StoredConsent, order: ChangeConsent) -> p
     return None
 
 
-def _require_rights(key: Key, kind: int, terms: pb.Terms) -> None:
+def require_rights(key: Key, kind: int, terms: pb.Terms) -> None:
     """Of the most that it allows; each use needs its own right again."""
     may_pull = terms.may_pull or kind != pb.CONSENT_KIND_LINK
     parties.require(key, RIGHT_COLLECT if may_pull else RIGHT_PAY_OUT if terms.may_push else RIGHT_READ)

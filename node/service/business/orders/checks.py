@@ -3,11 +3,14 @@ is. Balances and limits are left to the payment itself, so that asking tells not
 
 from __future__ import annotations
 
+import unicodedata
+
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, Key
 
 from node.ledger.columns import AccountKind, Column
+from node.ledger.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import MERCHANT_KEYS
 from node.service.business import parties
@@ -45,8 +48,14 @@ def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operatio
         parties.own_account(key, payer.account_number),
         parties.own_account(key, payee.account_number),
     )
-    if payer.kind == "msisdn" and pay.purpose not in _FROM_OWN and not has_consent:
-        own_payer = None  # a buyer types this number at a checkout, and may know the shop's own
+    if own_payer is not None and pay.purpose not in _FROM_OWN:
+        # A buyer names the payer at a checkout, and may know the shop's own numbers.
+        if payer.kind not in _PERSONAL:
+            if pay.is_collection and own_payee is not None and not key.collects_from_own_accounts:
+                sentence = "a collection cannot debit one of this key's own accounts; use a transfer between them"
+                raise RefusedError(common.REASON_NOT_ALLOWED, "payer", sentence)
+        elif not has_consent and (payer.kind == "msisdn" or own_payee is not None):
+            own_payer = None
     for party, own in ((payee, own_payee), (payer, own_payer)):
         if own is not None:
             operation.account_number = own.account_number
@@ -55,7 +64,7 @@ def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operatio
     is_own = own_payer is not None or pay.purpose in _FROM_OWN or (not has_consent and payer.kind not in _PERSONAL)
     parties.require(key, RIGHT_PAY_OUT if is_own else RIGHT_COLLECT)
     _check_form(view, pay)
-    transaction.reference = pay.reference
+    transaction.reference = checked_reference(pay.reference, REFERENCE_CHARACTERS_MAX)
     if is_own and own_payer is None:
         raise _foreign("payer")
     if not is_own and own_payee is None and not _is_to_person(view, pay, payee):
@@ -89,13 +98,43 @@ def _check_form(view: LedgerView, pay: pb.Pay) -> None:
         raise RefusedError(common.REASON_INVALID, "purpose", "this node does not know it")
     if pay.amount_minor <= 0:
         raise refused_by(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
-    if len(pay.reference) > REFERENCE_CHARACTERS_MAX or not pay.reference.isprintable():
-        sentence = f"it has at most {REFERENCE_CHARACTERS_MAX} characters, all printable"
-        raise RefusedError(common.REASON_INVALID, "reference", sentence)
     if pay.expire_s > EXPIRE_S_MAX:
         raise RefusedError(common.REASON_INVALID, "expire_s", f"it is at most {EXPIRE_S_MAX}")
-    if not view.tariffs.ledger_of(pay.currency):
-        raise refused_by(PaymentStatus.CURRENCY_DIFFERS)
+    check_currency(view, pay.currency)
+
+
+def check_currency(view: LedgerView, currency: str) -> None:
+    if not view.tariffs.ledger_of(currency):
+        error = refused_by(PaymentStatus.CURRENCY_DIFFERS)
+        if currency in CURRENCIES:
+            error.refusal.sentence = f"the operator has no tariff for {currency}, so no payment can be made in it"
+        raise error
+
+
+def with_plain_spaces(text: str) -> str:
+    """Replaces no-break spaces and other Unicode spaces, which web pages produce, by the ordinary space."""
+    if text.isascii():
+        return text
+    return "".join(" " if unicodedata.category(character) == "Zs" else character for character in text)
+
+
+def checked_reference(text: str, length_max: int) -> str:
+    """Returns the reference as it is stored and shown. Raises RefusedError."""
+    reference = with_plain_spaces(text)
+    if len(reference) > length_max:
+        raise RefusedError(common.REASON_INVALID, "reference", f"must have at most {length_max} characters")
+    if not reference.isprintable():
+        hidden = next(character for character in reference if not character.isprintable())
+        sentence = f"must not contain the unprintable character U+{ord(hidden):04X}"
+        raise RefusedError(common.REASON_INVALID, "reference", sentence)
+    return reference
+
+
+def require_right(key: Key, pay: pb.Pay) -> None:
+    """Comes before every check whose refusal is stored. `find_parties` requires the exact right later."""
+    if pay.purpose in _FROM_OWN:
+        parties.require(key, RIGHT_PAY_OUT)
+    parties.require(key, RIGHT_COLLECT, RIGHT_PAY_OUT)
 
 
 def kind_of(pay: pb.Pay, transaction: pb.Transaction, *, is_asked: bool) -> PaymentKind:

@@ -36,6 +36,7 @@ class PayKind(OrderKind):
     def _begin(self, draft: Draft, key: Key, operation: pb.Operation) -> Next | None:
         view, pay, transaction = self._view, operation.order.pay, operation.transaction
         is_abroad, has_consent = pay.purpose == pb.PURPOSE_INTERNATIONAL, bool(pay.consent_id or pay.code)
+        checks.require_right(key, pay)
         pay = self._consents.with_parties(draft, key, pay)
         if is_abroad:
             quotations.take_terms(draft, key, pay, transaction)
@@ -49,6 +50,7 @@ class PayKind(OrderKind):
         checks.check_possible(view, transaction, draft.now_ns)
         if is_abroad:
             valid_order(view, operation)
+            quotations.use(draft, operation)
         if is_asked:
             self._name_phone(transaction.payer)
             asking.ask(draft, self._requests, operation)
@@ -116,3 +118,4 @@ class PayKind(OrderKind):
     def release(self, draft: Draft, operation: pb.Operation) -> None:
         if operation.order.pay.consent_id:
             self._consents.release(draft, operation)
+        quotations.release(draft, operation)

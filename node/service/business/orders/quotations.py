@@ -1,5 +1,5 @@
-"""What a payment would cost. Abroad the quotation also binds the operator to a rate, for these parties and this amount
-and as long as the rate's document says."""
+"""What a payment would cost. Abroad the quotation also binds the operator to a rate, for one payment between these
+parties of this amount, as long as the rate's document says."""
 
 from __future__ import annotations
 
@@ -21,6 +21,8 @@ from node.service.payments.kinds.remittances import rate_text
 from node.service.payments.stages.price import price_all
 from node.service.payments.view import LedgerView
 
+USED = "quotation-used"  # by quotation: the ID of the operation that uses it, or nothing once that has failed
+
 
 class QuotationKind(OrderKind):
     def __init__(self, view: LedgerView) -> None:
@@ -29,6 +31,7 @@ class QuotationKind(OrderKind):
     def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
         view, pay, transaction = self._view, operation.order.quotation, operation.transaction
         pay.code, pay.quotation_id = "", b""
+        checks.require_right(key, pay)
         if pay.purpose == pb.PURPOSE_INTERNATIONAL:
             take_terms(draft, key, pay, transaction)
         is_own = checks.find_parties(view, key, pay, operation, has_consent=False)
@@ -58,3 +61,19 @@ def take_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction)
     if currency not in CURRENCIES or currency == pay.currency:
         raise RefusedError(common.REASON_CURRENCY_NOT_SUPPORTED, "payee_currency", "it must be another country's")
     transaction.payee_currency = currency
+
+
+def use(draft: Draft, operation: pb.Operation) -> None:
+    """Reserves the order's quotation, if it names one, for this payment. Raises RefusedError."""
+    if quotation_id := operation.order.pay.quotation_id:
+        if draft.read(USED, quotation_id.hex()):
+            sentence = "another payment has used this quotation; ask for a new one"
+            raise RefusedError(common.REASON_QUOTE_EXPIRED, "quotation_id", sentence)
+        draft.put(USED, quotation_id.hex(), operation.operation_id)
+
+
+def release(draft: Draft, operation: pb.Operation) -> None:
+    """Frees the quotation of a payment that has failed."""
+    quotation_id = operation.order.pay.quotation_id
+    if operation.transaction.quote and draft.read(USED, quotation_id.hex()) == operation.operation_id:
+        draft.put(USED, quotation_id.hex(), b"")

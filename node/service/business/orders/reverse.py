@@ -9,6 +9,7 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import RIGHT_REVERSE, Key
 
+from node.ledger.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS, MERCHANT_KEYS
 from node.service.business import parties, stored
@@ -34,7 +35,10 @@ class ReverseKind(OrderKind):
         own = giver or parties.own_account(key, paid.payer.account_number)
         if own is None or (reverse.is_refund and giver is None):
             raise RefusedError(common.REASON_NOT_ALLOWED, "original", "none of this key's accounts was paid by it")
-        operation.account_number, left_minor = own.account_number, self._left_minor(paid)
+        if operation.short_code not in ("", own.number):
+            sentence = f"the original payment belongs to {own.number}"
+            raise RefusedError(common.REASON_NOT_ALLOWED, "short_code", sentence)
+        operation.account_number, left_minor = own.account_number, self._left_minor(paid.payment_id, paid.amount_minor)
         transaction.MergeFrom(pb.Transaction(
             kind=PaymentKind.REFUND if reverse.is_refund and own.kind in MERCHANT_KEYS else PaymentKind.REVERSAL,
             payer=paid.payee, payee=paid.payer, amount_minor=reverse.amount_minor or left_minor, currency=paid.currency,
@@ -43,7 +47,7 @@ class ReverseKind(OrderKind):
         side = transaction.payee if giver is None else transaction.payer
         side.kind, side.number = own.kind, own.number
         if not 0 < transaction.amount_minor <= left_minor:
-            raise refused_by(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
+            raise _exceeds(paid.currency, left_minor)
         if stored.is_final(original) or not original.operation_id:
             _link(transaction, original)
             valid_order(self._view, operation)
@@ -64,9 +68,11 @@ class ReverseKind(OrderKind):
             raise refused_by(PaymentStatus.CURRENCY_DIFFERS)
         return original
 
-    def _left_minor(self, paid: pb.Transaction) -> int:
-        payment = self._view.past.named(paid.payment_id)
-        return paid.amount_minor - (self._view.past.reversals(id_of(payment))[1] if payment is not None else 0)
+    def _left_minor(self, payment_id: bytes, amount_minor: int = 0) -> int:
+        """`amount_minor` is the original's amount. It is needed only where the original may still be pending."""
+        if (payment := self._view.past.named(payment_id)) is None:
+            return amount_minor
+        return (amount_minor or int(payment.record["amount_minor"])) - self._view.past.reversals(id_of(payment))[1]
 
     def advance(self, draft: Draft, operation: pb.Operation) -> Next | None:
         transaction = operation.transaction
@@ -76,7 +82,12 @@ class ReverseKind(OrderKind):
                 return Next(until=partial(self._has_ended, transaction.original_operation_id))
             _link(transaction, original)
         # The original's payer takes the turn: all reversals of one payment have the same, so each knows those before.
-        return self._paying.advance(operation, transaction.payee.account_number)
+        try:
+            return self._paying.advance(operation, transaction.payee.account_number)
+        except RefusedError as error:
+            if error.refusal.rule == PaymentStatus.REVERSALS_EXCEED_ORIGINAL.name.lower():  # another reversal was first
+                raise _exceeds(transaction.currency, self._left_minor(transaction.original_payment_id)) from None
+            raise
 
     def _has_ended(self, operation_id: bytes) -> bool:
         original = stored.read(self._view.store, operation_id)
@@ -84,6 +95,14 @@ class ReverseKind(OrderKind):
 
     def may_cancel(self, operation: pb.Operation) -> bool:
         return not operation.transaction.original_payment_id
+
+
+def _exceeds(currency: str, left_minor: int) -> RefusedError:
+    error = refused_by(PaymentStatus.REVERSALS_EXCEED_ORIGINAL)
+    if left_minor > 0:
+        error.refusal.left_minor = left_minor
+        error.refusal.sentence += f", which is {currency} {CURRENCIES[currency].text(left_minor)}"
+    return error
 
 
 def _link(transaction: pb.Transaction, original: pb.Operation) -> None:

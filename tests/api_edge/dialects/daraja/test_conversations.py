@@ -30,6 +30,7 @@ async def test_a_key_that_may_not_read_hears_no_balance(shop: Shop) -> None:
     await shop.converse()
     assert (await shop.result())["B2CUtilityAccountAvailableFunds"] == ""
     assert (await shop.converse("accountbalance/v1/query")).status_code == 403
+    assert (await shop.converse(STATUS, TransactionID="NOSUCH0000")).status_code == 403
 
 
 async def test_a_payment_is_reversed_once(shop: Shop) -> None:
@@ -42,6 +43,28 @@ async def test_a_payment_is_reversed_once(shop: Shop) -> None:
     assert ((await shop.result())["ResultCode"], shop.gained_minor) == ("R000001", 0)
     await shop.converse(STATUS, TransactionID=receipt)
     assert (await shop.result())["TransactionStatus"] == "Reversed"
+
+
+async def test_a_reversal_of_too_much_or_from_another_short_code_is_refused_as_such(shop: Shop) -> None:
+    await shop.push()
+    receipt = (await shop.push_result())["CallbackMetadata"]["Item"][1]["Value"]
+    for changes, code, says in (
+        ({"Amount": 55}, 3, "KES 50.00"),
+        ({"Amount": 20, "ReceiverParty": shop.till.number}, 2028, "ReceiverParty: "),
+        ({"Amount": 20}, 0, "successfully"),
+        ({"Amount": 31}, 3, "KES 30.00"),
+    ):
+        await shop.converse(REVERSAL, TransactionID=receipt, **changes)
+        result = await shop.result()
+        assert (result["ResultCode"], says in result["ResultDesc"]) == (code, True), result
+    assert shop.gained_minor == -3_000
+
+
+async def test_a_status_query_with_a_placeholder_receipt_finds_the_conversation(shop: Shop) -> None:
+    accepted, paid = (await shop.converse()).json(), await shop.result()
+    for name in ("ConversationID", "OriginatorConversationID"):
+        await shop.converse(STATUS, TransactionID="0000000000000", OriginalConversationID=accepted[name])
+        assert (await shop.result())["ReceiptNo"] == paid["TransactionReceipt"]
 
 
 async def test_what_no_second_person_decides_goes_to_the_timeout_url(shop: Shop) -> None:

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 import pytest
+from kibubu.business.v1.operations_pb2 import Answer, Submission
 
 from api_edge.dialects.daraja import repeats
+from kibubu_client import Client
+from tests.api_edge.running import auth_of
 from tests.api_edge.shop import OPENING_MINOR, Shop
 
 
@@ -16,6 +20,7 @@ def one_clock(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_the_same_content_is_a_retry_then_a_duplicate_then_the_next_payment(shop: Shop) -> None:
+    shop.receiver.status = 503  # the business does not acknowledge the result
     for month in range(1, 8):
         (first,) = {answer.text for answer in await asyncio.gather(*(shop.converse() for _ in range(3)))}
         receipt = (await shop.result())["TransactionID"]
@@ -27,6 +32,52 @@ async def test_the_same_content_is_a_retry_then_a_duplicate_then_the_next_paymen
             assert (refused.status_code, receipt in refused.text) == (409, True)
         assert shop.gained_minor == month * 5_000
         shop.town.pass_time(shop.api.leader, 1)
+
+
+def use_key(shop: Shop, setting: str, **terms: Any) -> None:
+    shop.http.auth = auth_of(shop.api.key([shop.paybill], "sandbox", repeats=setting, **terms))
+
+
+@pytest.mark.parametrize("setting", ["REPEATS_RETRY", "REPEATS_REFUSE"])
+async def test_an_equal_pay_out_after_the_first_result_is_refused_with_its_receipt(shop: Shop, setting: str) -> None:
+    use_key(shop, setting)
+    await shop.converse()
+    receipt = (await shop.result())["TransactionID"]
+    refused = await shop.converse()
+    assert (refused.status_code, refused.headers["Kibubu-Applied"], receipt in refused.text) == (409, "no", True)
+    assert shop.gained_minor == 5_000
+
+
+async def test_a_key_that_pays_repeats_does_so_once_the_first_result_is_acknowledged(shop: Shop) -> None:
+    use_key(shop, "REPEATS_PAY")
+    for count, status in enumerate((200, 200, 200, 503), 1):
+        shop.receiver.status = status
+        accepted = (await shop.converse()).json()
+        assert (await shop.result())["ConversationID"] == accepted["ConversationID"]
+        assert shop.gained_minor == count * 5_000
+    assert ((await shop.converse()).status_code, shop.gained_minor) == (409, 20_000)
+
+
+@pytest.mark.parametrize(("setting", "status"), [("REPEATS_RETRY", 200), ("REPEATS_REFUSE", 409), ("REPEATS_PAY", 409)])
+async def test_an_equal_pay_out_names_the_first_while_that_is_pending(shop: Shop, setting: str, status: int) -> None:
+    use_key(shop, setting, approval_above_minor=0)
+    first, second = [await shop.converse() for _ in range(2)]
+    assert (second.status_code, first.json()["ConversationID"] in second.text) == (status, True)
+
+
+async def test_a_call_that_the_edge_repeats_is_not_taken_for_a_second_request(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    submit = Client.submit_operation
+
+    async def twice(client: Client, submission: Submission) -> Answer:
+        await submit(client, submission)
+        return await submit(client, submission)
+
+    monkeypatch.setattr(Client, "submit_operation", twice)
+    use_key(shop, "REPEATS_PAY")
+    accepted = (await shop.converse()).json()
+    assert ((await shop.result())["ConversationID"], shop.gained_minor) == (accepted["ConversationID"], 5_000)
 
 
 async def test_what_has_failed_may_be_tried_again(shop: Shop) -> None:

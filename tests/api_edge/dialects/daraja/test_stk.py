@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import httpx
 
+from api_edge.dialects.daraja.context import operation_id_in
 from kibubu_process.country_clock import HOME
+from node.service.business import stored
+from tests.api_edge.running import SETTINGS, auth_of
 from tests.api_edge.shop import Shop
 
 
@@ -21,9 +26,54 @@ async def test_a_push_is_paid_once_and_the_next_sale_is_another(shop: Shop) -> N
     assert str(date["Value"]) == f"{HOME.local(shop.town.now_ns):%Y%m%d%H%M%S}"
     assert (balance, result["CheckoutRequestID"]) == ({"Name": "Balance"}, accepted["CheckoutRequestID"])
     assert (await query(shop, accepted)).json()["ResultCode"] == "0"
-    assert (await shop.push(Amount="50.00", PhoneNumber=f"0{shop.phone[3:]}")).json() == accepted
-    assert shop.gained_minor == -5_000
-    assert (await shop.push(Timestamp="20270131093001")).json() != accepted
+    checkouts = {accepted["CheckoutRequestID"]}
+    for sales in range(2, 7):  # with one Timestamp, as from a program that computes it when it starts
+        checkout = (await shop.push()).json()["CheckoutRequestID"]
+        assert (await shop.push_result())["CheckoutRequestID"] == checkout
+        checkouts.add(checkout)
+        assert (len(checkouts), shop.gained_minor) == (sales, -5_000 * sales)
+
+
+async def test_an_equal_push_is_a_retry_only_while_the_first_is_open(shop: Shop) -> None:
+    phone = shop.customers["no_answer"].phone
+    accepted = (await shop.push(PhoneNumber=phone)).json()
+    assert (await shop.push(Amount="50.00", PhoneNumber=f"0{phone[3:]}")).json() == accepted
+    shop.town.pass_time(shop.api.leader, 60)
+    await shop.push_result()
+    assert (await shop.push(PhoneNumber=phone)).json()["CheckoutRequestID"] != accepted["CheckoutRequestID"]
+
+
+async def test_a_new_key_is_refused_an_equal_push_while_the_first_is_open(shop: Shop) -> None:
+    shop.http.auth = auth_of(shop.api.key([shop.paybill], "sandbox", repeats="REPEATS_REFUSE"))
+    first, second = [await shop.push(PhoneNumber=shop.customers["no_answer"].phone) for _ in range(2)]
+    assert (second.status_code, first.json()["CheckoutRequestID"] in second.text) == (409, True)
+
+
+async def test_the_time_to_answer_is_a_setting_that_retries_survive(shop: Shop) -> None:
+    usual, phone = shop.http, shop.customers["no_answer"].phone
+    _, shop.http = await shop.api.new_edge(replace(SETTINGS, push_expire_s=180))
+    shop.http.auth = shop.auth
+    accepted = (await shop.push(PhoneNumber=phone, OriginatorConversationID="order-1")).json()
+    shop.http = usual
+    assert (await shop.push(PhoneNumber=phone, OriginatorConversationID="order-1")).json() == accepted
+    operation = stored.read(shop.town.node.store, operation_id_in(accepted["CheckoutRequestID"]))
+    assert operation is not None
+    assert operation.expire_time_ns - operation.create_time_ns == 180 * 10**9
+
+
+async def test_answers_have_the_json_types_that_typed_clients_declare(shop: Shop) -> None:
+    def numbers(answer: dict[str, object]) -> dict[str, type]:
+        return {name: type(value) for name, value in answer.items() if not isinstance(value, str | dict)}
+
+    token = (await shop.http.get("/oauth/v1/generate?grant_type=client_credentials")).json()
+    assert token["expires_in"] == "3600"
+    accepted = (await shop.push(TransactionType="customerPayBillOnline ")).json()
+    assert numbers(await shop.push_result()) == {"ResultCode": int}
+    paid_out = (await shop.converse(CommandID=" SALARYPAYMENT")).json()
+    assert numbers((await shop.callback())["Result"]) == {"ResultType": int, "ResultCode": int}
+    for answer in (accepted, paid_out, (await query(shop, accepted)).json(), (await shop.push(Amount=0)).json()):
+        assert numbers(answer) == {}
+    assert (await shop.push(TransactionType="PayBill")).status_code == 400
 
 
 async def test_a_push_that_nobody_answers(shop: Shop) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from kibubu.business.v1 import accounts_pb2, operations_pb2
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_PAY_OUT
 from kibubu.customers.v1 import customers_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
@@ -26,7 +27,7 @@ from tests.service.business.instruments import (
     order,
     read,
 )
-from tests.service.business.shop import Context, Shop, ending, named
+from tests.service.business.shop import Context, Shop, ending, named, pay
 from tests.service.one_node import PIN_KEY, raw
 
 NEW = {"kind": "msisdn", "number": "254722000001"}
@@ -128,3 +129,15 @@ async def test_an_agents_key_has_no_hold_on_who_once_registered_at_its_counter(s
     )
     assert await choose_pin(shop) == "ok"
     assert ending(await change(shop, status=FROZEN)) == "forbidden"
+
+
+async def test_only_the_key_that_froze_an_account_or_an_approver_unfreezes_it(shop: Shop) -> None:
+    owner, website, approver = (shop.key(rights=[right]) for right in (RIGHT_PAY_OUT, RIGHT_PAY_OUT, RIGHT_APPROVE))
+    for credential, status, expected in (
+        (owner, FROZEN, "completed"), (website, OPEN, "forbidden"), (owner, OPEN, "completed"),
+        (website, FROZEN, "completed"), (owner, FROZEN, "completed"), (website, FROZEN, "completed"),
+        (website, OPEN, "forbidden"), (approver, OPEN, "completed"), (approver, FROZEN, "forbidden"),
+    ):  # fmt: skip
+        changing = order(change_account={"account": named(shop.till), "status": status})
+        assert ending(await shop.submit(changing, credential=credential)) == expected
+    assert ending(await shop.run(pay(shop.till, shop.friend), credential=website)) == "completed"

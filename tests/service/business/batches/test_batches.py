@@ -87,3 +87,15 @@ async def test_its_limits(shop: Shop) -> None:
             batch(one, start_time_ns=latest_ns + more),
         ):
             assert ending(await shop.submit(largest)) in (("invalid", "too_large") if more else ("pending",))
+
+
+@pytest.mark.parametrize(("repeats", "paid"), [("REPEATS_REFUSE", 2), ("REPEATS_RETRY", 3), ("REPEATS_PAY", 4)])
+async def test_a_repeated_row_is_rejected_or_marked_in_any_part(shop: Shop, repeats: str, paid: int) -> None:
+    national = {"payee": {"kind": "msisdn", "number": f"0{shop.customer.phone[3:]}"}}
+    firsts = [row(shop.customer, reference="Salary 18"), row(shop.customer)]
+    between = [row(shop.friend, reference=str(number)) for number in range(PART_ROWS_MAX)]
+    rows = [*firsts, firsts[1] | national, *between, row(shop.customer, reference="salary\u00a018") | national]
+    submitted = await shop.run(batch(*rows), credential=shop.key(repeats=repeats))
+    assert (submitted.batch.repeated_rows, await decide(shop, submitted)) == (paid - 2, "completed")
+    await shop.later(submitted)
+    assert (shop.gained(shop.customer), shop.gained(shop.friend)) == (paid * 1_000, PART_ROWS_MAX * 1_000)

@@ -83,3 +83,14 @@ async def test_a_paybill_that_was_paid_before_its_first_bill(shop: Shop) -> None
     await shop.run(bill(shop))
     await shop.collect(pay(shop.customer, shop.paybill, 30_000, reference="INV-1"))
     assert [one.paid_minor for one in (await read(shop, "ListBills")).bills] == [30_000]
+
+
+async def test_a_longer_reference_with_the_same_beginning_does_not_pay_a_bill(shop: Shop) -> None:
+    reference = "WATER-20262114665345"
+    await shop.run(bill(shop, reference=reference))
+    for amount_minor, paid_as in ((30_000, f"{reference}7"), (20_000, reference)):
+        assert (
+            ending(await shop.collect(pay(shop.friend, shop.paybill, amount_minor, reference=paid_as))) == "completed"
+        )
+    assert [one.paid_minor for one in (await read(shop, "ListBills")).bills] == [20_000]
+    assert [one.amount_minor for one in (await read(shop, "ListBillPayments", reference=reference)).entries] == [20_000]

@@ -12,6 +12,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.statuses import FraudDecision, PaymentKind
 from node.service.business import stored
+from node.service.business.operation_ids import OperationIds
 from node.service.business.operation_limits import NUMBER_CHARACTERS_MAX, REFERENCE_CHARACTERS_MAX
 from node.service.payments.requests import EXPIRE_S_MAX
 from tests.service.business.shop import Shop, by_phone, ending, named, pay
@@ -41,6 +42,7 @@ async def test_the_accounts_and_the_purpose_say_the_kind(shop: Shop) -> None:
 
 
 async def test_refusals_name_the_field_and_move_nothing(shop: Shop) -> None:
+    await shop.submit_all([])  # makes the secret of the IDs
     out, request = pay(shop.till, shop.customer), pay(shop.customer, shop.till)
     nobody, both = Party(kind="msisdn", number="0799999999"), named(shop.customer)
     both.also.append(named(shop.friend))
@@ -105,7 +107,8 @@ async def test_a_key_stands_for_the_pin_and_for_no_other_rule(shop: Shop) -> Non
 
 
 async def test_another_payment_under_its_id_does_not_count_as_its_own(shop: Shop) -> None:
-    number = stored.number_of(stored.operation_id_of("duka", "test", "taken"))
+    await shop.submit_all([])  # makes the secret of the IDs
+    number = stored.number_of(OperationIds(shop.store).of("duka", "test", "taken"))
     await shop.leader.pay(number, payer_msisdn=shop.customer.phone, payee=shop.friend.phone)
     assert ending(await shop.run(pay(shop.till, shop.friend), idempotency_key="taken")) == "operator_fault"
 
@@ -126,9 +129,39 @@ async def test_abroad_a_quotation_holds_its_rate_for_a_time(shop: Shop) -> None:
     assert ending(await shop.collect(changed(order, payer=named(shop.customer)))) == "completed"
     assert ending(await shop.submit(changed(quoted, amount_minor=200_000))) == "invalid"
     assert ending(await shop.submit(quoted, credential=shop.rivals_key)) == "not_found"
+    unused = await shop.run(pb.Order(quotation=order.pay))
     await shop.later(done, 3_600)
-    assert ending(await shop.run(quoted)) == "quote_expired"
+    assert ending(await shop.run(changed(quoted, quotation_id=unused.operation_id))) == "quote_expired"
     assert shop.town.balance(nakato.account) == 68_000
+
+
+async def test_a_quotation_serves_one_payment_and_is_freed_if_that_fails(shop: Shop) -> None:
+    (nakato,) = shop.town.parties([AccountKind.CUSTOMER], UGX)
+    order = pay(shop.till, nakato, 100_000, purpose=pb.PURPOSE_INTERNATIONAL, payee_currency="UGX")
+    quoted = changed(order, quotation_id=(await shop.run(pb.Order(quotation=order.pay))).operation_id)
+    shop.town.fund([(shop.till.account, -1_000_000)])
+    assert ending(await shop.run(quoted)) == "insufficient_funds"
+    shop.town.fund([(shop.till.account, 1_000_000)])
+    answers = await shop.submit_all([shop.submission(quoted) for _ in range(2)])
+    assert [ending(await shop.later(one.operation)) for one in answers] == ["completed", "quote_expired"]
+    assert (ending(await shop.run(quoted)), shop.town.balance(nakato.account)) == ("quote_expired", 28_000)
+
+
+async def test_a_key_that_only_reads_stores_no_refusal_of_a_payment(shop: Shop) -> None:
+    reader, order = shop.key(rights=[RIGHT_READ]), pay(shop.customer, shop.till, consent_id="none")
+    for refused in (order, pb.Order(quotation=changed(order, purpose=pb.PURPOSE_INTERNATIONAL).pay)):
+        assert (await shop.submit(refused, credential=reader)).refusal.field == "credential"
+
+
+async def test_unicode_spaces_in_a_reference_become_plain_and_hidden_characters_are_named(shop: Shop) -> None:
+    done = await shop.run(pay(shop.till, shop.friend, reference="May\u00a02027\u202fpay"))
+    assert (ending(done), done.transaction.reference) == ("completed", "May 2027 pay")
+    assert "U+200B" in (await shop.submit(pay(shop.till, shop.friend, reference="May\u200b"))).refusal.sentence
+
+
+async def test_a_currency_without_a_tariff_is_explained(shop: Shop) -> None:
+    refused = await shop.run(pay(shop.till, shop.friend, currency="ZMW"))
+    assert refused.refusal.sentence.startswith("the operator has no tariff for ZMW")
 
 
 async def test_a_partys_number_at_its_limit_and_above(shop: Shop) -> None:

@@ -855,6 +855,124 @@ class ListConsentsResponse(_message.Message):
 Global___ListConsentsResponse: _TypeAlias = ListConsentsResponse  # noqa: Y015
 
 @_typing.final
+class ListBusinessConsentsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CREDENTIAL_FIELD_NUMBER: _builtins.int
+    BUSINESS_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    STATES_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    business: _builtins.str
+    """instead of the credential, with an operator's certificate"""
+    kind: _consents_pb2.ConsentKind.ValueType
+    """unspecified = all"""
+    page_token: _builtins.str
+    @_builtins.property
+    def credential(self) -> _common_pb2.Credential: ...
+    @_builtins.property
+    def states(self) -> _containers.RepeatedScalarFieldContainer[_consents_pb2.ConsentState.ValueType]:
+        """none = all"""
+
+    def __init__(
+        self,
+        *,
+        credential: _common_pb2.Credential | None = ...,
+        business: _builtins.str = ...,
+        kind: _consents_pb2.ConsentKind.ValueType = ...,
+        states: _abc.Iterable[_consents_pb2.ConsentState.ValueType] | None = ...,
+        page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["business", b"business", "credential", b"credential", "kind", b"kind", "page_token", b"page_token", "states", b"states"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListBusinessConsentsRequest: _TypeAlias = ListBusinessConsentsRequest  # noqa: Y015
+
+@_typing.final
+class ListBusinessConsentsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REFUSAL_FIELD_NUMBER: _builtins.int
+    CONSENTS_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.str
+    """empty = the end"""
+    @_builtins.property
+    def refusal(self) -> _common_pb2.Refusal: ...
+    @_builtins.property
+    def consents(self) -> _containers.RepeatedCompositeFieldContainer[Global___Consent]:
+        """without their codes; a page may be empty before the end"""
+
+    def __init__(
+        self,
+        *,
+        refusal: _common_pb2.Refusal | None = ...,
+        consents: _abc.Iterable[Global___Consent] | None = ...,
+        next_page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["refusal", b"refusal"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consents", b"consents", "next_page_token", b"next_page_token", "refusal", b"refusal"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListBusinessConsentsResponse: _TypeAlias = ListBusinessConsentsResponse  # noqa: Y015
+
+@_typing.final
+class CancelConsentRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CREDENTIAL_FIELD_NUMBER: _builtins.int
+    BUSINESS_FIELD_NUMBER: _builtins.int
+    CONSENT_ID_FIELD_NUMBER: _builtins.int
+    business: _builtins.str
+    """instead of the credential, with an operator's certificate"""
+    consent_id: _builtins.str
+    @_builtins.property
+    def credential(self) -> _common_pb2.Credential: ...
+    def __init__(
+        self,
+        *,
+        credential: _common_pb2.Credential | None = ...,
+        business: _builtins.str = ...,
+        consent_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["business", b"business", "consent_id", b"consent_id", "credential", b"credential"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CancelConsentRequest: _TypeAlias = CancelConsentRequest  # noqa: Y015
+
+@_typing.final
+class CancelConsentResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REFUSAL_FIELD_NUMBER: _builtins.int
+    CONSENT_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def refusal(self) -> _common_pb2.Refusal: ...
+    @_builtins.property
+    def consent(self) -> Global___Consent: ...
+    def __init__(
+        self,
+        *,
+        refusal: _common_pb2.Refusal | None = ...,
+        consent: Global___Consent | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent", "refusal", b"refusal"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consent", b"consent", "refusal", b"refusal"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CancelConsentResponse: _TypeAlias = CancelConsentResponse  # noqa: Y015
+
+@_typing.final
 class PresentBill(_message.Message):
     """--- bills: any payment to the paybill with the bill's reference pays it ---
 
@@ -1100,6 +1218,7 @@ class BatchRow(_message.Message):
     REFUSAL_FIELD_NUMBER: _builtins.int
     RECEIPT_FIELD_NUMBER: _builtins.int
     END_TIME_NS_FIELD_NUMBER: _builtins.int
+    REPEATS_ROW_FIELD_NUMBER: _builtins.int
     amount_minor: _builtins.int
     currency: _builtins.str
     reference: _builtins.str
@@ -1109,6 +1228,8 @@ class BatchRow(_message.Message):
     """in answers"""
     end_time_ns: _builtins.int
     """in answers"""
+    repeats_row: _builtins.int
+    """in answers: the earlier row, from 1, with the same payee, amount and reference"""
     @_builtins.property
     def payer(self) -> _common_pb2.Party:
         """a till or paybill of the key, the same in all rows"""
@@ -1131,10 +1252,11 @@ class BatchRow(_message.Message):
         refusal: _common_pb2.Refusal | None = ...,
         receipt: _builtins.str = ...,
         end_time_ns: _builtins.int = ...,
+        repeats_row: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["payee", b"payee", "payer", b"payer", "refusal", b"refusal"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "context", b"context", "currency", b"currency", "end_time_ns", b"end_time_ns", "payee", b"payee", "payer", b"payer", "receipt", b"receipt", "reference", b"reference", "refusal", b"refusal"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "context", b"context", "currency", b"currency", "end_time_ns", b"end_time_ns", "payee", b"payee", "payer", b"payer", "receipt", b"receipt", "reference", b"reference", "refusal", b"refusal", "repeats_row", b"repeats_row"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1208,6 +1330,8 @@ class PayoutBatch(_message.Message):
     END_TIME_NS_FIELD_NUMBER: _builtins.int
     TOTAL_MINOR_FIELD_NUMBER: _builtins.int
     CURRENCY_FIELD_NUMBER: _builtins.int
+    PAYER_FIELD_NUMBER: _builtins.int
+    REPEATED_ROWS_FIELD_NUMBER: _builtins.int
     batch_id: _builtins.str
     """the id of the operation that submitted it, in hexadecimal; hyphens do not matter"""
     state: Global___PayoutBatchState.ValueType
@@ -1223,6 +1347,10 @@ class PayoutBatch(_message.Message):
     total_minor: _builtins.int
     """of the accepted rows, without fees"""
     currency: _builtins.str
+    repeated_rows: _builtins.int
+    """accepted rows that repeat an earlier one"""
+    @_builtins.property
+    def payer(self) -> _common_pb2.Party: ...
     def __init__(
         self,
         *,
@@ -1238,10 +1366,12 @@ class PayoutBatch(_message.Message):
         end_time_ns: _builtins.int = ...,
         total_minor: _builtins.int = ...,
         currency: _builtins.str = ...,
+        payer: _common_pb2.Party | None = ...,
+        repeated_rows: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["payer", b"payer"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accepted_rows", b"accepted_rows", "batch_id", b"batch_id", "create_time_ns", b"create_time_ns", "currency", b"currency", "decide_time_ns", b"decide_time_ns", "end_time_ns", b"end_time_ns", "paid_rows", b"paid_rows", "rejected_rows", b"rejected_rows", "rows", b"rows", "start_time_ns", b"start_time_ns", "state", b"state", "total_minor", b"total_minor"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accepted_rows", b"accepted_rows", "batch_id", b"batch_id", "create_time_ns", b"create_time_ns", "currency", b"currency", "decide_time_ns", b"decide_time_ns", "end_time_ns", b"end_time_ns", "paid_rows", b"paid_rows", "payer", b"payer", "rejected_rows", b"rejected_rows", "repeated_rows", b"repeated_rows", "rows", b"rows", "start_time_ns", b"start_time_ns", "state", b"state", "total_minor", b"total_minor"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -62,6 +62,16 @@ class AccountsServiceStub:
                 request_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListConsentsRequest.SerializeToString,
                 response_deserializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListConsentsResponse.FromString,
                 _registered_method=True)
+        self.ListBusinessConsents = channel.unary_unary(
+                '/kibubu.business.v1.AccountsService/ListBusinessConsents',
+                request_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListBusinessConsentsRequest.SerializeToString,
+                response_deserializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListBusinessConsentsResponse.FromString,
+                _registered_method=True)
+        self.CancelConsent = channel.unary_unary(
+                '/kibubu.business.v1.AccountsService/CancelConsent',
+                request_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.CancelConsentRequest.SerializeToString,
+                response_deserializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.CancelConsentResponse.FromString,
+                _registered_method=True)
         self.ListBillers = channel.unary_unary(
                 '/kibubu.business.v1.AccountsService/ListBillers',
                 request_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListBillersRequest.SerializeToString,
@@ -121,6 +131,20 @@ class AccountsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListBusinessConsents(self, request, context):
+        """The consents of a business with all of its customers.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CancelConsent(self, request, context):
+        """Ends a consent for good. Idempotent.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListBillers(self, request, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -173,6 +197,16 @@ def add_AccountsServiceServicer_to_server(servicer, server):
                     servicer.ListConsents,
                     request_deserializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListConsentsRequest.FromString,
                     response_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListConsentsResponse.SerializeToString,
+            ),
+            'ListBusinessConsents': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListBusinessConsents,
+                    request_deserializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListBusinessConsentsRequest.FromString,
+                    response_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.ListBusinessConsentsResponse.SerializeToString,
+            ),
+            'CancelConsent': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelConsent,
+                    request_deserializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.CancelConsentRequest.FromString,
+                    response_serializer=kibubu_dot_business_dot_v1_dot_accounts__pb2.CancelConsentResponse.SerializeToString,
             ),
             'ListBillers': grpc.unary_unary_rpc_method_handler(
                     servicer.ListBillers,
@@ -333,6 +367,60 @@ class AccountsService:
             '/kibubu.business.v1.AccountsService/ListConsents',
             kibubu_dot_business_dot_v1_dot_accounts__pb2.ListConsentsRequest.SerializeToString,
             kibubu_dot_business_dot_v1_dot_accounts__pb2.ListConsentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListBusinessConsents(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.business.v1.AccountsService/ListBusinessConsents',
+            kibubu_dot_business_dot_v1_dot_accounts__pb2.ListBusinessConsentsRequest.SerializeToString,
+            kibubu_dot_business_dot_v1_dot_accounts__pb2.ListBusinessConsentsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CancelConsent(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.business.v1.AccountsService/CancelConsent',
+            kibubu_dot_business_dot_v1_dot_accounts__pb2.CancelConsentRequest.SerializeToString,
+            kibubu_dot_business_dot_v1_dot_accounts__pb2.CancelConsentResponse.FromString,
             options,
             channel_credentials,
             insecure,

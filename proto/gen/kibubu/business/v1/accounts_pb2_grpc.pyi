@@ -42,6 +42,10 @@ class AccountsServiceStub:
     GetEntry: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.GetEntryRequest, _accounts_pb2.GetEntryResponse]
     GetConsent: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.GetConsentRequest, _accounts_pb2.GetConsentResponse]
     ListConsents: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListConsentsRequest, _accounts_pb2.ListConsentsResponse]
+    ListBusinessConsents: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListBusinessConsentsRequest, _accounts_pb2.ListBusinessConsentsResponse]
+    """The consents of a business with all of its customers."""
+    CancelConsent: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.CancelConsentRequest, _accounts_pb2.CancelConsentResponse]
+    """Ends a consent for good. Idempotent."""
     ListBillers: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListBillersRequest, _accounts_pb2.ListBillersResponse]
     ListBills: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListBillsRequest, _accounts_pb2.ListBillsResponse]
     ListBillPayments: _grpc.UnaryUnaryMultiCallable[_accounts_pb2.ListBillsRequest, _accounts_pb2.ListEntriesResponse]
@@ -62,6 +66,10 @@ class AccountsServiceAsyncStub(AccountsServiceStub):
     GetEntry: _aio.UnaryUnaryMultiCallable[_accounts_pb2.GetEntryRequest, _accounts_pb2.GetEntryResponse]  # type: ignore[assignment]
     GetConsent: _aio.UnaryUnaryMultiCallable[_accounts_pb2.GetConsentRequest, _accounts_pb2.GetConsentResponse]  # type: ignore[assignment]
     ListConsents: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListConsentsRequest, _accounts_pb2.ListConsentsResponse]  # type: ignore[assignment]
+    ListBusinessConsents: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListBusinessConsentsRequest, _accounts_pb2.ListBusinessConsentsResponse]  # type: ignore[assignment]
+    """The consents of a business with all of its customers."""
+    CancelConsent: _aio.UnaryUnaryMultiCallable[_accounts_pb2.CancelConsentRequest, _accounts_pb2.CancelConsentResponse]  # type: ignore[assignment]
+    """Ends a consent for good. Idempotent."""
     ListBillers: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListBillersRequest, _accounts_pb2.ListBillersResponse]  # type: ignore[assignment]
     ListBills: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListBillsRequest, _accounts_pb2.ListBillsResponse]  # type: ignore[assignment]
     ListBillPayments: _aio.UnaryUnaryMultiCallable[_accounts_pb2.ListBillsRequest, _accounts_pb2.ListEntriesResponse]  # type: ignore[assignment]
@@ -109,6 +117,22 @@ class AccountsServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _accounts_pb2.ListConsentsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_accounts_pb2.ListConsentsResponse, _abc.Awaitable[_accounts_pb2.ListConsentsResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def ListBusinessConsents(
+        self,
+        request: _accounts_pb2.ListBusinessConsentsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_accounts_pb2.ListBusinessConsentsResponse, _abc.Awaitable[_accounts_pb2.ListBusinessConsentsResponse]]:
+        """The consents of a business with all of its customers."""
+
+    @_abc_1.abstractmethod
+    def CancelConsent(
+        self,
+        request: _accounts_pb2.CancelConsentRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_accounts_pb2.CancelConsentResponse, _abc.Awaitable[_accounts_pb2.CancelConsentResponse]]:
+        """Ends a consent for good. Idempotent."""
 
     @_abc_1.abstractmethod
     def ListBillers(

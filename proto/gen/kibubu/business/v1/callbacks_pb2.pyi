@@ -307,6 +307,7 @@ class Registration(_message.Message):
     ACCEPTS_BY_DEFAULT_FIELD_NUMBER: _builtins.int
     CONTEXT_FIELD_NUMBER: _builtins.int
     BUSINESS_FIELD_NUMBER: _builtins.int
+    IS_VALIDATION_OFF_FIELD_NUMBER: _builtins.int
     dialect: _builtins.str
     confirmation_url: _builtins.str
     """empty = none"""
@@ -317,6 +318,8 @@ class Registration(_message.Message):
     context: _builtins.bytes
     business: _builtins.str
     """set by the node"""
+    is_validation_off: _builtins.bool
+    """set by the node: the account's setting keeps validation_url from being called"""
     def __init__(
         self,
         *,
@@ -326,10 +329,11 @@ class Registration(_message.Message):
         accepts_by_default: _builtins.bool = ...,
         context: _builtins.bytes = ...,
         business: _builtins.str = ...,
+        is_validation_off: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accepts_by_default", b"accepts_by_default", "business", b"business", "confirmation_url", b"confirmation_url", "context", b"context", "dialect", b"dialect", "validation_url", b"validation_url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accepts_by_default", b"accepts_by_default", "business", b"business", "confirmation_url", b"confirmation_url", "context", b"context", "dialect", b"dialect", "is_validation_off", b"is_validation_off", "validation_url", b"validation_url"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -215,6 +215,7 @@ class Refusal(_message.Message):
     RULE_FIELD_NUMBER: _builtins.int
     GSMA_CATEGORY_FIELD_NUMBER: _builtins.int
     GSMA_CODE_FIELD_NUMBER: _builtins.int
+    LEFT_MINOR_FIELD_NUMBER: _builtins.int
     reason: Global___Reason.ValueType
     field: _builtins.str
     """the node names the fields of its own messages: payer, amount_minor, reference"""
@@ -225,6 +226,8 @@ class Refusal(_message.Message):
     gsma_category: _builtins.str
     """beside `rule`, as in a payment's Outcome"""
     gsma_code: _builtins.str
+    left_minor: _builtins.int
+    """with the rule reversals_exceed_original: how much can still be reversed"""
     def __init__(
         self,
         *,
@@ -235,10 +238,11 @@ class Refusal(_message.Message):
         rule: _builtins.str = ...,
         gsma_category: _builtins.str = ...,
         gsma_code: _builtins.str = ...,
+        left_minor: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["field", b"field", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "reason", b"reason", "retry_after_s", b"retry_after_s", "rule", b"rule", "sentence", b"sentence"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["field", b"field", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "left_minor", b"left_minor", "reason", b"reason", "retry_after_s", b"retry_after_s", "rule", b"rule", "sentence", b"sentence"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

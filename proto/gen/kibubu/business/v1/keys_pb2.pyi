@@ -47,6 +47,34 @@ RIGHT_APPROVE: Right.ValueType  # 5
 """decide, as the second person, what another holder's key has asked for"""
 Global___Right: _TypeAlias = Right  # noqa: Y015
 
+class _Repeats:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _RepeatsEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Repeats.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    REPEATS_UNSPECIFIED: _Repeats.ValueType  # 0
+    """in a request: unchanged, or REFUSE for a new key"""
+    REPEATS_RETRY: _Repeats.ValueType  # 1
+    """it gets the first answer until the business has acknowledged the first result"""
+    REPEATS_REFUSE: _Repeats.ValueType  # 2
+    """it is refused"""
+    REPEATS_PAY: _Repeats.ValueType  # 3
+    """it is paid once the business has acknowledged the first result, and refused before that"""
+
+class Repeats(_Repeats, metaclass=_RepeatsEnumTypeWrapper):
+    """What happens to a request without an idempotency key that equals an earlier one. See docs/api/daraja.md."""
+
+REPEATS_UNSPECIFIED: Repeats.ValueType  # 0
+"""in a request: unchanged, or REFUSE for a new key"""
+REPEATS_RETRY: Repeats.ValueType  # 1
+"""it gets the first answer until the business has acknowledged the first result"""
+REPEATS_REFUSE: Repeats.ValueType  # 2
+"""it is refused"""
+REPEATS_PAY: Repeats.ValueType  # 3
+"""it is paid once the business has acknowledged the first result, and refused before that"""
+Global___Repeats: _TypeAlias = Repeats  # noqa: Y015
+
 @_typing.final
 class KeyAccount(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
@@ -118,6 +146,8 @@ class Key(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     AUTHOR_FIELD_NUMBER: _builtins.int
     UPDATE_TIME_NS_FIELD_NUMBER: _builtins.int
+    REPEATS_FIELD_NUMBER: _builtins.int
+    COLLECTS_FROM_OWN_ACCOUNTS_FIELD_NUMBER: _builtins.int
     key_id: _builtins.str
     """OAuth's client id: 8 to 64 letters, digits, _ and -"""
     business: _builtins.str
@@ -133,6 +163,9 @@ class Key(_message.Message):
     author: _builtins.str
     """of this version"""
     update_time_ns: _builtins.int
+    repeats: Global___Repeats.ValueType
+    collects_from_own_accounts: _builtins.bool
+    """Whether a collection may debit one of the key's own short codes. Absent in a request: unchanged, or false."""
     @_builtins.property
     def accounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___KeyAccount]:
         """in the order in which they were named"""
@@ -157,12 +190,16 @@ class Key(_message.Message):
         version: _builtins.int = ...,
         author: _builtins.str = ...,
         update_time_ns: _builtins.int = ...,
+        repeats: Global___Repeats.ValueType = ...,
+        collects_from_own_accounts: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_collects_from_own_accounts", b"_collects_from_own_accounts", "collects_from_own_accounts", b"collects_from_own_accounts"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "author", b"author", "business", b"business", "daily_max_minor", b"daily_max_minor", "holder", b"holder", "key_id", b"key_id", "requests_per_s_max", b"requests_per_s_max", "rights", b"rights", "update_time_ns", b"update_time_ns", "version", b"version", "withdrawn", b"withdrawn"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_collects_from_own_accounts", b"_collects_from_own_accounts", "accounts", b"accounts", "author", b"author", "business", b"business", "collects_from_own_accounts", b"collects_from_own_accounts", "daily_max_minor", b"daily_max_minor", "holder", b"holder", "key_id", b"key_id", "repeats", b"repeats", "requests_per_s_max", b"requests_per_s_max", "rights", b"rights", "update_time_ns", b"update_time_ns", "version", b"version", "withdrawn", b"withdrawn"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__collects_from_own_accounts: _TypeAlias = _typing.Literal["collects_from_own_accounts"]  # noqa: Y015
+    _WhichOneofArgType__collects_from_own_accounts: _TypeAlias = _typing.Literal["_collects_from_own_accounts", b"_collects_from_own_accounts"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__collects_from_own_accounts) -> _WhichOneofReturnType__collects_from_own_accounts | None: ...
 
 Global___Key: _TypeAlias = Key  # noqa: Y015
 
@@ -461,3 +498,45 @@ class GetBusinessAccountResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___GetBusinessAccountResponse: _TypeAlias = GetBusinessAccountResponse  # noqa: Y015
+
+@_typing.final
+class SetValidationRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ACCOUNT_FIELD_NUMBER: _builtins.int
+    IS_ON_FIELD_NUMBER: _builtins.int
+    is_on: _builtins.bool
+    @_builtins.property
+    def account(self) -> Global___KeyAccount: ...
+    def __init__(
+        self,
+        *,
+        account: Global___KeyAccount | None = ...,
+        is_on: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "is_on", b"is_on"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetValidationRequest: _TypeAlias = SetValidationRequest  # noqa: Y015
+
+@_typing.final
+class SetValidationResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BUSINESS_FIELD_NUMBER: _builtins.int
+    business: _builtins.str
+    def __init__(
+        self,
+        *,
+        business: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["business", b"business"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetValidationResponse: _TypeAlias = SetValidationResponse  # noqa: Y015

@@ -137,6 +137,11 @@ class KeysServiceStub:
                 request_serializer=kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountRequest.SerializeToString,
                 response_deserializer=kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountResponse.FromString,
                 _registered_method=True)
+        self.SetValidation = channel.unary_unary(
+                '/kibubu.business.v1.KeysService/SetValidation',
+                request_serializer=kibubu_dot_business_dot_v1_dot_keys__pb2.SetValidationRequest.SerializeToString,
+                response_deserializer=kibubu_dot_business_dot_v1_dot_keys__pb2.SetValidationResponse.FromString,
+                _registered_method=True)
 
 
 class KeysServiceServicer:
@@ -176,6 +181,13 @@ class KeysServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SetValidation(self, request, context):
+        """Switches the validation of incoming payments on or off for a till or paybill.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_KeysServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -203,6 +215,11 @@ def add_KeysServiceServicer_to_server(servicer, server):
                     servicer.GetBusinessAccount,
                     request_deserializer=kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountRequest.FromString,
                     response_serializer=kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountResponse.SerializeToString,
+            ),
+            'SetValidation': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetValidation,
+                    request_deserializer=kibubu_dot_business_dot_v1_dot_keys__pb2.SetValidationRequest.FromString,
+                    response_serializer=kibubu_dot_business_dot_v1_dot_keys__pb2.SetValidationResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -342,6 +359,33 @@ class KeysService:
             '/kibubu.business.v1.KeysService/GetBusinessAccount',
             kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountRequest.SerializeToString,
             kibubu_dot_business_dot_v1_dot_keys__pb2.GetBusinessAccountResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetValidation(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kibubu.business.v1.KeysService/SetValidation',
+            kibubu_dot_business_dot_v1_dot_keys__pb2.SetValidationRequest.SerializeToString,
+            kibubu_dot_business_dot_v1_dot_keys__pb2.SetValidationResponse.FromString,
             options,
             channel_credentials,
             insecure,

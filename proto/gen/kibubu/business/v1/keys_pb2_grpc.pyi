@@ -73,6 +73,8 @@ class KeysServiceStub:
     PutBusinessAccount: _grpc.UnaryUnaryMultiCallable[_keys_pb2.PutBusinessAccountRequest, _keys_pb2.PutBusinessAccountResponse]
     """Says whose an account is, and which of its payments wait for a second person of that business."""
     GetBusinessAccount: _grpc.UnaryUnaryMultiCallable[_keys_pb2.GetBusinessAccountRequest, _keys_pb2.GetBusinessAccountResponse]
+    SetValidation: _grpc.UnaryUnaryMultiCallable[_keys_pb2.SetValidationRequest, _keys_pb2.SetValidationResponse]
+    """Switches the validation of incoming payments on or off for a till or paybill."""
 
 @_typing.type_check_only
 class KeysServiceAsyncStub(KeysServiceStub):
@@ -88,6 +90,8 @@ class KeysServiceAsyncStub(KeysServiceStub):
     PutBusinessAccount: _aio.UnaryUnaryMultiCallable[_keys_pb2.PutBusinessAccountRequest, _keys_pb2.PutBusinessAccountResponse]  # type: ignore[assignment]
     """Says whose an account is, and which of its payments wait for a second person of that business."""
     GetBusinessAccount: _aio.UnaryUnaryMultiCallable[_keys_pb2.GetBusinessAccountRequest, _keys_pb2.GetBusinessAccountResponse]  # type: ignore[assignment]
+    SetValidation: _aio.UnaryUnaryMultiCallable[_keys_pb2.SetValidationRequest, _keys_pb2.SetValidationResponse]  # type: ignore[assignment]
+    """Switches the validation of incoming payments on or off for a till or paybill."""
 
 class KeysServiceServicer(metaclass=_abc_1.ABCMeta):
     """The keys of businesses. Where the document `two_persons` asks for anything, and always at the console, whatever lets
@@ -130,5 +134,13 @@ class KeysServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _keys_pb2.GetBusinessAccountRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_keys_pb2.GetBusinessAccountResponse, _abc.Awaitable[_keys_pb2.GetBusinessAccountResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def SetValidation(
+        self,
+        request: _keys_pb2.SetValidationRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_keys_pb2.SetValidationResponse, _abc.Awaitable[_keys_pb2.SetValidationResponse]]:
+        """Switches the validation of incoming payments on or off for a till or paybill."""
 
 def add_KeysServiceServicer_to_server(servicer: KeysServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

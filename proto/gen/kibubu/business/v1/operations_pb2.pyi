@@ -10,6 +10,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from kibubu.business.v1 import accounts_pb2 as _accounts_pb2
 from kibubu.business.v1 import common_pb2 as _common_pb2
+from kibubu.business.v1 import keys_pb2 as _keys_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -210,6 +211,7 @@ class Pay(_message.Message):
     QUOTATION_ID_FIELD_NUMBER: _builtins.int
     CONSENT_ID_FIELD_NUMBER: _builtins.int
     CODE_FIELD_NUMBER: _builtins.int
+    IS_COLLECTION_FIELD_NUMBER: _builtins.int
     purpose: Global___Purpose.ValueType
     amount_minor: _builtins.int
     currency: _builtins.str
@@ -225,6 +227,8 @@ class Pay(_message.Message):
     """a mandate or link"""
     code: _builtins.str
     """an authorisation code; it is never stored"""
+    is_collection: _builtins.bool
+    """the payer's name may come from a buyer, so it must not debit the key's own accounts"""
     @_builtins.property
     def payer(self) -> _common_pb2.Party: ...
     @_builtins.property
@@ -243,10 +247,11 @@ class Pay(_message.Message):
         quotation_id: _builtins.bytes = ...,
         consent_id: _builtins.str = ...,
         code: _builtins.str = ...,
+        is_collection: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["payee", b"payee", "payer", b"payer"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "code", b"code", "consent_id", b"consent_id", "currency", b"currency", "expire_s", b"expire_s", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "purpose", b"purpose", "quotation_id", b"quotation_id", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "code", b"code", "consent_id", b"consent_id", "currency", b"currency", "expire_s", b"expire_s", "is_collection", b"is_collection", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "purpose", b"purpose", "quotation_id", b"quotation_id", "reference", b"reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -338,6 +343,9 @@ class Operation(_message.Message):
     FORMAT_FIELD_NUMBER: _builtins.int
     REQUEST_NUMBER_FIELD_NUMBER: _builtins.int
     DECISION_FIELD_NUMBER: _builtins.int
+    CANCELLER_FIELD_NUMBER: _builtins.int
+    ATTEMPT_ID_FIELD_NUMBER: _builtins.int
+    SHORT_CODE_FIELD_NUMBER: _builtins.int
     ACCOUNT_FIELD_NUMBER: _builtins.int
     CONSENT_FIELD_NUMBER: _builtins.int
     BILL_FIELD_NUMBER: _builtins.int
@@ -361,7 +369,7 @@ class Operation(_message.Message):
     maker: _builtins.str
     """who held the key"""
     checker: _builtins.str
-    """who approved, rejected or cancelled it"""
+    """who approved or rejected it; who cancelled it, if nobody had approved it"""
     account_number: _builtins.int
     """the business's account that it concerns; 0 = none"""
     content_hash: _builtins.bytes
@@ -369,7 +377,13 @@ class Operation(_message.Message):
     request_number: _builtins.int
     """under which the customer's phone lists it; 0 = the customer is not asked"""
     decision: Global___Decision.ValueType
-    """the checker's"""
+    """the last one"""
+    canceller: _builtins.str
+    """who cancelled it"""
+    attempt_id: _builtins.bytes
+    """of the submission that created it"""
+    short_code: _builtins.str
+    """of the submission"""
     @_builtins.property
     def order(self) -> Global___Order:
         """as it was submitted"""
@@ -421,6 +435,9 @@ class Operation(_message.Message):
         format: _builtins.int = ...,
         request_number: _builtins.int = ...,
         decision: Global___Decision.ValueType = ...,
+        canceller: _builtins.str = ...,
+        attempt_id: _builtins.bytes = ...,
+        short_code: _builtins.str = ...,
         account: _accounts_pb2.Account | None = ...,
         consent: _accounts_pb2.Consent | None = ...,
         bill: _accounts_pb2.Bill | None = ...,
@@ -428,7 +445,7 @@ class Operation(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "batch", b"batch", "bill", b"bill", "consent", b"consent", "order", b"order", "refusal", b"refusal", "spending", b"spending", "transaction", b"transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "account_number", b"account_number", "batch", b"batch", "bill", b"bill", "business", b"business", "callback_url", b"callback_url", "checker", b"checker", "consent", b"consent", "content_hash", b"content_hash", "context", b"context", "create_time_ns", b"create_time_ns", "decision", b"decision", "dialect", b"dialect", "end_time_ns", b"end_time_ns", "ended_at_once", b"ended_at_once", "expire_time_ns", b"expire_time_ns", "format", b"format", "idempotency_key", b"idempotency_key", "key_id", b"key_id", "maker", b"maker", "operation_id", b"operation_id", "order", b"order", "refusal", b"refusal", "request_number", b"request_number", "spending", b"spending", "state", b"state", "transaction", b"transaction", "wait", b"wait"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["account", b"account", "account_number", b"account_number", "attempt_id", b"attempt_id", "batch", b"batch", "bill", b"bill", "business", b"business", "callback_url", b"callback_url", "canceller", b"canceller", "checker", b"checker", "consent", b"consent", "content_hash", b"content_hash", "context", b"context", "create_time_ns", b"create_time_ns", "decision", b"decision", "dialect", b"dialect", "end_time_ns", b"end_time_ns", "ended_at_once", b"ended_at_once", "expire_time_ns", b"expire_time_ns", "format", b"format", "idempotency_key", b"idempotency_key", "key_id", b"key_id", "maker", b"maker", "operation_id", b"operation_id", "order", b"order", "refusal", b"refusal", "request_number", b"request_number", "short_code", b"short_code", "spending", b"spending", "state", b"state", "transaction", b"transaction", "wait", b"wait"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -570,6 +587,10 @@ class Submission(_message.Message):
     CONTENT_FIELD_NUMBER: _builtins.int
     KEEPS_REFUSALS_FIELD_NUMBER: _builtins.int
     IS_CONTENT_WHOLE_FIELD_NUMBER: _builtins.int
+    RIGHTS_FIELD_NUMBER: _builtins.int
+    ATTEMPT_ID_FIELD_NUMBER: _builtins.int
+    SHORT_CODE_FIELD_NUMBER: _builtins.int
+    EXPIRE_S_FIELD_NUMBER: _builtins.int
     dialect: _builtins.str
     """at most 32 characters"""
     idempotency_key: _builtins.str
@@ -584,10 +605,22 @@ class Submission(_message.Message):
     """a malformed order, or one for a foreign account, is stored as a failed operation too"""
     is_content_whole: _builtins.bool
     """only `content` is compared, since the order follows from something that may change"""
+    attempt_id: _builtins.bytes
+    """at most 16 bytes, by which an edge recognises the operation that its own call created"""
+    short_code: _builtins.str
+    """reversals: the business's account that the caller expects it to concern"""
+    expire_s: _builtins.int
+    """replaces order.pay.expire_s"""
     @_builtins.property
     def credential(self) -> _common_pb2.Credential: ...
     @_builtins.property
     def order(self) -> Global___Order: ...
+    @_builtins.property
+    def rights(self) -> _containers.RepeatedScalarFieldContainer[_keys_pb2.Right.ValueType]:
+        """The following fields are not compared with those of an earlier submission under the same idempotency key.
+        the key needs one of these, even to store a refused order
+        """
+
     def __init__(
         self,
         *,
@@ -600,10 +633,14 @@ class Submission(_message.Message):
         content: _builtins.bytes = ...,
         keeps_refusals: _builtins.bool = ...,
         is_content_whole: _builtins.bool = ...,
+        rights: _abc.Iterable[_keys_pb2.Right.ValueType] | None = ...,
+        attempt_id: _builtins.bytes = ...,
+        short_code: _builtins.str = ...,
+        expire_s: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["callback_url", b"callback_url", "content", b"content", "context", b"context", "credential", b"credential", "dialect", b"dialect", "idempotency_key", b"idempotency_key", "is_content_whole", b"is_content_whole", "keeps_refusals", b"keeps_refusals", "order", b"order"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "callback_url", b"callback_url", "content", b"content", "context", b"context", "credential", b"credential", "dialect", b"dialect", "expire_s", b"expire_s", "idempotency_key", b"idempotency_key", "is_content_whole", b"is_content_whole", "keeps_refusals", b"keeps_refusals", "order", b"order", "rights", b"rights", "short_code", b"short_code"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -24,35 +24,35 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!kibubu/consents/v1/consents.proto\x12\x12kibubu.consents.v1\"V\n\tFrequency\x12\x0c\n\x04\x64\x61ys\x18\x01 \x01(\r\x12\x0e\n\x06months\x18\x02 \x01(\r\x12+\n\x07\x64ue_day\x18\x03 \x01(\x0e\x32\x1a.kibubu.consents.v1.DueDay\"\xf2\x01\n\x05Terms\x12\x18\n\x10\x61mount_max_minor\x18\x01 \x01(\x03\x12\x17\n\x0fis_amount_exact\x18\x02 \x01(\x08\x12\x14\n\x0cpayments_max\x18\x03 \x01(\r\x12\x30\n\tfrequency\x18\x04 \x01(\x0b\x32\x1d.kibubu.consents.v1.Frequency\x12\x12\n\nstart_date\x18\x05 \x01(\t\x12\x10\n\x08\x65nd_date\x18\x06 \x01(\t\x12\x12\n\nlifetime_s\x18\x07 \x01(\r\x12\x10\n\x08may_pull\x18\x08 \x01(\x08\x12\x10\n\x08may_push\x18\t \x01(\x08\x12\x10\n\x08may_read\x18\n \x01(\x08\"\xea\x01\n\x0cPhoneConsent\x12\x0e\n\x06number\x18\x01 \x01(\r\x12-\n\x04kind\x18\x02 \x01(\x0e\x32\x1f.kibubu.consents.v1.ConsentKind\x12/\n\x05state\x18\x03 \x01(\x0e\x32 .kibubu.consents.v1.ConsentState\x12(\n\x05terms\x18\x04 \x01(\x0b\x32\x19.kibubu.consents.v1.Terms\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x15\n\rbusiness_name\x18\x06 \x01(\t\x12\x17\n\x0f\x62usiness_number\x18\x07 \x01(\t\"<\n\x18ListPhoneConsentsRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\"O\n\x19ListPhoneConsentsResponse\x12\x32\n\x08\x63onsents\x18\x01 \x03(\x0b\x32 .kibubu.consents.v1.PhoneConsent\"j\n\x15\x41pproveConsentRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0e\n\x06number\x18\x04 \x01(\r\x12\x0b\n\x03pin\x18\x05 \x01(\t\"E\n\x11\x45ndConsentRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x0e\n\x06number\x18\x03 \x01(\r\"a\n\x14PhoneConsentResponse\x12\x0e\n\x06status\x18\x01 \x01(\r\x12\x13\n\x0bstatus_name\x18\x02 \x01(\t\x12\x16\n\x0epin_tries_left\x18\x03 \x01(\r\x12\x0c\n\x04\x63ode\x18\x04 \x01(\t*s\n\x0b\x43onsentKind\x12\x1c\n\x18\x43ONSENT_KIND_UNSPECIFIED\x10\x00\x12\x18\n\x14\x43ONSENT_KIND_MANDATE\x10\x01\x12\x15\n\x11\x43ONSENT_KIND_LINK\x10\x02\x12\x15\n\x11\x43ONSENT_KIND_CODE\x10\x03*\xeb\x01\n\x0c\x43onsentState\x12\x1d\n\x19\x43ONSENT_STATE_UNSPECIFIED\x10\x00\x12\x19\n\x15\x43ONSENT_STATE_WAITING\x10\x01\x12\x18\n\x14\x43ONSENT_STATE_ACTIVE\x10\x02\x12\x18\n\x14\x43ONSENT_STATE_PAUSED\x10\x03\x12\x1a\n\x16\x43ONSENT_STATE_DECLINED\x10\x04\x12\x1b\n\x17\x43ONSENT_STATE_CANCELLED\x10\x05\x12\x19\n\x15\x43ONSENT_STATE_EXPIRED\x10\x06\x12\x19\n\x15\x43ONSENT_STATE_USED_UP\x10\x07*\x84\x02\n\x06\x44ueDay\x12\x17\n\x13\x44UE_DAY_UNSPECIFIED\x10\x00\x12\x17\n\x13\x44UE_DAY_LAST_MONDAY\x10\x01\x12\x18\n\x14\x44UE_DAY_LAST_TUESDAY\x10\x02\x12\x1a\n\x16\x44UE_DAY_LAST_WEDNESDAY\x10\x03\x12\x19\n\x15\x44UE_DAY_LAST_THURSDAY\x10\x04\x12\x17\n\x13\x44UE_DAY_LAST_FRIDAY\x10\x05\x12\x19\n\x15\x44UE_DAY_LAST_SATURDAY\x10\x06\x12\x17\n\x13\x44UE_DAY_LAST_SUNDAY\x10\x07\x12\x10\n\x0c\x44UE_DAY_LAST\x10\x08\x12\x18\n\x14\x44UE_DAY_LAST_WORKING\x10\t2\xc9\x02\n\x0f\x43onsentsService\x12p\n\x11ListPhoneConsents\x12,.kibubu.consents.v1.ListPhoneConsentsRequest\x1a-.kibubu.consents.v1.ListPhoneConsentsResponse\x12\x65\n\x0e\x41pproveConsent\x12).kibubu.consents.v1.ApproveConsentRequest\x1a(.kibubu.consents.v1.PhoneConsentResponse\x12]\n\nEndConsent\x12%.kibubu.consents.v1.EndConsentRequest\x1a(.kibubu.consents.v1.PhoneConsentResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!kibubu/consents/v1/consents.proto\x12\x12kibubu.consents.v1\"V\n\tFrequency\x12\x0c\n\x04\x64\x61ys\x18\x01 \x01(\r\x12\x0e\n\x06months\x18\x02 \x01(\r\x12+\n\x07\x64ue_day\x18\x03 \x01(\x0e\x32\x1a.kibubu.consents.v1.DueDay\"\xf2\x01\n\x05Terms\x12\x18\n\x10\x61mount_max_minor\x18\x01 \x01(\x03\x12\x17\n\x0fis_amount_exact\x18\x02 \x01(\x08\x12\x14\n\x0cpayments_max\x18\x03 \x01(\r\x12\x30\n\tfrequency\x18\x04 \x01(\x0b\x32\x1d.kibubu.consents.v1.Frequency\x12\x12\n\nstart_date\x18\x05 \x01(\t\x12\x10\n\x08\x65nd_date\x18\x06 \x01(\t\x12\x12\n\nlifetime_s\x18\x07 \x01(\r\x12\x10\n\x08may_pull\x18\x08 \x01(\x08\x12\x10\n\x08may_push\x18\t \x01(\x08\x12\x10\n\x08may_read\x18\n \x01(\x08\"\x82\x02\n\x0cPhoneConsent\x12\x0e\n\x06number\x18\x01 \x01(\r\x12-\n\x04kind\x18\x02 \x01(\x0e\x32\x1f.kibubu.consents.v1.ConsentKind\x12/\n\x05state\x18\x03 \x01(\x0e\x32 .kibubu.consents.v1.ConsentState\x12(\n\x05terms\x18\x04 \x01(\x0b\x32\x19.kibubu.consents.v1.Terms\x12\x10\n\x08\x63urrency\x18\x05 \x01(\t\x12\x15\n\rbusiness_name\x18\x06 \x01(\t\x12\x17\n\x0f\x62usiness_number\x18\x07 \x01(\t\x12\x16\n\x0e\x66irst_due_date\x18\x08 \x01(\t\"<\n\x18ListPhoneConsentsRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\"O\n\x19ListPhoneConsentsResponse\x12\x32\n\x08\x63onsents\x18\x01 \x03(\x0b\x32 .kibubu.consents.v1.PhoneConsent\"j\n\x15\x41pproveConsentRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x0e\n\x06msisdn\x18\x02 \x01(\t\x12\x10\n\x08\x63urrency\x18\x03 \x01(\t\x12\x0e\n\x06number\x18\x04 \x01(\r\x12\x0b\n\x03pin\x18\x05 \x01(\t\"E\n\x11\x45ndConsentRequest\x12\x0e\n\x06msisdn\x18\x01 \x01(\t\x12\x10\n\x08\x63urrency\x18\x02 \x01(\t\x12\x0e\n\x06number\x18\x03 \x01(\r\"a\n\x14PhoneConsentResponse\x12\x0e\n\x06status\x18\x01 \x01(\r\x12\x13\n\x0bstatus_name\x18\x02 \x01(\t\x12\x16\n\x0epin_tries_left\x18\x03 \x01(\r\x12\x0c\n\x04\x63ode\x18\x04 \x01(\t*s\n\x0b\x43onsentKind\x12\x1c\n\x18\x43ONSENT_KIND_UNSPECIFIED\x10\x00\x12\x18\n\x14\x43ONSENT_KIND_MANDATE\x10\x01\x12\x15\n\x11\x43ONSENT_KIND_LINK\x10\x02\x12\x15\n\x11\x43ONSENT_KIND_CODE\x10\x03*\xeb\x01\n\x0c\x43onsentState\x12\x1d\n\x19\x43ONSENT_STATE_UNSPECIFIED\x10\x00\x12\x19\n\x15\x43ONSENT_STATE_WAITING\x10\x01\x12\x18\n\x14\x43ONSENT_STATE_ACTIVE\x10\x02\x12\x18\n\x14\x43ONSENT_STATE_PAUSED\x10\x03\x12\x1a\n\x16\x43ONSENT_STATE_DECLINED\x10\x04\x12\x1b\n\x17\x43ONSENT_STATE_CANCELLED\x10\x05\x12\x19\n\x15\x43ONSENT_STATE_EXPIRED\x10\x06\x12\x19\n\x15\x43ONSENT_STATE_USED_UP\x10\x07*\x84\x02\n\x06\x44ueDay\x12\x17\n\x13\x44UE_DAY_UNSPECIFIED\x10\x00\x12\x17\n\x13\x44UE_DAY_LAST_MONDAY\x10\x01\x12\x18\n\x14\x44UE_DAY_LAST_TUESDAY\x10\x02\x12\x1a\n\x16\x44UE_DAY_LAST_WEDNESDAY\x10\x03\x12\x19\n\x15\x44UE_DAY_LAST_THURSDAY\x10\x04\x12\x17\n\x13\x44UE_DAY_LAST_FRIDAY\x10\x05\x12\x19\n\x15\x44UE_DAY_LAST_SATURDAY\x10\x06\x12\x17\n\x13\x44UE_DAY_LAST_SUNDAY\x10\x07\x12\x10\n\x0c\x44UE_DAY_LAST\x10\x08\x12\x18\n\x14\x44UE_DAY_LAST_WORKING\x10\t2\xc9\x02\n\x0f\x43onsentsService\x12p\n\x11ListPhoneConsents\x12,.kibubu.consents.v1.ListPhoneConsentsRequest\x1a-.kibubu.consents.v1.ListPhoneConsentsResponse\x12\x65\n\x0e\x41pproveConsent\x12).kibubu.consents.v1.ApproveConsentRequest\x1a(.kibubu.consents.v1.PhoneConsentResponse\x12]\n\nEndConsent\x12%.kibubu.consents.v1.EndConsentRequest\x1a(.kibubu.consents.v1.PhoneConsentResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kibubu.consents.v1.consents_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_CONSENTKIND']._serialized_start=1048
-  _globals['_CONSENTKIND']._serialized_end=1163
-  _globals['_CONSENTSTATE']._serialized_start=1166
-  _globals['_CONSENTSTATE']._serialized_end=1401
-  _globals['_DUEDAY']._serialized_start=1404
-  _globals['_DUEDAY']._serialized_end=1664
+  _globals['_CONSENTKIND']._serialized_start=1072
+  _globals['_CONSENTKIND']._serialized_end=1187
+  _globals['_CONSENTSTATE']._serialized_start=1190
+  _globals['_CONSENTSTATE']._serialized_end=1425
+  _globals['_DUEDAY']._serialized_start=1428
+  _globals['_DUEDAY']._serialized_end=1688
   _globals['_FREQUENCY']._serialized_start=57
   _globals['_FREQUENCY']._serialized_end=143
   _globals['_TERMS']._serialized_start=146
   _globals['_TERMS']._serialized_end=388
   _globals['_PHONECONSENT']._serialized_start=391
-  _globals['_PHONECONSENT']._serialized_end=625
-  _globals['_LISTPHONECONSENTSREQUEST']._serialized_start=627
-  _globals['_LISTPHONECONSENTSREQUEST']._serialized_end=687
-  _globals['_LISTPHONECONSENTSRESPONSE']._serialized_start=689
-  _globals['_LISTPHONECONSENTSRESPONSE']._serialized_end=768
-  _globals['_APPROVECONSENTREQUEST']._serialized_start=770
-  _globals['_APPROVECONSENTREQUEST']._serialized_end=876
-  _globals['_ENDCONSENTREQUEST']._serialized_start=878
-  _globals['_ENDCONSENTREQUEST']._serialized_end=947
-  _globals['_PHONECONSENTRESPONSE']._serialized_start=949
-  _globals['_PHONECONSENTRESPONSE']._serialized_end=1046
-  _globals['_CONSENTSSERVICE']._serialized_start=1667
-  _globals['_CONSENTSSERVICE']._serialized_end=1996
+  _globals['_PHONECONSENT']._serialized_end=649
+  _globals['_LISTPHONECONSENTSREQUEST']._serialized_start=651
+  _globals['_LISTPHONECONSENTSREQUEST']._serialized_end=711
+  _globals['_LISTPHONECONSENTSRESPONSE']._serialized_start=713
+  _globals['_LISTPHONECONSENTSRESPONSE']._serialized_end=792
+  _globals['_APPROVECONSENTREQUEST']._serialized_start=794
+  _globals['_APPROVECONSENTREQUEST']._serialized_end=900
+  _globals['_ENDCONSENTREQUEST']._serialized_start=902
+  _globals['_ENDCONSENTREQUEST']._serialized_end=971
+  _globals['_PHONECONSENTRESPONSE']._serialized_start=973
+  _globals['_PHONECONSENTRESPONSE']._serialized_end=1070
+  _globals['_CONSENTSSERVICE']._serialized_start=1691
+  _globals['_CONSENTSSERVICE']._serialized_end=2020
 # @@protoc_insertion_point(module_scope)

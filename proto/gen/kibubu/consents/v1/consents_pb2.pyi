@@ -204,6 +204,7 @@ class PhoneConsent(_message.Message):
     CURRENCY_FIELD_NUMBER: _builtins.int
     BUSINESS_NAME_FIELD_NUMBER: _builtins.int
     BUSINESS_NUMBER_FIELD_NUMBER: _builtins.int
+    FIRST_DUE_DATE_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """101, 102 ... of those to this account"""
     kind: Global___ConsentKind.ValueType
@@ -212,6 +213,8 @@ class PhoneConsent(_message.Message):
     business_name: _builtins.str
     business_number: _builtins.str
     """till, paybill or agent number"""
+    first_due_date: _builtins.str
+    """set where terms.frequency names a due day"""
     @_builtins.property
     def terms(self) -> Global___Terms: ...
     def __init__(
@@ -224,10 +227,11 @@ class PhoneConsent(_message.Message):
         currency: _builtins.str = ...,
         business_name: _builtins.str = ...,
         business_number: _builtins.str = ...,
+        first_due_date: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["terms", b"terms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["business_name", b"business_name", "business_number", b"business_number", "currency", b"currency", "kind", b"kind", "number", b"number", "state", b"state", "terms", b"terms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["business_name", b"business_name", "business_number", b"business_number", "currency", b"currency", "first_due_date", b"first_due_date", "kind", b"kind", "number", b"number", "state", b"state", "terms", b"terms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

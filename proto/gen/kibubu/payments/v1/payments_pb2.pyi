@@ -336,6 +336,7 @@ class Outcome(_message.Message):
     EARLIER_FIELD_NUMBER: _builtins.int
     PAYER_HAS_MINOR_FIELD_NUMBER: _builtins.int
     REQUEST_KIND_FIELD_NUMBER: _builtins.int
+    REQUEST_REFERENCE_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     """PaymentStatus"""
     status_name: _builtins.str
@@ -387,6 +388,8 @@ class Outcome(_message.Message):
     """Status insufficient_funds, with the right PIN: what can be spent now. It would cost amount_minor + fee_minor."""
     request_kind: Global___PaymentKind.ValueType
     """set where a request to pay is for a withdrawal or a transfer"""
+    request_reference: _builtins.str
+    """of a request to pay a till or paybill: the account or order that is paid"""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment:
         """status same_payment_was_just_made"""
@@ -428,10 +431,11 @@ class Outcome(_message.Message):
         earlier: Global___EarlierPayment | None = ...,
         payer_has_minor: _builtins.int | None = ...,
         request_kind: Global___PaymentKind.ValueType = ...,
+        request_reference: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_has_minor: _TypeAlias = _typing.Literal["payer_has_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_has_minor: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor"]  # noqa: Y015
@@ -527,6 +531,7 @@ class QuotePaymentResponse(_message.Message):
     REQUEST_KIND_FIELD_NUMBER: _builtins.int
     REQUESTER_NAME_FIELD_NUMBER: _builtins.int
     REQUESTER_NUMBER_FIELD_NUMBER: _builtins.int
+    REQUEST_REFERENCE_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     status_name: _builtins.str
     payee_name: _builtins.str
@@ -565,6 +570,8 @@ class QuotePaymentResponse(_message.Message):
     requester_name: _builtins.str
     """the business that has made the request, where it is not the payee"""
     requester_number: _builtins.str
+    request_reference: _builtins.str
+    """as in Outcome"""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment: ...
     def __init__(
@@ -597,10 +604,11 @@ class QuotePaymentResponse(_message.Message):
         request_kind: Global___PaymentKind.ValueType = ...,
         requester_name: _builtins.str = ...,
         requester_number: _builtins.str = ...,
+        request_reference: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_left_today_minor: _TypeAlias = _typing.Literal["payer_left_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_left_today_minor: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor"]  # noqa: Y015
@@ -1385,6 +1393,7 @@ class PayRequest(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     PAYER_ACCOUNT_FIELD_NUMBER: _builtins.int
     MERCHANT_ACCOUNT_FIELD_NUMBER: _builtins.int
+    WHOLE_REFERENCE_FIELD_NUMBER: _builtins.int
     pay_request_id: _builtins.bytes
     merchant: _builtins.str
     """till or paybill number"""
@@ -1405,6 +1414,8 @@ class PayRequest(_message.Message):
     payer_account: _builtins.int
     """beside `kind`"""
     merchant_account: _builtins.int
+    whole_reference: _builtins.str
+    """set where `reference` holds only its first 20 bytes"""
     def __init__(
         self,
         *,
@@ -1421,10 +1432,11 @@ class PayRequest(_message.Message):
         kind: Global___PaymentKind.ValueType = ...,
         payer_account: _builtins.int = ...,
         merchant_account: _builtins.int = ...,
+        whole_reference: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "ask_time_ns", b"ask_time_ns", "currency", b"currency", "expire_time_ns", b"expire_time_ns", "kind", b"kind", "merchant", b"merchant", "merchant_account", b"merchant_account", "merchant_name", b"merchant_name", "number", b"number", "pay_request_id", b"pay_request_id", "payer_account", b"payer_account", "payer_msisdn", b"payer_msisdn", "reference", b"reference"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "ask_time_ns", b"ask_time_ns", "currency", b"currency", "expire_time_ns", b"expire_time_ns", "kind", b"kind", "merchant", b"merchant", "merchant_account", b"merchant_account", "merchant_name", b"merchant_name", "number", b"number", "pay_request_id", b"pay_request_id", "payer_account", b"payer_account", "payer_msisdn", b"payer_msisdn", "reference", b"reference", "whole_reference", b"whole_reference"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
