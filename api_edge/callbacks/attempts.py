@@ -10,8 +10,9 @@ from contextlib import aclosing, suppress
 from kibubu.business.v1.callbacks_pb2 import Attempt, Event, Parcel, Report, Verdict
 from prometheus_client import CollectorRegistry, Counter
 
+from api_edge.callbacks.connection import Answer
 from api_edge.callbacks.courier import Courier
-from api_edge.callbacks.sender import Answer, Sender
+from api_edge.callbacks.sender import Sender
 from api_edge.callbacks.signatures import signed_headers
 from api_edge.refusals import RefusedError
 from api_edge.request import Edge

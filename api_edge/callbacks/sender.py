@@ -1,64 +1,112 @@
-"""One HTTP request to a receiver. The address is judged where its socket is made, so a name that stands for another
-address by now gains nothing. No redirect is followed, no proxy used, no cookie kept and nothing unpacked."""
+"""Sends one HTTP request to a callback receiver, on a pooled connection.
+
+The IP address is checked where the socket is made, so a name that resolves to a private address later gains nothing.
+The sender follows no redirect, uses no proxy, keeps no cookie and decompresses nothing."""
 
 from __future__ import annotations
 
 import asyncio
 import socket
 import ssl
+from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import lru_cache
+from ipaddress import ip_address
 from typing import Any, NamedTuple
+from urllib.parse import urlsplit
 
-import aiohttp
-from aiohttp.abc import AbstractResolver, ResolveResult
-from yarl import URL
+import aiohappyeyeballs
 
 from api_edge.callbacks.addresses import NOT_PUBLIC, AddressRules
+from api_edge.callbacks.connection import BROKEN, TIMED_OUT, Answer, Connection
 
-ANSWER_BYTES_MAX = 4_096
 LOOKUPS_AT_ONCE_MAX = 128
+LOOKUP_REMEMBERED_S = 10.0
 URLS_REMEMBERED_MAX = 4_096
 IDLE_CONNECTION_S = 4.0  # many servers close theirs after five seconds
-_HEADERS = {"User-Agent": "Kibubu", "Accept-Encoding": "identity"}
+NEXT_ADDRESS_S = 0.25  # after which a host's next address is tried as well (RFC 8305)
+_PORTS = {"http": 80, "https": 443}
+_HEADERS = "User-Agent: Kibubu\r\nAccept: */*\r\nAccept-Encoding: identity\r\n"
 
 Lookup = Callable[[str], list[str]]
 
 
-class Answer(NamedTuple):
-    status: int = 0
-    body: bytes = b""
-    error: str = ""
+class _Origin(NamedTuple):
+    host: str
+    port: int
+    is_tls: bool
 
 
-class _ForbiddenAddressError(OSError):
-    def __init__(self, rule: str) -> None:
-        super().__init__(f"the address {rule}")
+class _NotSentError(Exception):
+    """Its text is shown to the business, so it never names an address of the operator's network."""
 
 
 def system_lookup(host: str) -> list[str]:
     return [str(found[4][0]) for found in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
 
 
-class _Resolver(AbstractResolver):
+class _Resolver:
     """Has threads of its own: the loop's four would soon all wait for dead name servers."""
 
     def __init__(self, lookup: Lookup) -> None:
         self._lookup = lookup
         self._threads = ThreadPoolExecutor(LOOKUPS_AT_ONCE_MAX, "kibubu-lookup")
+        self._lookups: dict[str, asyncio.Future[list[str]]] = {}
 
-    async def resolve(self, host: str, port: int = 0, family: int = socket.AF_UNSPEC) -> list[ResolveResult]:
-        return [
-            ResolveResult(
-                hostname=host, host=ip, port=port, family=socket.AF_INET6 if ":" in ip else socket.AF_INET, proto=0,
-                flags=socket.AI_NUMERICHOST | socket.AI_NUMERICSERV,
-            )
-            for ip in await asyncio.get_running_loop().run_in_executor(self._threads, self._lookup, host)
-        ]  # fmt: skip
+    async def resolve(self, host: str) -> list[str]:
+        """Returns the host's IP addresses, or none. Callers that ask for the same host share one lookup."""
+        if host not in self._lookups:
+            self._lookups[host] = asyncio.get_running_loop().run_in_executor(self._threads, self._ips_of, host)
+            self._lookups[host].add_done_callback(lambda lookup: self._forget_later(host, lookup))
+        return await asyncio.shield(self._lookups[host])
 
-    async def close(self) -> None:
+    def _ips_of(self, host: str) -> list[str]:
+        try:
+            return self._lookup(host)
+        except (OSError, ValueError):
+            return []
+
+    def _forget_later(self, host: str, lookup: asyncio.Future[list[str]]) -> None:
+        is_found = not lookup.cancelled() and lookup.exception() is None and lookup.result()
+        lookup.get_loop().call_later(LOOKUP_REMEMBERED_S if is_found else 0, self._lookups.pop, host)
+
+    def close(self) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)
+
+
+class _Pool:
+    """Idle connections by origin, oldest first, each with the time at which it is closed."""
+
+    def __init__(self) -> None:
+        self._idle: dict[_Origin, deque[tuple[float, Connection]]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    def take(self, origin: _Origin, now_s: float) -> Connection | None:
+        idle = self._idle.get(origin)
+        while idle and idle[-1][0] > now_s:
+            if (connection := idle.pop()[1]).is_open:
+                return connection
+        return None
+
+    def put(self, origin: _Origin, connection: Connection, loop: asyncio.AbstractEventLoop) -> None:
+        self._idle.setdefault(origin, deque()).append((loop.time() + IDLE_CONNECTION_S, connection))
+        if self._timer is None:
+            self._timer = loop.call_later(IDLE_CONNECTION_S, self._close_expired, loop)
+
+    def _close_expired(self, loop: asyncio.AbstractEventLoop) -> None:
+        for idle in self._idle.values():
+            while idle and idle[0][0] <= loop.time():
+                idle.popleft()[1].close()
+        self._idle = {origin: idle for origin, idle in self._idle.items() if idle}
+        self._timer = loop.call_later(IDLE_CONNECTION_S / 4, self._close_expired, loop) if self._idle else None
+
+    def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        for idle in self._idle.values():
+            for _, connection in idle:
+                connection.close()
 
 
 def _new_socket(address_info: Any) -> socket.socket:
@@ -71,65 +119,93 @@ class Sender:
         new_socket: Callable[[Any], socket.socket] = _new_socket, trust: ssl.SSLContext | None = None,
     ) -> None:  # fmt: skip
         """`trust`: instead of the system's certificate authorities."""
-        self._rules, self._new_socket, self._resolver = rules, new_socket, _Resolver(lookup)
+        self._rules, self._new_socket, self._trust = rules, new_socket, trust or _system_trust()
+        self._resolver, self._pool = _Resolver(lookup), _Pool()
         self._checked_url = lru_cache(URLS_REMEMBERED_MAX)(self._check_url)
-        connector = aiohttp.TCPConnector(
-            limit=0, resolver=self._resolver, socket_factory=self._checked_socket, ssl=trust or True,
-            keepalive_timeout=IDLE_CONNECTION_S,
-        )  # fmt: skip
-        self._session = aiohttp.ClientSession(
-            connector=connector, headers=_HEADERS, cookie_jar=aiohttp.DummyCookieJar(), trust_env=False,
-            auto_decompress=False, timeout=aiohttp.ClientTimeout(), read_bufsize=ANSWER_BYTES_MAX,
-        )  # fmt: skip
 
     async def aclose(self) -> None:
-        await self._session.close()
-        await self._resolver.close()
+        self._pool.close()
+        self._resolver.close()
+        await asyncio.sleep(0)  # transports close their sockets in the next turn of the loop
 
     async def send(self, method: str, url: str, headers: Mapping[str, str], body: bytes, timeout_s: float) -> Answer:
-        """A status counts even if the body behind it never ends."""
-        status, answer = 0, b""
+        """A status counts even if the body behind it never ends. Raises ValueError for a line break in a header."""
+        loop = asyncio.get_running_loop()
+        now_s = loop.time()
         try:
-            async with (
-                asyncio.timeout(timeout_s),
-                self._session.request(
-                    method, self._checked_url(url), headers=headers, data=body, allow_redirects=False
-                ) as response,
-            ):
-                status = response.status
-                while len(answer) < ANSWER_BYTES_MAX and not response.content.at_eof():
-                    answer += await response.content.read(ANSWER_BYTES_MAX - len(answer))
-        except (aiohttp.ClientError, OSError, ValueError) as error:
-            return Answer(status, answer, _sentence(error))
-        return Answer(status, answer)
+            origin, target = self._checked_url(url)
+            request = _request(method, target, headers, body)
+            if (connection := self._pool.take(origin, now_s)) is not None:
+                answer = await connection.exchange(request, now_s + timeout_s)
+            # A receiver may close an idle connection just as it is reused. A repeat has the same webhook-id.
+            if connection is None or (answer.error == BROKEN and not connection.received_bytes):
+                connection = await self._connect(origin, now_s + timeout_s)
+                answer = await connection.exchange(request, now_s + timeout_s)
+        except _NotSentError as error:
+            return Answer(error=str(error))
+        if connection.is_open:
+            self._pool.put(origin, connection, loop)
+        return answer
 
-    def _check_url(self, url: str) -> URL:
+    def _check_url(self, url: str) -> tuple[_Origin, str]:
+        """Returns the origin, and the part of a request's head that depends on the URL alone."""
         if problem := self._rules.problem(url):
-            raise _ForbiddenAddressError(problem)
-        parsed = URL(url, encoded=True)  # a token in it must arrive as it was given
-        if not self._rules.may_resolve(parsed.raw_host or ""):
-            raise _ForbiddenAddressError("is not among the hosts that the operator lets callbacks go to")
-        return parsed
+            raise _NotSentError(f"the address {problem}")
+        parts = urlsplit(url)  # nothing is decoded: a token in the URL must arrive as it was given
+        origin = _Origin(parts.hostname or "", parts.port or _PORTS[parts.scheme], parts.scheme == "https")
+        if not self._rules.may_resolve(origin.host):
+            raise _NotSentError("the address is not among the hosts that the operator lets callbacks go to")
+        name = f"[{origin.host}]" if ":" in origin.host else origin.host.removesuffix(".")
+        port = "" if origin.port == _PORTS[parts.scheme] else f":{origin.port}"
+        query = f"?{parts.query}" if parts.query else ""
+        return origin, f"{parts.path or '/'}{query} HTTP/1.1\r\nHost: {name}{port}\r\n{_HEADERS}"
 
-    def _checked_socket(self, address_info: Any) -> socket.socket:
-        if not self._rules.may_connect(address_info[4][0]):
-            raise _ForbiddenAddressError(NOT_PUBLIC)
-        return self._new_socket(address_info)
+    async def _connect(self, origin: _Origin, deadline_s: float) -> Connection:
+        trust, name = (self._trust, origin.host.removesuffix(".")) if origin.is_tls else (None, None)
+        try:
+            async with asyncio.timeout_at(deadline_s):
+                connected = await aiohappyeyeballs.start_connection(
+                    await self._allowed_addresses(origin), happy_eyeballs_delay=NEXT_ADDRESS_S,
+                    socket_factory=self._new_socket,
+                )  # fmt: skip
+                _, connection = await asyncio.get_running_loop().create_connection(
+                    Connection, sock=connected, ssl=trust, server_hostname=name
+                )
+        except TimeoutError:
+            raise _NotSentError(TIMED_OUT) from None
+        except ssl.SSLError:
+            sentence = "TLS failed: the certificate must be valid for the host, and from a known authority"
+            raise _NotSentError(sentence) from None
+        except OSError:
+            raise _NotSentError("no connection could be made") from None
+        return connection
+
+    async def _allowed_addresses(self, origin: _Origin) -> list[Any]:
+        """Returns them in the form of `socket.getaddrinfo`. They are numeric, so nothing is resolved a second time."""
+        ips = [origin.host] if _is_ip(origin.host) else await self._resolver.resolve(origin.host)
+        if not ips:
+            raise _NotSentError("the host's name was not found")
+        if not (allowed := [ip for ip in ips if self._rules.may_connect(ip)]):
+            raise _NotSentError(f"the address {NOT_PUBLIC}")
+        tcp = socket.SOCK_STREAM, socket.IPPROTO_TCP
+        return [(socket.AF_INET6 if ":" in ip else socket.AF_INET, *tcp, "", (ip, origin.port)) for ip in allowed]
 
 
-def _sentence(error: Exception) -> str:
-    """For the business. The library's own text may name addresses of the operator's network."""
-    match error:
-        case _ForbiddenAddressError():
-            return str(error)
-        case TimeoutError():
-            return "no answer in time"
-        case aiohttp.ClientSSLError():
-            return "TLS failed: the certificate must be valid for the host, and from a known authority"
-        case aiohttp.ClientConnectorDNSError():
-            return "the host's name was not found"
-        case aiohttp.ClientConnectorError(os_error=_ForbiddenAddressError()):
-            return str(error.os_error)
-        case aiohttp.ClientConnectorError():
-            return "no connection could be made"
-    return "the connection broke, or the answer was not HTTP"
+@lru_cache(1)
+def _system_trust() -> ssl.SSLContext:
+    return ssl.create_default_context()
+
+
+def _is_ip(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def _request(method: str, target: str, headers: Mapping[str, str], body: bytes) -> bytes:
+    lines = "".join([f"{name}: {value}\r\n" for name, value in headers.items()])
+    if not lines.count("\r") == lines.count("\n") == len(headers):
+        raise ValueError("a header must not contain a line break")
+    return f"{method} {target}{lines}Content-Length: {len(body)}\r\n\r\n".encode() + body

@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from api_edge.callbacks.addresses import NOT_PUBLIC, AddressRules
-from api_edge.callbacks.sender import ANSWER_BYTES_MAX, Answer, Sender
+from api_edge.callbacks.connection import ANSWER_BYTES_MAX, BROKEN, RECEIVED_BYTES_MAX, Answer
+from api_edge.callbacks.sender import Sender
 from tests.api_edge.callbacks.test_addresses import DEVELOPMENT, NOT_PUBLIC_IPS, PRODUCTION
 from tests.consensus.certs import Authority
 
@@ -24,6 +25,7 @@ OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nSet-Cookie: a=b\r\nConnection: cl
 class Network:
     def __init__(self, answer: bytes) -> None:
         self.answer, self.port, self.ips = answer, 0, ["127.0.0.1"]
+        self.answers_max, self.reads_before_closing = 100, False  # on one connection
         self.lookups: list[str] = []
         self.sockets: list[tuple[str, int]] = []
         self.heads: list[bytes] = []
@@ -31,8 +33,14 @@ class Network:
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.writers.append(writer)
-        self.heads.append(await reader.read(4_096))
-        writer.write(self.answer)
+        for _ in range(self.answers_max):
+            if not (head := await reader.read(4_096)):
+                return
+            self.heads.append(head)
+            writer.write(self.answer)
+        if self.reads_before_closing:
+            await reader.read(4_096)
+        writer.close()
 
     def _lookup(self, host: str) -> list[str]:
         self.lookups.append(host)
@@ -117,3 +125,71 @@ async def test_the_certificate_must_be_trusted_and_for_the_host(tmp_path: Path) 
         assert "TLS failed" in (await network.send("https://localhost")).error
         assert "TLS failed" in (await network.send("https://shop.example", trust=trust)).error
         assert await network.send("https://localhost", trust=trust) == Answer(200, b"ok")
+
+
+KEPT_OPEN = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        KEPT_OPEN,
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\no\r\n1\r\nk\r\n0\r\n\r\n",
+        b"HTTP/1.1 100 Continue\r\n\r\n" + KEPT_OPEN,
+        b"HTTP/1.1 200 OK\nContent-Length: 2\n\nok",
+    ],
+)
+async def test_a_connection_is_reused_after_a_complete_answer(answer: bytes) -> None:
+    async with network_of(answer) as network:
+        assert await network.send("http://localhost", times=3) == Answer(200, b"ok")
+        assert (len(network.heads), len(network.sockets), len(network.lookups)) == (3, 1, 1)
+        assert f"\r\nHost: localhost:{network.port}\r\n".encode() in network.heads[0]
+
+
+async def test_a_second_answer_is_not_taken_for_that_of_the_next_request() -> None:
+    async with network_of(b"HTTP/1.1 500 Failed\r\nContent-Length: 0\r\n\r\n" + KEPT_OPEN) as network:
+        assert (await network.send(times=2), len(network.sockets)) == (Answer(500), 2)
+
+
+async def test_a_request_is_sent_again_if_its_idle_connection_was_closed() -> None:
+    async with network_of(KEPT_OPEN) as network:
+        network.answers_max, network.reads_before_closing = 1, True
+        assert (await network.send(times=2), len(network.sockets)) == (Answer(200, b"ok"), 2)
+        network.answers_max = 0
+        assert (await network.send(), len(network.sockets)) == (Answer(error=BROKEN), 3)
+
+
+async def test_an_idle_connection_expires(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("api_edge.callbacks.sender.IDLE_CONNECTION_S", 0)
+    async with network_of(KEPT_OPEN) as network:
+        assert (await network.send(times=2), len(network.sockets)) == (Answer(200, b"ok"), 2)
+
+
+async def test_a_body_may_end_with_the_connection_unless_its_length_was_stated() -> None:
+    async with network_of(b"HTTP/1.0 200 OK\r\n\r\nok") as network:
+        network.answers_max = 1
+        assert await network.send() == Answer(200, b"ok")
+        network.answer = KEPT_OPEN[:-1]
+        assert await network.send() == Answer(200, b"o", BROKEN)
+
+
+async def test_endless_headers_are_cut() -> None:
+    async with network_of(b"HTTP/1.1 200 OK\r\nPadding: " + b"x" * RECEIVED_BYTES_MAX) as network:
+        assert await network.send() == Answer(error=BROKEN)
+
+
+async def test_only_the_allowed_addresses_of_a_host_are_tried() -> None:
+    async with network_of() as network:
+        network.ips = ["10.0.0.1", "127.0.0.1"]
+        assert (await network.send("http://localhost")).status == 200
+        assert network.sockets == [("127.0.0.1", network.port)]
+        network.ips = []
+        assert await network.send("http://localhost") == Answer(error="the host's name was not found")
+
+
+@pytest.mark.parametrize("value", ["a\r\nb: c", "a\nb", "a\rb"])
+async def test_a_header_with_a_line_break_is_not_sent(value: str) -> None:
+    async with network_of() as network, aclosing(Sender(DEVELOPMENT)) as sender:
+        with pytest.raises(ValueError, match="line break"):
+            await sender.send("PUT", f"http://127.0.0.1:{network.port}/", {"X-Date": value}, b"", 60)
+        assert network.heads == []
