@@ -23,7 +23,9 @@ SALARIES = 100_000  # the largest batch
 BESIDE_PER_SECOND = 1_000  # ordinary payments, by a timetable, while the salaries are paid
 
 TRANSFERS, PAYMENTS, UNARY, USSD, BULK = "transfers", "payments", "unary", "ussd", "bulk"
-API_ROWS = API_CALLBACKS, API_REQUESTS, API_TIMETABLE = "api callbacks", "api requests", "api timetable"
+API_JOURNEYS, API_CALLBACKS = "api journeys", "api callbacks"
+API_REQUESTS, API_TIMETABLE = "api requests", "api timetable"
+API_ROWS = API_JOURNEYS, API_CALLBACKS, API_REQUESTS, API_TIMETABLE
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +86,7 @@ TABLE = (
     # The town comes late: what the model holds of it waits in the ledger for a day.
     Setting(PAYMENTS, 1, 256, fraud_in_path=True, target=Target(per_second=30_000), of_town=True),
     Setting(TRANSFERS, 1_000, 4, fraud_in_path=True, target=Target(per_second=130_000), of_town=True),
+    Setting(API_JOURNEYS, 1, 512, fraud_in_path=True, target=Target(per_second=1_500)),
     # Requests to pay come last: nobody answers them, so the leader ends them all five minutes later.
     Setting(API_CALLBACKS, 1, RECEIVERS, target=Target(per_second=2_000)),
     Setting(API_REQUESTS, 1, 256, target=Target(per_second=3_000)),

@@ -68,7 +68,7 @@ class _Fee(msgspec.Struct, rename="camel"):
 
 
 class _Callback(msgspec.Struct, rename="camel"):
-    server_correlation_id: str
+    server_correlation_id: str = ""
     transaction_status: str = "failed"
     amount: str = "0.00"
     fees: list[_Fee] = []
@@ -118,7 +118,7 @@ class Journeys:
         self.credited_minor: Counter[int] = Counter()  # by account number, according to the callbacks
 
     def note_callback(self, shop: Shop, callback: _Callback) -> None:
-        """A callback that is delivered twice counts once."""
+        """A callback that is delivered twice counts once, and one of another load does not count."""
         if (awaited := self._awaited.pop(callback.server_correlation_id, None)) is not None:
             self.credited_minor[shop.account_number] += callback.credited_minor
             awaited.set_result(callback)

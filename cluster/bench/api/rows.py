@@ -1,4 +1,4 @@
-"""Measures the three rows: requests to pay as fast as they go, the same by a timetable, and callbacks."""
+"""Measures the API's rows: whole requests to pay, their acceptance alone (also by a timetable), and callbacks."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from itertools import pairwise
 
 from kibubu.business.v1.callbacks_pb2 import Registration
 
+from cluster.bench.api.journeys import checked_journeys
 from cluster.bench.api.receivers import Received, receiving, url_of
 from cluster.bench.api.senders import HttpLoad
 from cluster.bench.api.servers import Server, another_edge, bare_endpoint
@@ -19,7 +20,7 @@ from cluster.bench.load import Payers, Tally
 from cluster.bench.measured import Bare, Run
 from cluster.bench.meters import Meter, cost
 from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_once, warm_up
-from cluster.bench.settings import API_CALLBACKS, RECEIVERS, Setting
+from cluster.bench.settings import API_CALLBACKS, API_JOURNEYS, RECEIVERS, Setting
 from cluster.calls import Caller
 from cluster.clients import operator_client
 from cluster.layout import EDGE, LOOPBACK, Layout
@@ -51,6 +52,8 @@ class ApiRows:
             self._listeners.append(socket.create_server((LOOPBACK, 0)))
             self._shops.append(open_shop(self._caller, str(FIRST_TILL + number), url_of(self._listeners[-1])))
         async with operator_client(self._layout, deadline_s=CLIENT_DEADLINE_S) as client:
+            if setting.what == API_JOURNEYS:
+                return await self._journeys(client, setting, payers), None
             if setting.what == API_CALLBACKS:
                 return [await self._callbacks(client, payers) for _ in range(self._pace.repeats)], None
             if not setting.rate_share:
@@ -58,6 +61,13 @@ class ApiRows:
             if not self._best_per_s:
                 await self._requests(client, setting, payers)
             return await self._requests(client, setting, payers, self._best_per_s * setting.rate_share), None
+
+    async def _journeys(self, client: Client, setting: Setting, payers: Payers) -> list[Run]:
+        with another_edge(self._layout) as edge:
+            meter, shops = self._meter(edge), self._shops
+            async with checked_journeys(edge.address, client, shops, self._listeners, payers, setting.clients) as load:
+                await warm_up(load, self._pace.warm_up_s)
+                return [await run_once(load, meter, self._pace.seconds) for _ in range(self._pace.repeats)]
 
     async def _requests(self, client: Client, setting: Setting, payers: Payers, per_second: float = 0.0) -> list[Run]:
         before = await check_requests(client, self._shops)

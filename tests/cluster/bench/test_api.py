@@ -11,10 +11,12 @@ from click.testing import CliRunner
 from kibubu.business.v1.callbacks_pb2 import Registration
 
 from cluster.bench import http_frameworks
+from cluster.bench.api.journeys import checked_journeys
 from cluster.bench.api.receivers import receiving, url_of
 from cluster.bench.api.senders import HttpLoad
 from cluster.bench.api.shops import Shop, check_requests, pay_shops, requests_to_pay
 from cluster.bench.load import Payers
+from cluster.bench.repeats import warm_up
 from cluster.setup.demo import DEMO_PIN
 from node.ledger.columns import AccountKind
 from tests.api_edge.running import running_api
@@ -42,6 +44,23 @@ async def test_a_timetable_is_kept_and_only_real_work_counts(tmp_path: Path, mon
             with pytest.raises(RuntimeError, match="have failed"):
                 await check_requests(client, shops)
         await asyncio.sleep(0)
+
+
+async def test_a_journey_ends_with_its_callback_and_the_balances_must_agree(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        async with running_api(tmp_path) as api:
+            people = api.town.parties([AccountKind.CUSTOMER] * 8, shillings=10_000)
+            for person in people:
+                api.town.node.set_pin(person.account, DEMO_PIN)
+            client, payers = api.client("operator"), Payers([person.phone for person in people])
+            shops = [Shop(api.shop.number, api.shop.account, api.credential, url_of(listener))]
+            address = (await api.listen()).removeprefix("http://")
+            async with checked_journeys(address, client, shops, [listener], payers, 4) as journeys:
+                await warm_up(journeys, 0.3)
+                assert journeys.credited_minor[api.shop.account] > 0
+            with pytest.raises(RuntimeError, match="its callbacks reported 0"):
+                async with checked_journeys(address, client, shops, [listener], payers, 4):
+                    assert await pay_shops(client, shops, payers, 1) == 1
 
 
 def test_the_frameworks_that_are_installed_are_compared() -> None:
