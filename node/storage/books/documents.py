@@ -9,6 +9,7 @@ from operator import itemgetter
 from typing import Any
 
 from node.ledger.history import BrokenHistoryError, Document
+from node.storage.books.gaps import Gaps
 from node.storage.disk.checked import unseal
 
 _VALUE = struct.Struct("<QqH")  # position, timestamp_ns, bytes of the author
@@ -22,13 +23,15 @@ def _of_key(kind: str, key: str) -> bytes:
 
 def items(of_keys: Iterable[list[Document]]) -> list[tuple[bytes, bytes]]:
     """(key, value) in key order."""
-    return sorted([_item(document) for versions_ in of_keys for document in versions_], key=itemgetter(0))
-
-
-def _item(document: Document) -> tuple[bytes, bytes]:
-    author = document.author.encode()
-    key = _of_key(document.kind, document.key) + (_VERSION_MAX - document.version).to_bytes(_VERSION_BYTES, "big")
-    return key, _VALUE.pack(document.position, document.timestamp_ns, len(author)) + author + document.body
+    found = []
+    for of_key in of_keys:
+        prefix = _of_key(of_key[0].kind, of_key[0].key)
+        for document in reversed(of_key):
+            author, version = document.author.encode(), (_VERSION_MAX - document.version).to_bytes(_VERSION_BYTES)
+            head = _VALUE.pack(document.position, document.timestamp_ns, len(author)) + author
+            found.append((prefix + version, head + document.body))
+    found.sort(key=itemgetter(0))
+    return found
 
 
 def _document(kind: str, name: str, key: bytes, stored: bytes) -> Document:
@@ -41,12 +44,10 @@ def _document(kind: str, name: str, key: bytes, stored: bytes) -> Document:
     return Document(kind, name, version, value[body_at:], value[_VALUE.size : body_at].decode(), position, timestamp_ns)
 
 
-def newest(txn: Any, database: Any, kind: str, key: str) -> Document | None:
+def newest(gaps: Gaps, database: Any, kind: str, key: str) -> Document | None:
     """Every document that is written is looked for first, so this does no more than it must."""
-    prefix, cursor = _of_key(kind, key), txn.cursor(database)
-    if not cursor.set_range(prefix) or not (found := cursor.key()).startswith(prefix):
-        return None
-    return _document(kind, key, found, cursor.value())
+    found = gaps.first_with(database, f"{kind}/{key.rpartition('/')[0]}", _of_key(kind, key))
+    return _document(kind, key, *found) if found is not None else None
 
 
 def versions(txn: Any, database: Any, kind: str, key: str, before_version: int = 0) -> Iterator[Document]:

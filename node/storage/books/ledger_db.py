@@ -50,6 +50,7 @@ from node.storage.books import closings, documents, id_runs, row_chunks
 from node.storage.books.batch_codec import OpenBatch, decode_batch, encode_batch, open_batch, timestamp_of
 from node.storage.books.copies import check_copy
 from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in, reservation_in
+from node.storage.books.gaps import Gaps
 from node.storage.books.long_readers import copy_compacted, oldest_reader_lag
 from node.storage.books.memtable import Memtable, id_words, payment_ids
 from node.storage.books.moment import Moment
@@ -233,6 +234,7 @@ class LedgerDb:
         self._indexes = {name: _index(self._db, name) for name in _INDEXES}
         self._checked_batches: set[int] = set()
         self._last_reusable = (0, 0)  # the file's size and its reusable bytes, when there was last no long reader
+        self._gaps = Gaps(self._env)
         self.shelf = ChunkShelf(partial(_check_chunk, self._env, self._db["rows"]), path)
         self._check_identity(cluster_id, node_id)
         with self._env.begin(buffers=True) as txn:
@@ -427,12 +429,11 @@ class LedgerDb:
         return profile_in(value) if value is not None else None
 
     def remembered(self, request_id: bytes) -> Remembered | None:
-        value = self._get("requests", request_id)
-        return remembered_in(value) if value is not None else None
+        found = self._gaps.first_with(self._db["requests"], "", request_id)
+        return remembered_in(unseal("requests", *found)) if found is not None and found[0] == request_id else None
 
     def document(self, kind: str, key: str) -> Document | None:
-        with self._env.begin() as txn:
-            return documents.newest(txn, self._db["documents"], kind, key)
+        return documents.newest(self._gaps, self._db["documents"], kind, key)
 
     def documents(self, kind: str, after_key: str, limit: int) -> list[Document]:
         with self._env.begin() as txn:
@@ -541,7 +542,7 @@ class LedgerDb:
             packed = _STATE.pack(*numbers, state.chain_hash, state.commands_hash)
             txn.put(b"state", seal(b"state", packed), db=self._db["meta"])
             put_all("meta", [(_DIGEST_KEY, _DIGEST.pack(state.position, checkpoint.state_hash))])
-        self._runs = runs
+        self._runs, self._gaps = runs, Gaps(self._env)
 
     def replace_chunks(self, chunks: Iterable[tuple[int, bytes]]) -> None:
         """Stores rebuilt chunks of rows in one transaction. The shelf's addresses are invalid afterwards."""

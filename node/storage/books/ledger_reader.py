@@ -58,6 +58,7 @@ class LedgerReader:
     _applied_position: int
     _active: Memtable
     _flushing: Memtable | None
+    _last_opened: OpenBatch | None = None  # payments are read in the order of the log, and opening copies the commands
     _generations: tuple[Generation, ...]  # after the first one
     _receipts: Receipts | None  # once the log has their key
 
@@ -114,7 +115,10 @@ class LedgerReader:
         for memtable in self._memtables():
             batch = memtable.batches.get(position)
             if batch is not None:
-                return take(open_batch(batch), offset)
+                opened = self._last_opened
+                if opened is None or opened.batch is not batch:
+                    opened = self._last_opened = open_batch(batch)
+                return take(opened, offset)
         return self._db.from_batch(position, lambda opened: take(opened, offset))
 
     def first_seen(self, reference: int) -> FirstSeen:
@@ -141,11 +145,10 @@ class LedgerReader:
         return found.union(self._db.accounts_with_handle(ledger, key))
 
     def remembered(self, request_id: bytes) -> Remembered | None:
-        for memtable in self._memtables():
-            found = memtable.requests.get(request_id)
-            if found is not None:
-                return found
-        return self._db.remembered(request_id)
+        found = self._active.requests.get(request_id)  # in the order of `_memtables`, at a third of its cost
+        if found is None and (flushing := self._flushing) is not None:
+            found = flushing.requests.get(request_id)
+        return found if found is not None else self._db.remembered(request_id)
 
     def profile(self, account_number: int) -> Profile | None:
         for memtable in self._memtables():
@@ -155,11 +158,10 @@ class LedgerReader:
         return self._db.profile(account_number)
 
     def document(self, kind: str, key: str) -> Document | None:
-        for memtable in self._memtables():
-            versions = memtable.documents.get((kind, key))
-            if versions:
-                return versions[-1]
-        return self._db.document(kind, key)
+        versions = self._active.documents.get((kind, key))  # in the order of `_memtables`, at a third of its cost
+        if not versions and (flushing := self._flushing) is not None:
+            versions = flushing.documents.get((kind, key))
+        return versions[-1] if versions else self._db.document(kind, key)
 
     def documents(self, kind: str, after_key: str = "", limit: int = DOCUMENTS_PAGE_MAX) -> list[Document]:
         """What is in force of a kind, in key order; a full page is continued behind its last key."""
@@ -194,7 +196,14 @@ class LedgerReader:
         return out
 
     def lookup_transfer(self, number: int) -> StoredTransfer | None:
-        reference = int(self.references(np.array([split_id(number)], dtype=np.uint64).view(np.int64))[0])
+        low, high = split_id(number)
+        with self._applying:
+            reference = self._active.ids.find(low, high)
+            if not reference:
+                words, out = np.zeros((1, TRANSFER_WORDS), dtype=np.uint64), np.zeros(1, dtype=np.int64)
+                words[0, 0], words[0, ID_HI] = low, high
+                self.find_ids(words.view(np.int64), out)
+                reference = out.item()
         return self._stored(reference) if reference else None
 
     def reserved_for(self, references: Int64s) -> Int64s:
@@ -253,11 +262,12 @@ class LedgerReader:
 
     def filled(self, stored: StoredTransfer) -> StoredTransfer:
         """What a post or void left to its pending transfer is written into its record."""
-        original = int(stored.outcome["original"])
+        if not (original := int(stored.outcome["original"])):
+            return stored
         left_empty = [name for name in ("debit_account", "credit_account", "ledger") if not int(stored.record[name])]
         if int(stored.record["flags"]) & TransferFlag.POST and not int(stored.record["amount_minor"]):
             left_empty.append("amount_minor")  # a post of the whole: what was moved
-        if original and left_empty:
+        if left_empty:
             pending = self._copied(original, stored_transfer).record
             for name in left_empty:
                 stored.record[name] = pending[name]

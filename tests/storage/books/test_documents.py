@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+from collections import Counter
 from pathlib import Path
 
 import lmdb
@@ -100,3 +102,25 @@ def test_an_older_folder_is_refused_by_name(tmp_path: Path) -> None:
         txn.put(b"format", seal(b"format", b"kibubu-ledger-2"), db=env.open_db(b"meta", txn=txn))
     with pytest.raises(ForeignDataError, match=r"format is 'kibubu-ledger-2', this node's is 'kibubu-ledger-6'"):
         open_store(tmp_path)
+
+
+def test_a_key_that_was_absent_is_found_once_a_checkpoint_has_stored_it(tmp_path: Path) -> None:
+    store, draw = open_store(tmp_path), random.Random(7)
+    keys = [*KEYS, "a/", "a/a", "a/b/c", "b/1", "b/10", "b/2", "c"]
+    names = [(kind, key) for kind in ("bill", "bills") for key in keys]
+    request_ids = [bytes([high]) * 15 + bytes([low]) for high in (1, 128, 255) for low in range(200, 256, 3)]
+    stored, used = Counter[tuple[str, str]](), set[bytes]()
+    for request_id in draw.sample(request_ids, 40):
+        kind, key = draw.choice(names)
+        document = raft_pb2.PutDocument(kind=kind, key=key, author="Amina")
+        write(store, commands_entry([raft_pb2.Command(request_id=request_id, put_document=document)]))
+        stored[kind, key] += 1
+        used.add(request_id)
+        if draw.random() < 0.5:
+            store.checkpoint(wait=True)
+        for name in draw.sample(names, len(names)):
+            assert getattr(store.document(*name), "version", 0) == stored[name]
+        for asked in draw.sample(request_ids, len(request_ids)):
+            assert (store.remembered(asked) is not None) == (asked in used)
+            assert store.remembered(asked[:15]) is None
+    store.close()
