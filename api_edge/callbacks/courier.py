@@ -16,7 +16,7 @@ from kibubu_client.errors import KibubuError
 _log = logging.getLogger("kibubu.api")
 IN_FLIGHT_MAX = 4_096  # slow receivers are served only while half of it is free
 REPORT_BYTES_MAX = 512 * 1_024
-GATHER_S = 0.01  # reports of so long share a call and a log entry
+GATHER_S = 0.02  # reports of so long share a call and a log entry
 PAUSE_S = 1.0  # after the nodes could not be reached
 STOP_GRACE_S = 1.0
 

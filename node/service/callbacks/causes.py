@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 import numpy as np
-from kibubu.business.v1.callbacks_pb2 import Delivery, Event, Incoming
+from kibubu.business.v1.callbacks_pb2 import Delivery, Incoming
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind, Column
@@ -53,12 +53,11 @@ class Causes:
         payments = opened.entry.payments
         kinds = self._store.columns[payments["payee_account"], Column.KIND]
         is_abroad = payments["kind"] == _ABROAD  # only its last leg names the payee
-        for offset in np.flatnonzero((kinds == _TILL) | (kinds == _PAYBILL) | is_abroad).tolist():
+        payees = np.unique(payments["payee_account"][(kinds == _TILL) | (kinds == _PAYBILL)]).tolist()
+        registered = [payee for payee in payees if self._registrations.of(payee, opened.batch.position)]
+        may_confirm = np.isin(payments["payee_account"], registered) | is_abroad if registered else is_abroad
+        for offset in np.flatnonzero(may_confirm).tolist():
             record = payments[offset]
-            if not is_abroad[offset] and not self._registrations.of(
-                int(record["payee_account"]), opened.batch.position
-            ):
-                continue
             first = int(record["first_transfer"])
             if not record["status"] and record["legs"] and is_applied(opened.batch.outcomes[first]):
                 yield from self._confirmation(offset, stored_payment(opened, offset), opened, first)
@@ -117,19 +116,19 @@ class Causes:
     def _ended_operations(self, opened: OpenBatch) -> Iterator[Cause]:
         entry, batch = opened.entry, opened.batch
         commands = raft_pb2.Commands.FromString(entry.commands).commands
-        for offset, command in enumerate(commands, len(entry.payments) + len(entry.transfers)):
+        for offset, command in enumerate(commands[:], len(entry.payments) + len(entry.transfers)):
             put = command.put_document
             if put.kind != operations.KIND:
                 continue
             operation = operations.decoded(put.body)
             if operation.callback_url and operations.is_final(operation) and self._took_effect(command, batch.position):
                 # After a restore it may end once more and otherwise, which a receiver must not take for a repeat.
-                event = Event(
-                    id=f"operation_{operation.operation_id.hex()}_{operation.end_time_ns}", dialect=operation.dialect,
-                    url=operation.callback_url, create_time_ns=batch.timestamp_ns,
-                )  # fmt: skip
-                event.operation.operation_id = operation.operation_id
-                delivery = Delivery(event=event, account_number=operation.account_number, key_id=operation.key_id)
+                delivery = Delivery()
+                delivery.account_number, delivery.key_id = operation.account_number, operation.key_id
+                event, operation_id = delivery.event, operation.operation_id
+                event.id = f"operation_{operation_id.hex()}_{operation.end_time_ns}"
+                event.dialect, event.url = operation.dialect, operation.callback_url
+                event.create_time_ns, event.operation.operation_id = batch.timestamp_ns, operation_id
                 yield Cause(offset, operation.business, delivery)
 
     def _took_effect(self, command: raft_pb2.Command, position: int) -> bool:

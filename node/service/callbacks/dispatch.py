@@ -134,7 +134,8 @@ class Dispatch:
     def report(self, report: pb.Report) -> None:
         attempt = report.attempt
         is_slow = attempt.duration_ms > SLOW_MS or not (is_success(attempt) or is_skipped(attempt))
-        self.writer.add(partial(self._note, report, self.schedule.release(report.ticket, is_slow=is_slow)))
+        item = self.schedule.release(report.ticket, is_slow=is_slow)
+        self.writer.add(partial(self._note, report, item), is_urgent=is_slow)  # nothing waits for a success
         if not is_slow:  # after a 410, nothing more is to leave before the log has the switch
             self._announce()
 

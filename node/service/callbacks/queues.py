@@ -7,6 +7,7 @@ import hashlib
 import re
 from collections import deque
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import NamedTuple
 
 from kibubu.business.v1 import callbacks_pb2
@@ -17,6 +18,13 @@ from node.storage.books.ledger_store import LedgerStore
 
 _AFTER_HOST = re.compile(r"[/?#]")
 _OTHERS = "others"
+_URLS_REMEMBERED_MAX = 1_024
+
+
+@lru_cache(_URLS_REMEMBERED_MAX)
+def _receiver_name(url: str) -> str:
+    host = _AFTER_HOST.split(url.partition("//")[2], maxsplit=1)[0].lower()
+    return hashlib.blake2b(host.encode(), digest_size=4).hexdigest()
 
 
 class Item(NamedTuple):
@@ -66,6 +74,7 @@ class Receiver:
     name: str
     queues: dict[int, Queue] = field(default_factory=dict)  # by failures
     in_flight: int = 0
+    in_flight_peak: int = 0
     window: int = WINDOW_MIN
     is_slow: bool = False
 
@@ -85,6 +94,7 @@ class Outbox:
         self.deliveries, self.pending, self.queue_time_ns = record.deliveries, record.pending, record.queue_time_ns
         self.in_flight = 0
         self.receivers: dict[str, Receiver] = {}
+        self._idle_windows: dict[str, int] = {}  # of receivers whose queues are empty, by name, oldest first
         for span in record.spans:
             receiver = self._receiver(span.receiver)
             receiver.queues[span.failures] = Queue(receiver, span.failures, span.first_page, span.end_page)
@@ -92,12 +102,11 @@ class Outbox:
 
     def _receiver(self, name: str) -> Receiver:
         if name not in self.receivers:
-            self.receivers[name] = Receiver(self, name)
+            self.receivers[name] = Receiver(self, name, window=self._idle_windows.pop(name, WINDOW_MIN))
         return self.receivers[name]
 
     def queue_for(self, url: str, failures: int) -> Queue:
-        host = _AFTER_HOST.split(url.partition("//")[2], maxsplit=1)[0].lower()
-        name = hashlib.blake2b(host.encode(), digest_size=4).hexdigest()
+        name = _receiver_name(url)
         receiver = self._receiver(name if name in self.receivers or len(self.receivers) < RECEIVERS_MAX else _OTHERS)
         if failures not in receiver.queues:
             receiver.queues[failures] = Queue(receiver, failures)
@@ -107,7 +116,16 @@ class Outbox:
         """One that is needed again begins at page 0, with new versions of the same documents."""
         for receiver in self.receivers.values():
             receiver.queues = {key: one for key, one in receiver.queues.items() if one.first_page < one.end_page}
+            if not receiver.queues:
+                self._keep_window(receiver)
         self.receivers = {name: one for name, one in self.receivers.items() if one.queues}
+
+    def _keep_window(self, receiver: Receiver) -> None:
+        """A quick receiver empties its queue many times a second, and would otherwise start from the smallest window
+        each time. It keeps at most twice what it has really taken at once."""
+        self._idle_windows[receiver.name] = max(min(receiver.window, 2 * receiver.in_flight_peak), WINDOW_MIN)
+        if len(self._idle_windows) > RECEIVERS_MAX:
+            del self._idle_windows[next(iter(self._idle_windows))]
 
     def record(self) -> callbacks_pb2.Outbox:
         record = callbacks_pb2.Outbox(

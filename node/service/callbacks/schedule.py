@@ -72,6 +72,7 @@ class Schedule:
     def lease(self, item: Item, now_ns: int) -> callbacks_pb2.Ticket:
         receiver = item.queue.receiver
         receiver.in_flight += 1
+        receiver.in_flight_peak = max(receiver.in_flight_peak, receiver.in_flight)
         receiver.outbox.in_flight += 1
         self._leases[receiver.outbox.business, item.number, item.turn] = now_ns + LEASE_S * NS, item
         return callbacks_pb2.Ticket(business=receiver.outbox.business, number=item.number, turn=item.turn)

@@ -12,12 +12,13 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.history import BrokenHistoryError
 from node.service.audit.actors import Actor, current_actor, jointly, write_for
 from node.service.callbacks.draft import Draft
-from node.service.callbacks.limits import UNWRITTEN_CHANGES_MAX
+from node.service.callbacks.limits import PAGE_DELIVERIES_MAX, UNWRITTEN_CHANGES_MAX
 from node.service.calls.admission import Admission, Applied
 from node.service.calls.errors import QueueFullError, UnknownOutcomeError
 from node.service.payments.view import LedgerView
 
 FULL_PAUSE_S = 0.2
+LINGER_S = 0.05  # that a change which is not urgent waits for others to share its log entry
 Change = Callable[[Draft], None]
 
 
@@ -27,15 +28,23 @@ class Writer:
         self._changes: deque[tuple[Change, Actor | None]] = deque()
         self._written = self._added = 0
         self._has_changes, self._has_progressed = asyncio.Event(), asyncio.Event()
-        self._has_ended = False
+        self._has_ended = self._is_lingering = False
 
     @property
     def is_behind(self) -> bool:
         return len(self._changes) >= UNWRITTEN_CHANGES_MAX
 
-    def add(self, change: Change) -> None:
+    def add(self, change: Change, *, is_urgent: bool = True) -> None:
         self._changes.append((change, current_actor()))
         self._added += 1
+        if is_urgent or len(self._changes) >= PAGE_DELIVERIES_MAX:
+            self._has_changes.set()
+        elif not self._is_lingering:
+            self._is_lingering = True
+            asyncio.get_running_loop().call_later(LINGER_S, self._stop_lingering)
+
+    def _stop_lingering(self) -> None:
+        self._is_lingering = False
         self._has_changes.set()
 
     async def flush(self) -> None:
@@ -52,7 +61,8 @@ class Writer:
         try:
             while await self._has_changes.wait():
                 self._has_changes.clear()
-                while self._changes:
+                due = self._added
+                while self._written < due:
                     await self._write()
         finally:
             self._has_ended = True

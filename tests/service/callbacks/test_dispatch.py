@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections import Counter
 from unittest import mock
@@ -190,3 +191,32 @@ async def test_a_long_run_without_callbacks_is_marked(office: Office, monkeypatc
 def test_a_document_of_a_newer_format_is_not_guessed_at() -> None:
     with pytest.raises(ValueError, match="format 2 is that of a newer release"):
         records.DELIVERY.decoded(b"\2")
+
+
+async def test_a_receiver_keeps_the_window_that_it_has_used_when_its_queue_empties(office: Office) -> None:
+    for _ in range(3 * limits.WINDOW_MIN):  # successes one at a time say nothing about many at once
+        office.end_operations()
+        await office.drain()
+    for window in (limits.WINDOW_MIN, 2 * limits.WINDOW_MIN):
+        office.end_operations(window + 1)
+        parcels = await office.claim()
+        assert len(parcels) == window
+        await office.report(parcels)
+        assert len(await office.drain()) == 1
+
+
+async def test_a_report_of_success_shares_the_log_entry_of_the_next_deliveries(
+    office: Office, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(writer, "LINGER_S", 3_600)
+    office.end_operations()
+    reporting = asyncio.create_task(office.report(await office.claim()))
+    position = office.store.applied_position
+    for _ in range(10):
+        await asyncio.sleep(0)
+    assert office.store.applied_position == position
+    office.end_operations()
+    await office.catch_up()
+    await reporting
+    assert office.store.applied_position == position + 2  # the operation, and one entry for both deliveries
+    assert sorted(await office.states()) == sorted([pb.DELIVERY_STATE_DELIVERED, pb.DELIVERY_STATE_PENDING])
