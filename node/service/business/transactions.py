@@ -6,6 +6,7 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 
 from node.ledger import layout
+from node.ledger.records import asked_id
 from node.ledger.statuses import PaymentStatus
 from node.payments.receipts import place_of
 from node.service.business.parties import party_of
@@ -31,9 +32,9 @@ class Transactions:
 
     def settle(self, operation: pb.Operation, payment: StoredPayment) -> None:
         """Completes the operation, or has it wait while the money is reserved. Raises RefusedError if it has failed."""
-        found, end = self._payments.described(payment), self._view.past.end(payment)
-        outcome, transaction = found.outcome, operation.transaction
-        transaction.payment_id = found.payment.payment_id
+        transaction = operation.transaction
+        transaction.payment_id = asked_id(payment.record).to_bytes(16, "big")
+        outcome, end = self._payments.outcome_in(payment), self._view.past.end(payment)
         if outcome.gsma_code:
             raise refused_by(outcome.status)
         transaction.receipt, transaction.pay_time_ns = outcome.receipt, outcome.timestamp_ns

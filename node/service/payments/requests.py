@@ -110,11 +110,16 @@ class PayRequests:
         return _ids(found[0])[-1]
 
     def find(self, pay_request_id: bytes) -> payments_pb2.PayRequest | None:
+        found = self.find_stored(pay_request_id)
+        return request_of(found) if isinstance(found, Operation) else found
+
+    def find_stored(self, pay_request_id: bytes) -> payments_pb2.PayRequest | Operation | None:
+        """Returns the request as it is stored: by itself, or in the operation that made it."""
         stored = self._store.document(REQUEST, pay_request_id.hex()) if len(pay_request_id) == 16 else None
         if stored is not None:
             return payments_pb2.PayRequest.FromString(stored.body)
         operation = operations.read(self._store, pay_request_id)
-        return request_of(operation) if operation is not None and operation.request_number else None
+        return operation if operation is not None and operation.request_number else None
 
     def account_of(self, request: payments_pb2.PayRequest) -> int:
         ledger = self._tariffs.ledger_of(request.currency)
@@ -250,10 +255,18 @@ def list_claim(account: int) -> int:
 
 def payment_hash(request: payments_pb2.PayRequest, amount_minor: int) -> int:
     """The content hash of a payment of this request; it may name the amount, or leave it out."""
-    number = f"{_number(request.pay_request_id):032x}"
-    return content_hash(
-        PaymentKind.PAY_REQUEST, request.payer_msisdn, number, amount_minor, request.currency, request.reference
-    )
+    return _hash(request.pay_request_id, request.payer_msisdn, amount_minor, request.currency, request.reference)
+
+
+def operation_hash(operation: Operation) -> int:
+    """Returns `payment_hash(request_of(operation), 0)` without building the request."""
+    made = operation.transaction
+    return _hash(operation.operation_id, made.payer.number, 0, made.currency, beginning(made.reference))
+
+
+def _hash(pay_request_id: bytes, payer_msisdn: str, amount_minor: int, currency: str, reference: str) -> int:
+    number = f"{_number(pay_request_id):032x}"
+    return content_hash(PaymentKind.PAY_REQUEST, payer_msisdn, number, amount_minor, currency, reference)
 
 
 def _ids(listed: Document) -> list[bytes]:

@@ -74,7 +74,7 @@ class StoredPayments:
             return None
         if int(stored.record["content_hash"]) != order.content_hash:
             return refusal(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
-        outcome = self._of_stored(stored)
+        outcome = self.outcome_in(stored)
         outcome.duplicate = True
         add_details(outcome, order)
         self.explain_refusal(outcome, order)
@@ -88,7 +88,8 @@ class StoredPayments:
         elif outcome.status == PaymentStatus.INSUFFICIENT_FUNDS and has_shown_pin:
             outcome.payer_has_minor = max(self._past.available_minor(order.payer_account), 0)
 
-    def _of_stored(self, stored: StoredPayment) -> payments_pb2.Outcome:
+    def outcome_in(self, stored: StoredPayment) -> payments_pb2.Outcome:
+        """Returns the outcome that the payment's record and legs show."""
         record = stored.record
         terms = terms_of(int(record["kind"]), int(record["signer"]))
         payer_account, payee_account = int(record["payer_account"]), int(record["payee_account"])
@@ -122,7 +123,8 @@ class StoredPayments:
         add_question(outcome, int(record["question"]))
         add_receipt(outcome, self._store.receipts, stored.offset, int(record["ledger"]))
         add_stop_time(outcome, int(record["stop_s"]))
-        add_limit(outcome, self._store.columns[payer_account], self._store.tiers, stored.timestamp_ns)
+        if outcome.gsma_code:
+            add_limit(outcome, self._store.columns[payer_account], self._store.tiers, stored.timestamp_ns)
         return outcome
 
     def correct_already_paid(self, outcome: payments_pb2.Outcome, payment_id: int) -> None:
@@ -140,7 +142,7 @@ class StoredPayments:
         outcome.MergeFrom(refusal(status))
 
     def _tries_left(self, account: int) -> int:
-        return max(0, PIN_TRIES_MAX - int(self._store.columns[account, Column.PIN_TRIES]))
+        return max(0, PIN_TRIES_MAX - self._store.columns.item(account, Column.PIN_TRIES))
 
     def lookup(self, payment_id: int) -> payments_pb2.LookupPaymentResponse:
         stored = self._store.lookup_payment(payment_id)
@@ -184,7 +186,7 @@ class StoredPayments:
             reference="" if to_number else reference,
             original_payment_id=original,
         )
-        outcome = self._of_stored(stored)
+        outcome = self.outcome_in(stored)
         payment.payee_currency = outcome.payee_currency
         return payments_pb2.LookupPaymentResponse(
             found=True, payment=payment, outcome=outcome, end=_ENDS[self._past.end(stored)],
@@ -193,7 +195,8 @@ class StoredPayments:
 
 
 def _sum_minor(transfers: Records, code: TransferCode) -> int:
-    return int(transfers["amount_minor"][transfers["code"] == code].sum())
+    legs = zip(transfers["code"].tolist(), transfers["amount_minor"].tolist(), strict=True)
+    return sum([amount_minor for of_leg, amount_minor in legs if of_leg == code])
 
 
 def _payee_fee_minor(transfers: Records, excise_minor: int, terms: KindTerms) -> int:

@@ -14,35 +14,37 @@ from node.payments.kinds import KINDS, PAY_REQUEST_OF_BILLER, REMITTANCE, KindTe
 from node.service.bulk.references import beginning
 from node.service.payments.kinds import remittances, reversals
 from node.service.payments.order import Order, Posting, Request
-from node.service.payments.requests import payment_hash, request_of
+from node.service.payments.requests import operation_hash
 from node.service.payments.view import LedgerView
 
 
 def content_hash_of(operation: Operation) -> int:
     if operation.request_number:  # as any request's, by which the feed finds what a refused payment was for
-        return payment_hash(request_of(operation), 0)
+        return operation_hash(operation)
     return int.from_bytes(operation.operation_id[:8], "big")
 
 
 def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
-    transaction, terms = operation.transaction, terms_of_transaction(operation.transaction)
+    transaction = operation.transaction
+    terms, payer_account = terms_of_transaction(transaction), transaction.payer.account_number
     first_id, content_hash = int.from_bytes(operation.operation_id, "big"), content_hash_of(operation)
     if terms.reference_is_payment or terms.ends_abroad:
         order = (_remittance if terms.ends_abroad else _reversal)(view, operation, payment_id)
         if isinstance(order, PaymentStatus):
             return order
-        if order.payer_account != transaction.payer.account_number:
+        if order.payer_account != payer_account:
             return PaymentStatus.PAYER_NOT_FOUND  # its number has gone to somebody else meanwhile
         return replace(order, content_hash=content_hash, posting=replace(order.posting, first_id=first_id))
+    payee = transaction.payee
     return Order(
         payment_id=payment_id,
         terms=terms,
         ledger=view.tariffs.ledger_of(transaction.currency),
         content_hash=content_hash,
-        signer_account=transaction.payer.account_number,
-        payer_account=transaction.payer.account_number,
-        payee_account=transaction.payee.account_number,
-        payee_name=transaction.payee.name,
+        signer_account=payer_account,
+        payer_account=payer_account,
+        payee_account=payee.account_number,
+        payee_name=payee.name,
         amount_minor=transaction.amount_minor,
         reference=beginning(transaction.reference).encode(),
         posting=Posting(first_id=first_id),

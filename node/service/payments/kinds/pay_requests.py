@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.payments.v1.payments_pb2 import PayRequest
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
@@ -14,7 +15,7 @@ from node.payments.plan import derived_id
 from node.service.business import stored
 from node.service.payments.kinds import operations
 from node.service.payments.order import OK, Order, Posting, Request, Signing
-from node.service.payments.requests import REFUSED, PayRequests, payment_hash, problem_of, put_command
+from node.service.payments.requests import REFUSED, PayRequests, payment_hash, problem_of, put_command, request_of
 from node.service.payments.view import LedgerView
 
 _NO_TRY = frozenset({
@@ -29,17 +30,18 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
     payment, requests = request.payment, PayRequests(view)
     ledger, payer = view.tariffs.ledger_of(payment.currency), normalised(payment.payer_msisdn, payment.currency)
     account = view.parties.account(ledger, "msisdn", payer)
-    pay_request = requests.find(payment.original_payment_id or requests.numbered(account, payment.pay_request_number))
-    if pay_request is None:
+    found = requests.find_stored(payment.original_payment_id or requests.numbered(account, payment.pay_request_number))
+    if found is None:
         return PaymentStatus.REQUEST_NOT_FOUND
+    pay_request = request_of(found) if isinstance(found, Operation) else found
     if pay_request.currency != payment.currency:
         return PaymentStatus.CURRENCY_DIFFERS
     if not account:
         return PaymentStatus.PAYER_NOT_FOUND
     if payer != pay_request.payer_msisdn or pay_request.payer_account not in (0, account):
         return PaymentStatus.REQUEST_NOT_FOUND  # nobody learns of somebody else's
-    if pay_request.kind:
-        return _of_operation(view, requests, request, pay_request)
+    if isinstance(found, Operation):
+        return _of_operation(view, requests, request, found, pay_request)
     payee = requests.merchant_account(pay_request)
     order = Order(
         payment_id=request.payment_id,
@@ -61,9 +63,10 @@ def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:
     return order.refused(PaymentStatus.PAYER_IS_PAYEE) if account == payee else order
 
 
-def _of_operation(view: LedgerView, requests: PayRequests, request: Request, due: PayRequest) -> Order | PaymentStatus:
-    operation = stored.read(view.store, due.pay_request_id)
-    order = operations.order_of(view, operation, request.payment_id) if operation else PaymentStatus.REQUEST_NOT_FOUND
+def _of_operation(
+    view: LedgerView, requests: PayRequests, request: Request, operation: Operation, due: PayRequest
+) -> Order | PaymentStatus:
+    order = operations.order_of(view, operation, request.payment_id)
     if isinstance(order, PaymentStatus):
         return order
 
