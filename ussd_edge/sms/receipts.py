@@ -27,11 +27,12 @@ _COLUMNS = (
 
 def receipts_of(plain: PlainPayments, writers: Writers, share: Share) -> list[Sms]:
     texts: list[Sms] = []
+    businesses = plain.payer[:] or [""] * len(plain.position)  # an older node does not send this column
     for (
         position, offset, made_ns, kind, currency, receipt, amount_minor, payee, reference, commission_minor,
         payer_account, payer_name, payer_msisdn, payer_language, payer_available_minor, fee_minor,
-        payee_account, payee_name, payee_msisdn, payee_language, payee_available_minor, payee_fee_minor,
-    ) in zip(*(getattr(plain, name)[:] for name in _COLUMNS), strict=True):  # fmt: skip
+        payee_account, payee_name, payee_msisdn, payee_language, payee_available_minor, payee_fee_minor, payer,
+    ) in zip(*(getattr(plain, name)[:] for name in _COLUMNS), businesses, strict=True):  # fmt: skip
         payers, payees = when_done(kind, payee, payer_msisdn)
         place, fields = (position, offset), {"receipt": receipt, "reference": reference}
         fields["amount"] = money(amount_minor, currency)
@@ -48,7 +49,7 @@ def receipts_of(plain: PlainPayments, writers: Writers, share: Share) -> list[Sm
             texts.append(Sms(f"{position}.{offset}.payer", payer_msisdn, text, made_ns))
         if payees and payee_msisdn and share.owes(place, "payee", payee_account):
             writer = writers[payee_language, currency]
-            name, number = readable(payer_name), writer.number(payer_msisdn)
+            name, number = readable(payer_name), payer or writer.number(payer_msisdn)
             fields["name"], fields["number"] = name or number, number if name else ""
             text = _text(
                 writer, payees, fields, made_ns, payee_available_minor, payee_fee_minor,

@@ -130,7 +130,8 @@ def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[
     payment = details.payment
     name = readable(details.outcome.payee_name if side.is_payer else details.payer_name)
     digits = _payee_number(details) if side.is_payer else payment.payer_msisdn
-    number = f"+{digits}" if _crosses_border(details) else writer.number(digits)
+    business = details.payee_business_number if side.is_payer else payment.payer  # shown instead of its private phone
+    number = business or (f"+{digits}" if _crosses_border(details) else writer.number(digits))
     is_for_a_number = side.is_payer and payment.kind in FOR_A_NUMBER  # its payee is an account of the operator's
     return {
         "receipt": details.outcome.receipt,

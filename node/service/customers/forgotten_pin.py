@@ -8,15 +8,14 @@ from msgspec.structs import replace
 
 from node.ledger.columns import AccountKind, Column
 from node.ledger.tiers import NS
-from node.ledger.usage import SIM_SHIFT
 from node.service.customers import blocks
 from node.service.customers.decisions import Decision, refused
 from node.service.customers.new_pin import setting, with_notice, wrong_id_number
 from node.service.customers.permits import Permit, Purpose, grant_of
 from node.service.customers.records import Answer, Customer, Notice, PinReset
-from node.service.customers.standing import DAY_NS, SHUT, Phone, Standings
+from node.service.customers.standing import Phone, Standings
 from node.service.customers.statuses import CustomerStatus
-from node.service.limits import ID_TRIES_MAX, RESET_BARRED_DAYS
+from node.service.limits import ID_TRIES_MAX
 from node.service.payments.order import OK
 
 _HOUR_NS = 3_600 * NS
@@ -67,17 +66,14 @@ def _who_may_reset(standings: Standings, phone: Phone) -> Customer | None:
     """None wherever the phone may be in other hands, or the holder would not get the warning."""
     account = phone.account
     customer, reset = standings.customer(account), standings.reset(account)
-    lately_ns = standings.view.time_ns() - RESET_BARRED_DAYS * DAY_NS
     is_barred = (
         not standings.settings(phone.currency).pin_reset_wait_h
         or customer is None
         or customer.msisdn != phone.msisdn
         or standings.column(account, Column.KIND) != AccountKind.CUSTOMER
-        or standings.column(account, Column.FLAGS) & SHUT
         or blocks.is_blocked(standings.store, account)
         or standings.is_dormant(account)
-        or (standings.column(account, Column.TIER) >> SIM_SHIFT) * NS > lately_ns
-        or (reset is not None and reset.cancel_time_ns > lately_ns)  # or it is asked until the holder misses one
+        or standings.is_reset_barred(account, reset)
     )
     return None if is_barred else customer
 

@@ -13,11 +13,12 @@ from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.currencies import CURRENCIES
 from node.ledger.tiers import DAY_S, NS
+from node.ledger.usage import SIM_SHIFT
 from node.service.customers import blocks
 from node.service.customers.records import Claim, Customer, IdClaims, Identity, PinReset, Registration, read
 from node.service.customers.settings import KIND, CustomerSettings, settings_from
 from node.service.documents.in_force import InForce
-from node.service.limits import RESET_READY_DAYS
+from node.service.limits import ID_TRIES_MAX, RESET_BARRED_DAYS, RESET_READY_DAYS
 from node.service.payments.usage import usage_of
 from node.service.payments.view import LedgerView
 
@@ -64,11 +65,25 @@ class Standings:
             standing.may_register = True
             standing.id_kinds.extend(settings.tier_by_id)
         if settings.pin_reset_wait_h and kind == AccountKind.CUSTOMER:
-            standing.resets_by_id = standing.pin_state != customers_pb2.PIN_STATE_BLOCKED
-            if standing.resets_by_id and (reset := self.reset(phone.account)) and reset.ready_time_ns:
+            is_open, reset = standing.pin_state != customers_pb2.PIN_STATE_BLOCKED, self.reset(phone.account)
+            has_tries = reset is None or reset.wrong_tries < ID_TRIES_MAX
+            standing.resets_by_id = is_open and has_tries and not self.is_reset_barred(phone.account, reset)
+            if is_open and reset is not None and reset.ready_time_ns:
                 standing.reset_ready_time_ns = reset.ready_time_ns
                 standing.reset_is_ready = self.view.time_ns() >= reset.ready_time_ns
         return standing
+
+    def is_reset_barred(self, account: int, reset: PinReset | None) -> bool:
+        """Returns whether a freeze, a recent SIM swap or a recently cancelled reset rules out a reset by phone.
+
+        Without the last rule a thief could ask again and again, until the holder misses one warning.
+        """
+        lately_ns = self.view.time_ns() - RESET_BARRED_DAYS * DAY_NS
+        return bool(
+            self.column(account, Column.FLAGS) & SHUT
+            or (self.column(account, Column.TIER) >> SIM_SHIFT) * NS > lately_ns
+            or (reset is not None and reset.cancel_time_ns > lately_ns)
+        )
 
     def _pin_state(self, phone: Phone) -> customers_pb2.PinState.ValueType:
         flags = self.column(phone.account, Column.FLAGS)

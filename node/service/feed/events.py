@@ -24,6 +24,7 @@ from node.service.feed.notices import notices_in
 from node.service.feed.shards import WHOLE, Shard
 from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
 from node.service.payments.kinds.reversals import decide_by_ns
+from node.service.payments.parties import BUSINESS_KEYS
 from node.service.payments.past import id_of
 from node.service.payments.stops import number_of
 from node.service.payments.stored import StoredPayments
@@ -264,6 +265,7 @@ class FeedReader:
             )  # the record names the account where it left the country
             found.outcome.payee_name = self._view.parties.name_of(payee)
         got = stored.transfers[stored.transfers["credit_account"] == payee]
+        is_return = int(stored.record["kind"]) in (PaymentKind.REVERSAL, PaymentKind.REFUND)
         return feed_pb2.PaymentEvent(
             payment=found.payment,
             outcome=found.outcome,
@@ -278,6 +280,7 @@ class FeedReader:
             payer_left_today_minor=found.outcome.payer_left_today_minor,
             return_number=number_of(id_of(stored)) if int(stored.record["kind"]) == PaymentKind.REVERSAL else 0,
             decide_by_time_ns=decide_by_ns(stored),
+            payee_business_number=self._view.parties.handle_of(payee, *BUSINESS_KEYS) if is_return else "",
         )
 
 

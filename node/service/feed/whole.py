@@ -95,6 +95,7 @@ def rows(view: LedgerView, opened: OpenBatch, offsets: list[int]) -> Iterator[Ro
             receipt_of(position, offset, timestamp_ns, ledger), amount_minor, as_typed, reference, commission_minor,
             payer, of_payer.name, _handle(of_payer, _MSISDN), of_payer.language, payers[1], fee_minor,
             payee, payee_name, _handle(of_payee, _MSISDN), of_payee.language, payees[1], payee_fee_minor,
+            _handle(of_payer, KINDS[kind].payer_keys),
         )  # fmt: skip
 
 

@@ -137,3 +137,20 @@ async def test_of_many_guesses_at_once_one_is_judged(counter: Counter) -> None:
     _, wrong, right = await asyncio.gather(*guesses, return_exceptions=True)
     assert isinstance(right, AbortedError)
     assert str(right) == str(wrong)
+
+
+@pytest.mark.parametrize("reason", ["cancelled", "wrong ID numbers", "SIM swap"])
+async def test_a_reset_that_would_be_refused_is_not_offered(counter: Counter, reason: str) -> None:
+    await counter.join()
+    assert counter.standing().resets_by_id
+    if reason == "cancelled":
+        await counter.show_id()
+        await counter.call("Cancel")
+    elif reason == "SIM swap":
+        await counter.update(set_sim_swap_time_ns=counter.leader.now_ns)
+    else:
+        for _ in range(3):
+            await counter.show_id("99999999")
+    assert not counter.standing().resets_by_id
+    counter.wait(31 * DAY_S)
+    assert counter.standing().resets_by_id == (reason != "wrong ID numbers")

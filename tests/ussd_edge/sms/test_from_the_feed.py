@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from node.ledger.columns import AccountKind
+from node.ledger.statuses import PaymentKind
 from tests.service.customers.counter import DAY_S, OWN_PIN, PHONE, Counter
+from tests.service.one_node import raw
 from tests.service.street import Street
 from tests.ussd_edge.sms.events import WITH_NUMBERS, WORDS_OF
 from ussd_edge.sms.texts import texts_of
@@ -68,3 +71,16 @@ async def test_what_can_still_be_sent_today_falls_with_each_payment(street: Stre
     for number in (1, 2):
         await counter.leader.pay(number, pin=OWN_PIN, payer_msisdn=PHONE, payee=street.friend.phone)
     assert_says(inbox(street, PHONE, Style(grammar=MPESA))[2:], "the day is 499,500.00.", "the day is 499,000.00.")
+
+
+async def test_a_shop_is_named_by_its_till_and_never_by_its_phone(street: Street) -> None:
+    (shop,) = street.town.parties([AccountKind.TILL], shillings=1_000)
+    by_shop = {"payer_msisdn": shop.phone, "amount_minor": 10_000}
+    await street.leader.pay(1, kind=PaymentKind.PAY_TILL, payer_msisdn=street.me.phone, payee=shop.number)
+    await street.leader.pay(2, kind=PaymentKind.REFUND, payee="", original_payment_id=raw(1), **by_shop)
+    await street.leader.pay(3, kind=PaymentKind.MERCHANT_PAYOUT, payee=street.me.phone, **by_shop)
+    await street.leader.pay(
+        4, kind=PaymentKind.REVERSAL, payer_msisdn=street.me.phone, payee="", amount_minor=0, original_payment_id=raw(3)
+    )
+    name = f"Till {shop.account} {shop.number} on "
+    assert_says(inbox(street, street.me.phone)[1:], f"to you by {name}", f"from {name}", f"returned to {name}")

@@ -416,6 +416,7 @@ class PlainPayments(_message.Message):
     PAYEE_LANGUAGE_FIELD_NUMBER: _builtins.int
     PAYEE_AVAILABLE_MINOR_FIELD_NUMBER: _builtins.int
     PAYEE_FEE_MINOR_FIELD_NUMBER: _builtins.int
+    PAYER_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def position(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -460,6 +461,10 @@ class PlainPayments(_message.Message):
     def payee_available_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
     def payee_fee_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def payer(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """a business's or an agent's number, as in Payment.payer; no rows from an older node"""
+
     def __init__(
         self,
         *,
@@ -485,10 +490,11 @@ class PlainPayments(_message.Message):
         payee_language: _abc.Iterable[_builtins.str] | None = ...,
         payee_available_minor: _abc.Iterable[_builtins.int] | None = ...,
         payee_fee_minor: _abc.Iterable[_builtins.int] | None = ...,
+        payer: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "commission_minor", b"commission_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "offset", b"offset", "payee", b"payee", "payee_account", b"payee_account", "payee_available_minor", b"payee_available_minor", "payee_fee_minor", b"payee_fee_minor", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payee_name", b"payee_name", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_language", b"payer_language", "payer_msisdn", b"payer_msisdn", "payer_name", b"payer_name", "position", b"position", "receipt", b"receipt", "reference", b"reference", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "commission_minor", b"commission_minor", "currency", b"currency", "fee_minor", b"fee_minor", "kind", b"kind", "offset", b"offset", "payee", b"payee", "payee_account", b"payee_account", "payee_available_minor", b"payee_available_minor", "payee_fee_minor", b"payee_fee_minor", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payee_name", b"payee_name", "payer", b"payer", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_language", b"payer_language", "payer_msisdn", b"payer_msisdn", "payer_name", b"payer_name", "position", b"position", "receipt", b"receipt", "reference", b"reference", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -730,6 +736,7 @@ class PaymentEvent(_message.Message):
     PAYER_LEFT_TODAY_MINOR_FIELD_NUMBER: _builtins.int
     DECIDE_BY_TIME_NS_FIELD_NUMBER: _builtins.int
     PAYER_CAN_SEND_TODAY_MINOR_FIELD_NUMBER: _builtins.int
+    PAYEE_BUSINESS_NUMBER_FIELD_NUMBER: _builtins.int
     state: Global___PaymentState.ValueType
     payer_account: _builtins.int
     payee_account: _builtins.int
@@ -757,6 +764,8 @@ class PaymentEvent(_message.Message):
     """Done, held or released: what the payer's tier still allowed that day after this event. Unset = it has no such limit,
     or the event is read so late that the account no longer tells.
     """
+    payee_business_number: _builtins.str
+    """of a reversal or refund: the payee's till, paybill or agent number, if it has one"""
     @_builtins.property
     def payment(self) -> _payments_pb2.Payment: ...
     @_builtins.property
@@ -784,10 +793,11 @@ class PaymentEvent(_message.Message):
         payer_left_today_minor: _builtins.int = ...,
         decide_by_time_ns: _builtins.int = ...,
         payer_can_send_today_minor: _builtins.int | None = ...,
+        payee_business_number: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "outcome", b"outcome", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payment", b"payment"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "decide_by_time_ns", b"decide_by_time_ns", "outcome", b"outcome", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_available_minor", b"payee_available_minor", "payee_balance_minor", b"payee_balance_minor", "payee_currency", b"payee_currency", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payer_language", b"payer_language", "payer_left_today_minor", b"payer_left_today_minor", "payer_name", b"payer_name", "payment", b"payment", "return_number", b"return_number", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor", "decide_by_time_ns", b"decide_by_time_ns", "outcome", b"outcome", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_available_minor", b"payee_available_minor", "payee_balance_minor", b"payee_balance_minor", "payee_business_number", b"payee_business_number", "payee_currency", b"payee_currency", "payee_language", b"payee_language", "payee_msisdn", b"payee_msisdn", "payer_account", b"payer_account", "payer_available_minor", b"payer_available_minor", "payer_can_send_today_minor", b"payer_can_send_today_minor", "payer_language", b"payer_language", "payer_left_today_minor", b"payer_left_today_minor", "payer_name", b"payer_name", "payment", b"payment", "return_number", b"return_number", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_can_send_today_minor: _TypeAlias = _typing.Literal["payer_can_send_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_can_send_today_minor: _TypeAlias = _typing.Literal["_payer_can_send_today_minor", b"_payer_can_send_today_minor"]  # noqa: Y015
