@@ -51,3 +51,4 @@ SENTINEL_ANSWER_S_MAX = 1.0  # how long a Sentinel's word about the primary is b
 ACTIVITY_DEADLINE_S = 0.2  # for noting or telling whether a session goes on
 CONNECTIONS_MAX = 2_000
 STORE_CONNECTIONS_MAX = 50
+REQUEST_REFERENCE_SEPTETS_MAX = 32  # how much of a business's reference is shown to the customer who is asked to pay

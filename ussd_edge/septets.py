@@ -64,6 +64,15 @@ def without_marks(text: str) -> str:
     return "".join(c for c in unicodedata.normalize("NFKD", text) if not unicodedata.combining(c))
 
 
+def abridged(text: str, septets_max: int) -> str:
+    """Returns GSM text of at most so many septets. It cuts out the middle, since account numbers differ at the end."""
+    gsm = to_gsm(text)
+    if length(gsm) <= septets_max:
+        return gsm
+    head = shortened(gsm, septets_max // 2 + 1)
+    return head + shortened(gsm[::-1], septets_max - length(head) + 2)[-3::-1]
+
+
 def shortened(text: str, septets_max: int) -> str:
     """As GSM text of at most so many septets; what was cut ends in two dots."""
     if len(text) <= septets_max and BASIC.issuperset(text):

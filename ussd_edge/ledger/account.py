@@ -20,6 +20,7 @@ from ussd_edge.menu.asks import (
 )
 from ussd_edge.menu.journeys import OF_KIND
 from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.references import shown_reference
 from ussd_edge.step_ids import StepIds
 
 
@@ -47,7 +48,13 @@ async def answer(holder: Holder, ids: StepIds, ask: AskOfAccount) -> Answer:
         case AskWaiting():
             newest_first = reversed((await client.waiting(msisdn, currency)).requests)
             waiting = (
-                Waiting(one.number, one.merchant_name, one.amount_minor, other_number=one.merchant)
+                Waiting(
+                    one.number,
+                    one.merchant_name,
+                    one.amount_minor,
+                    other_number=one.merchant,
+                    reference=shown_reference(one),
+                )
                 for one in newest_first
             )
             return Answer("ok", waiting=tuple(waiting))

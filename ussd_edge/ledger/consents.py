@@ -44,4 +44,5 @@ def _consent(listed: consents_pb2.PhoneConsent) -> Consent:
         start_date=terms.start_date,
         end_date=terms.end_date,
         lifetime_s=terms.lifetime_s,
+        first_due_date=listed.first_due_date,
     )

@@ -43,7 +43,7 @@ def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
         limit_minor=quote.payer_limit_minor, left_minor=quote.payer_left_today_minor, asked_name=quote.asked_name,
         payee_number=quote.asked_number if quote.asked_name else quote.payee_number,
         earlier_ns=quote.earlier.pay_time_ns, request_kind=quote.request_kind, requester_name=quote.requester_name,
-        requester_number=quote.requester_number,
+        requester_number=quote.requester_number, request_reference=quote.request_reference,
     )  # fmt: skip
 
 
@@ -70,6 +70,7 @@ def _answer_of(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer
         has_minor=outcome.payer_has_minor if outcome.HasField("payer_has_minor") else None,
         commission_minor=outcome.commission_minor,
         request_kind=outcome.request_kind,
+        request_reference=outcome.request_reference,
     )
 
 
@@ -182,6 +183,8 @@ class PaymentAnswers:
     async def _made(self, payment_id: bytes, unless_found: str = UNKNOWN) -> Answer:
         found = await self._client.lookup_payment(payment_id, self._msisdn)
         answer = _answer_of(found.outcome, None)
+        if found.payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST:
+            answer.request_reference = found.payment.reference
         if not found.found or answer.status != STOPPABLE:
             return answer if found.found else Answer(unless_found)
         return replace(answer, status=_ENDED.get(found.end, STOPPABLE), left_s=-(-found.stop_left_ms // 1_000))

@@ -34,6 +34,7 @@ class Waiting:
     other_number: str = ""
     receipt: str = ""
     until_ns: int = 0  # when the operator decides about it
+    reference: str = ""  # of a request to pay
     is_received: bool = False  # it was paid to this phone, which can give it back
 
 
@@ -64,6 +65,7 @@ class Consent:
     start_date: str
     end_date: str
     lifetime_s: int
+    first_due_date: str = ""  # set where payments are due on a day such as the last Friday of the month
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +152,7 @@ class Answer:
     asked_name: str = ""  # who has the money that is to go back, and is asked first
     payee_number: str = ""  # beside `asked_name` if there is one, else beside `payee_name`
     request_kind: int = 0  # what a request to pay is paid as
+    request_reference: str = ""  # the account or order for which a request to pay asks
     requester_name: str = ""  # the business that asks for a transfer to somebody else
     requester_number: str = ""
     earlier_ns: int = 0  # when the same was paid, in the last minutes

@@ -18,7 +18,7 @@ def terms(words: Words, consent: Consent) -> str:
         "amount": _amount(words, consent),
         "interval": consent.every_days or consent.every_months,
         "payments": consent.payments_max,
-        "start": _day(consent.start_date),
+        "start": _day(consent.first_due_date or consent.start_date),
         "end": _day(consent.end_date),
         "minutes": -(-consent.lifetime_s // 60),
     }
@@ -46,6 +46,8 @@ def _how_often(consent: Consent) -> Iterator[str]:
         yield N_("Daily from {start}.") if consent.every_days == 1 else N_("Every {interval} days from {start}.")
     elif consent.every_months:
         yield N_("Monthly from {start}.") if consent.every_months == 1 else N_("Every {interval} months from {start}.")
+        if consent.first_due_date:
+            yield N_("Due in the last week of the month.")
     else:
         yield N_("At any time from {start}.")
     if consent.payments_max:

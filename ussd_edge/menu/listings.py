@@ -19,7 +19,7 @@ from ussd_edge.menu.paging import View
 from ussd_edge.menu.registering import id_kind_name
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.walk import HOME, Walk, last_view
-from ussd_edge.septets import to_gsm
+from ussd_edge.septets import abridged, to_gsm
 
 LISTED_NAME_SEPTETS_MAX = 14
 _KEYS = tuple(str(number) for number in range(1, 11))
@@ -170,7 +170,8 @@ def _kept(at: Walk, choices: Choices) -> Asking[str | None]:
 
 def _numbered(at: Walk, answer: Answer) -> str:
     return "\n".join(
-        f"{one.number}: {at.words.currency.plain(one.amount_minor)} {_name(at, one.name, one.other_number)}".rstrip()
+        f"{one.number}: {at.words.currency.plain(one.amount_minor)} {_name(at, one.name, one.other_number)} "
+        f"{abridged(one.reference, LISTED_NAME_SEPTETS_MAX)}".rstrip()
         for one in answer.waiting
     )
 

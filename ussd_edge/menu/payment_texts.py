@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from kibubu_client.currencies import currency_of
+from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.refusals import not_paid, refused
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import NAME_SEPTETS_MAX, Words
-from ussd_edge.septets import shortened, to_gsm
+from ussd_edge.septets import abridged, shortened, to_gsm
 
 NAME_ABROAD_SEPTETS_MAX, RATE_SEPTETS_MAX = 14, 8
 NOT_PAID_TO = N_("{amount} for {name} was not paid.")
@@ -144,7 +145,7 @@ def about(words: Words, template: str, order: Order, answer: Answer, **more: obj
     values: dict[str, object] = {
         "amount": words.currency.text(order.amount_minor or answer.amount_minor),
         "name": words.name(answer.payee_name, order.payee or answer.payee_number, _name_septets_max(order)),
-        "reference": to_gsm(order.reference),
+        "reference": to_gsm(order.reference) or abridged(answer.request_reference, REQUEST_REFERENCE_SEPTETS_MAX),
         "original": order.original,
         "secret": answer.secret,
     }
@@ -155,6 +156,8 @@ def about(words: Words, template: str, order: Order, answer: Answer, **more: obj
 
 
 def _shown_kind(order: Order, answer: Answer) -> Kind:
+    if answer.request_reference:  # anybody can have a biller ask this phone to pay for their own account
+        return Kind.PAY_BILL
     return _REQUEST_SHOWN_AS.get(answer.request_kind, order.kind)
 
 

@@ -8,9 +8,11 @@ from kibubu.payments.v1 import payments_pb2
 
 from ussd_edge.menu.journeys import ALLOW_A_BUSINESS, END_A_CONSENT, PAY_A_REQUEST, PIN_FORGOTTEN, path_to
 from ussd_edge.menu.texts import N_
+from ussd_edge.references import shown_reference
 from ussd_edge.sms.writing import Writer, joined, readable
 
 _ASKS = N_("{name} asks you to pay {amount}. Pay only what you have ordered.")
+_ASKS_FOR = N_("{name} asks you to pay {amount} for {reference}. Not yours? Do not pay.")
 _ASKS_WITHDRAWAL = N_("{name} asks you to withdraw {amount}. Agree only at the agent's counter.")
 _ASKS_TRANSFER = N_("{name} asks you to send {amount} to somebody else. Not your order? Ignore it.")
 _ASKS_OF_KIND = {
@@ -55,9 +57,10 @@ _CHANGES = {
 def requested(request: payments_pb2.PayRequest, writer: Writer) -> str:
     """To a customer whom a business asks to pay."""
     name = readable(request.merchant_name) or request.merchant
-    asks = _ASKS_OF_KIND.get(request.kind, _ASKS)
+    reference = shown_reference(request)
+    asks = _ASKS_OF_KIND.get(request.kind, _ASKS_FOR if reference else _ASKS)
     return joined(
-        writer.say(asks, name=name, amount=writer.money(request.amount_minor)),
+        writer.say(asks, name=name, amount=writer.money(request.amount_minor), reference=reference),
         writer.dial(_TO_PAY, (*path_to(PAY_A_REQUEST), str(request.number))),
     )
 

@@ -29,7 +29,7 @@ SENTENCES: Mapping[int, tuple[str, str]] = {
     _BULK_KIND: ("", sentences.RECEIVED),  # thousands at once: what became of them is told by the batch
 }
 _OTHERWISE = (sentences.SENT, sentences.RECEIVED)
-_VOUCHER_KIND = 6
+_VOUCHER_KIND, _REQUEST_KIND = 6, 15
 _AIRTIME_KIND, _REDEEMED_KIND, _REVERSAL_KIND = 4, 11, 12
 AGENT_IS_PAYER, AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
 # Refusals that a person should hear of even when the screen was gone; a wrong PIN or number is told by the screen.
@@ -80,6 +80,8 @@ def when_done(kind: int, payee: str, payer_msisdn: str) -> tuple[str, str]:
 def sides_of(details: feed_pb2.PaymentEvent) -> Iterator[Side]:
     outcome, payment = details.outcome, details.payment
     payers, payees = when_done(payment.kind, payment.payee, payment.payer_msisdn)
+    if payment.kind == _REQUEST_KIND and payment.reference:
+        payers, payees = sentences.BILL, sentences.BILL_RECEIVED
     if details.state in (_DONE, _RELEASED):
         yield Side(
             "payer", payment.payer_msisdn, details.payer_language, payers, details.payer_available_minor,

@@ -8,9 +8,10 @@ from functools import partial
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 
+from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
 from ussd_edge.menu.abroad import language_of
 from ussd_edge.menu.journeys import RETURN_A_PAYMENT, VOUCHER_SECRET, path_to
-from ussd_edge.septets import length, shortened, to_gsm
+from ussd_edge.septets import abridged, length, shortened, to_gsm
 from ussd_edge.sms import mpesa, notices, sentences
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
 from ussd_edge.sms.seam import Sms
@@ -133,12 +134,13 @@ def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[
     business = details.payee_business_number if side.is_payer else payment.payer  # shown instead of its private phone
     number = business or (f"+{digits}" if _crosses_border(details) else writer.number(digits))
     is_for_a_number = side.is_payer and payment.kind in FOR_A_NUMBER  # its payee is an account of the operator's
+    is_request = payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST
     return {
         "receipt": details.outcome.receipt,
         "amount": writer.money(_amount_minor(details, side)),
         "name": number if is_for_a_number else name or number,
         "number": number if name or is_for_a_number else "",
-        "reference": payment.reference,
+        "reference": abridged(payment.reference, REQUEST_REFERENCE_SEPTETS_MAX) if is_request else payment.reference,
         "left": writer.money(details.payer_left_today_minor),
         "gets": money(details.payee_amount_minor, details.payee_currency or payment.currency),
         "help": writer.where_to_get_help,

@@ -239,12 +239,13 @@ def request_of(operation: Operation) -> payments_pb2.PayRequest:
     merchant = made.requester if made.HasField("requester") else made.payee
     if kind == PaymentKind.PAY_REQUEST:
         kind = PaymentKind.PAY_BILL if made.payee.kind == "paybill" else PaymentKind.PAY_TILL
+    reference = beginning(made.reference)
     return payments_pb2.PayRequest(
         pay_request_id=operation.operation_id, merchant=merchant.number, payer_msisdn=made.payer.number,
-        amount_minor=made.amount_minor, currency=made.currency, reference=beginning(made.reference),
+        amount_minor=made.amount_minor, currency=made.currency, reference=reference,
         ask_time_ns=operation.create_time_ns, expire_time_ns=operation.expire_time_ns, number=operation.request_number,
         kind=payments_pb2.PaymentKind.ValueType(kind), payer_account=made.payer.account_number,
-        merchant_account=merchant.account_number,
+        merchant_account=merchant.account_number, whole_reference=made.reference if made.reference != reference else "",
     )  # fmt: skip
 
 

@@ -10,9 +10,11 @@ import httpx
 import pytest
 from kibubu.business.v1.accounts_pb2 import Consent
 from kibubu.business.v1.operations_pb2 import PURPOSE_INTERNATIONAL, PURPOSE_WITHDRAWAL, Submission
+from kibubu.consents.v1.consents_pb2 import DUE_DAY_LAST_FRIDAY
 from prometheus_client import CollectorRegistry
 
 from node.ledger.columns import AccountKind
+from node.service.feed.events import FeedReader
 from tests.api_edge.running import Api, running_api
 from tests.service.business.instruments import CODE, LINK, MANDATE, asking
 from tests.service.business.shop import pay
@@ -21,9 +23,12 @@ from tests.service.town import UGX
 from tests.ussd_edge import wires
 from tests.ussd_edge.edge import KEY, OPEN, serving
 from ussd_edge.app import EdgeSettings, UssdApp
+from ussd_edge.catalogues import load_sentences
 from ussd_edge.limits import SCREEN_SEPTETS_MIN
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.septets import length
+from ussd_edge.sms.texts import texts_of
+from ussd_edge.sms.writing import Style, Writers
 from ussd_edge.store import EmbeddedStore
 
 ALLOW, CANCEL = ("9", "11", "1"), ("9", "11", "2")
@@ -111,3 +116,43 @@ async def test_a_request_says_what_it_is_and_who_asks(api: Api, edge: httpx.Asyn
         phone = wires.AfricasTalking(session=number, msisdn=api.customer.phone)
         assert question in (await phone.journey(edge, "9", "3", number)).text
         assert done in (await phone.type(edge, PIN)).text
+
+
+@pytest.mark.parametrize(
+    ("reference", "shown"),
+    [
+        ("METER-4711", "METER-4711"),
+        ("WATER-202621146653457", "WATER-202621146653457"),
+        ("A" * 100 + "-4711", "A" * 15 + ".." + "A" * 10 + "-4711"),
+    ],
+)
+async def test_the_account_is_shown_in_sms_list_question_and_receipt(
+    api: Api,
+    edge: httpx.AsyncClient,
+    reference: str,
+    shown: str,
+) -> None:
+    order, store = pay(api.customer, api.paybill, reference=reference), api.town.node.store
+    await api.business.operations.submit_all([Submission(credential=api.credential, idempotency_key="1", order=order)])
+    phone = wires.AfricasTalking(session="a", msisdn=api.customer.phone)
+    assert f"{reference[-4:]}\n" in (await phone.journey(edge, "9", "3")).text
+    assert f" for {shown}?" in (await phone.type(edge, "1")).text
+    assert f" for {shown}." in (await phone.type(edge, PIN)).text
+    page = FeedReader(store, api.leader.view).read(
+        1, 0, store.applied_position, payments=True, transfers=False, notices=True
+    )
+    writers = Writers(load_sentences(), Style())
+    request, receipt, billers = (sms.text for event in page.events for sms in texts_of(event, writers))
+    assert (f"for {shown}." in request, f"account {shown} " in receipt, f"for {shown} " in billers) == (
+        True,
+        True,
+        True,
+    )
+
+
+async def test_a_mandate_for_last_fridays_shows_its_first_due_day(api: Api, edge: httpx.AsyncClient) -> None:
+    await ask(api, MANDATE, start_date="2026-12-01", frequency={"months": 1, "due_day": DUE_DAY_LAST_FRIDAY})
+    phone = wires.AfricasTalking(session="a", msisdn=api.customer.phone)
+    assert (
+        "Monthly from 25/12/2026. Due in the last week of the month." in (await phone.journey(edge, *ALLOW, "101")).text
+    )

@@ -65,6 +65,9 @@ def every_event() -> Iterator[feed_pb2.Event]:
     request.merchant_name, request.payer_msisdn, request.currency = NAME, "254712000001", "KES"
     request.amount_minor, request.number = 2_500_00, 417
     yield asked
+    for_account = feed_pb2.Event(pay_request=asked.pay_request)
+    for_account.pay_request.request.reference = "54401234567"
+    yield for_account
     for kind in (PAYMENT_KIND_CASH_OUT, PAYMENT_KIND_SEND_MONEY):
         by_key = feed_pb2.Event(pay_request=asked.pay_request)
         by_key.pay_request.request.kind = kind

@@ -18,6 +18,7 @@ from kibubu_process.country_clock import clock_of
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.service.business import records
+from node.service.business.consents.terms import first_due_date
 from node.service.business.draft import Draft
 from node.service.business.parties import own_account
 from node.service.business.refusals import RefusedError
@@ -151,11 +152,13 @@ class ConsentBook:
 
     def for_phone(self, stored: StoredConsent, *, is_request: bool = False) -> pb.PhoneConsent:
         consent = stored.consent
+        terms = stored.request.terms if is_request else consent.terms
         return pb.PhoneConsent(
             number=stored.request.number if is_request else stored.number,
             kind=consent.kind,
             state=pb.CONSENT_STATE_WAITING if is_request else self.state(stored),
-            terms=stored.request.terms if is_request else consent.terms,
+            terms=terms,
+            first_due_date=first_due_date(terms),
             currency=consent.currency,
             business_name=consent.payee.name,
             business_number=consent.payee.number,

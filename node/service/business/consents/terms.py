@@ -100,6 +100,15 @@ def last_due_day(terms: Terms, today: date) -> date | None:
     return due if due >= start else None
 
 
+def first_due_date(terms: Terms) -> str:
+    """Returns the first due day of terms that name one, such as the last Friday. Otherwise it returns ""."""
+    if not terms.frequency.due_day:
+        return ""
+    start, every = date.fromisoformat(terms.start_date), terms.frequency
+    due = _due_day(start, 0, every.due_day)
+    return (due if due >= start else _due_day(start, every.months, every.due_day)).isoformat()
+
+
 def _due_day(start: date, months_later: int, due_day: int) -> date:
     year, month = divmod(start.year * 12 + start.month - 1 + months_later, 12)
     last = date(year, month + 1, calendar.monthrange(year, month + 1)[1])

@@ -138,6 +138,8 @@ def add_details(outcome: payments_pb2.Outcome, order: Order) -> None:
 def add_request_kind(answer: payments_pb2.Outcome | payments_pb2.QuotePaymentResponse, order: Order) -> None:
     if order.terms.kind in (PaymentKind.CASH_OUT, PaymentKind.SEND_MONEY, PaymentKind.REMITTANCE):
         answer.request_kind = payments_pb2.PaymentKind.ValueType(order.terms.kind)
+    elif order.terms.kind == PaymentKind.PAY_REQUEST:
+        answer.request_reference = order.whole_reference or order.reference.decode()
 
 
 def add_stop_time(outcome: payments_pb2.Outcome, stop_s: int) -> None:

@@ -7,9 +7,11 @@ from typing import Any
 
 import pytest
 from kibubu.consents.v1 import consents_pb2 as pb
+from kibubu.consents.v1.consents_pb2 import DueDay, Terms
 
 from node.service import limits
 from node.service.business.consents import terms
+from node.service.business.consents.terms import first_due_date, last_due_day
 from node.service.business.refusals import RefusedError
 from tests.service.business.instruments import (
     MANDATE,
@@ -65,3 +67,15 @@ def test_a_bad_term_is_named(name: str, good: Any, bad: Any) -> None:
     with pytest.raises(RefusedError) as raised:
         terms.completed(MANDATE, pb.Terms(**{name: bad}), date(2027, 1, 31))
     assert raised.value.refusal.field == name
+
+
+@pytest.mark.parametrize("months", [1, 3])
+def test_the_first_due_day_is_the_first_on_which_a_payment_can_be_taken(months: int) -> None:
+    for due_day in DueDay.values()[1:]:
+        for start in ("2026-12-01", "2026-12-28", "2027-01-31"):
+            terms = Terms(start_date=start, frequency={"months": months, "due_day": due_day})
+            first = date.fromisoformat(first_due_date(terms))
+            assert (last_due_day(terms, date.fromordinal(first.toordinal() - 1)), last_due_day(terms, first)) == (
+                None,
+                first,
+            )
