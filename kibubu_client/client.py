@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from functools import cached_property
 from typing import Any
 
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
@@ -18,6 +19,7 @@ from kibubu_client.feed import Feed
 from kibubu_client.habits import HabitCalls
 from kibubu_client.pay_requests import PayRequestCalls
 from kibubu_client.payments import PaymentCalls
+from kibubu_client.screen_reads import ScreenReads
 from kibubu_client.transfers import TransferCalls
 
 
@@ -39,6 +41,16 @@ class Client(
     Needs a running event loop. Each method raises NotAppliedError, UnknownOutcomeError or InvalidRequestError; business
     refusals are statuses in the answer.
     """
+
+    @cached_property
+    def screen_reads(self) -> ScreenReads:
+        """Reads for USSD screens, which followers answer."""
+        return ScreenReads(self._leader)
+
+    async def close(self) -> None:
+        if "screen_reads" in vars(self):
+            await self.screen_reads.close()
+        await super().close()
 
     async def __aenter__(self) -> Client:
         return self

@@ -25,6 +25,7 @@ from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
+from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
 from kibubu.staff.v1 import staff_pb2, staff_pb2_grpc
 from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, Gauge
 
@@ -98,6 +99,7 @@ from node.service.runners.rules import RulesRunner
 from node.service.runners.scrubbing import ScrubThread
 from node.service.runners.stops import StopRunner
 from node.service.runners.vouchers import VoucherPayer
+from node.service.screens.servicer import ScreenReadsServicer
 from node.service.staff.servicer import StaffServicer
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.service.transfers.servicer import LedgerServicer
@@ -217,6 +219,7 @@ class Node:
             _log.info("handed the lead over to %s", self._engine.status().leader_id)
         await self._health.enter_graceful_shutdown()
         self._feed.close()
+        self._screen_reads.close()
         await server.stop(_STOP_GRACE_S)
         if fraud is not None:
             await fraud.close()
@@ -264,6 +267,8 @@ class Node:
             services,
         )
         self._add_payers(services, view, pipeline, admission, barrier, guard)
+        self._screen_reads = ScreenReadsServicer(view, self._engine, guard, edges)
+        screens_pb2_grpc.add_ScreenReadsServiceServicer_to_server(self._screen_reads, services)
         held = ReviewQueue(self._store, self._tariffs, thresholds)
         review = ReviewServicer(
             held, admission, barrier, guard, view, pipeline, Verdicts(self._store, admission, thresholds),
@@ -399,6 +404,7 @@ class Node:
 def _service_names() -> tuple[str, ...]:
     files = [ledger_pb2, payments_pb2, customers_pb2, review_pb2, config_pb2, feed_pb2, bulk_pb2, admin_pb2]
     files += [accounts_pb2, audit_pb2, callbacks_pb2, consents_pb2, keys_pb2, operations_pb2, staff_pb2]
+    files += [screens_pb2]
     names = (service.full_name for file in files for service in file.DESCRIPTOR.services_by_name.values())
     return (*names, health.SERVICE_NAME, reflection.SERVICE_NAME)
 

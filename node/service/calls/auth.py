@@ -37,6 +37,7 @@ _ALLOWED: Mapping[str, frozenset[str]] = {
     "kibubu.ledger.v1.LedgerService": frozenset({"operator"}),
     "kibubu.payments.v1.PaymentsService": frozenset({"operator", "edge"}),
     "kibubu.payments.v1.PayRequestsService": frozenset({"operator", "edge"}),
+    "kibubu.screens.v1.ScreenReadsService": frozenset({"operator", "edge"}),
     "kibubu.customers.v1.CustomersService": frozenset({"operator", "edge"}),
     "kibubu.consents.v1.ConsentsService": frozenset({"operator", "edge"}),
     "kibubu.review.v1.ReviewService": frozenset({"operator"}),
@@ -176,12 +177,13 @@ class _Door:
 
 
 def _with_check(handler: Any, door: _Door, edges: EdgeWatch) -> Any:
-    if handler.request_streaming:  # reflection and health's Watch: the only streams on this port
+    if handler.request_streaming:
         inner_stream = handler.stream_stream
 
         async def stream(requests: Any, context: Any) -> Any:
             await door.check(context)
             async for response in inner_stream(requests, context):
+                await door.check(context)  # the certificate may have been revoked since the last response
                 yield response
 
         return grpc.stream_stream_rpc_method_handler(stream, handler.request_deserializer, handler.response_serializer)

@@ -17,12 +17,14 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 import grpc
 from kibubu.consents.v1 import consents_pb2
 from kibubu.customers.v1 import customers_pb2 as c
 from kibubu.payments.v1 import payments_pb2 as p
+from kibubu.screens.v1 import screens_pb2
 
 from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
@@ -111,22 +113,13 @@ class EdgeWatch:
 
     async def answer(self, name: bytes, inner: Answering, request: Any, context: Any) -> Any:
         """What `inner` answers, unless this certificate may ask nothing more for now."""
-        window = self._window(name)
-        reason, tries = self._too_much(window), _tries(request)
-        if reason:
-            self._log_once(name, window, reason)
-            context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
-            await context.abort(PERMISSION_DENIED, f"this certificate {reason}; nothing was applied")
+        is_counted, window, tries = await self.admit(name, request, context), self._window(name), _tries(request)
         if window.guesses[_guessing_phone(request)] >= GUESSES_PER_PHONE_MAX:
             return p.OwnAccountResponse(status=PaymentStatus.PIN_LOCKED, status_name="pin_locked")
         # Many at once are decided before the first wrong one is counted: so they become more as right ones come back.
         if tries and window.trying and window.trying + tries > self._limits.tries_at_once + window.proved.count:
             context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
             await context.abort(RESOURCE_EXHAUSTED, "this certificate has many PINs under way; nothing was applied")
-        is_counted = window.proved.count < BUSY_PHONES or random.random() < BUSY_SHARE
-        if is_counted and (phones_of := _PHONES_OF.get(type(request))):
-            for phone in phones_of(request):
-                window.phones.add(phone)
         if not tries:
             return await inner(request, context)
         window.trying += tries
@@ -134,6 +127,24 @@ class EdgeWatch:
         answering = asyncio.ensure_future(inner(request, context))
         answering.add_done_callback(lambda done: _note(window, request, done, tries, is_counted=is_counted))
         return await asyncio.shield(answering)
+
+    async def admit(self, name: bytes, request: Any, context: Any) -> bool:
+        """Abort the call if this certificate is over a limit. Otherwise count the request's phones, and return whether
+        the request belongs to the sample that is counted."""
+        window = self._window(name)
+        if reason := self._too_much(window):
+            self._log_once(name, window, reason)
+            context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
+            await context.abort(PERMISSION_DENIED, f"this certificate {reason}; nothing was applied")
+        is_counted = window.proved.count < BUSY_PHONES or random.random() < BUSY_SHARE
+        if is_counted and (phones_of := _PHONES_OF.get(type(request))):
+            for phone in phones_of(request):
+                window.phones.add(phone)
+        return is_counted
+
+    def note_payment(self, name: bytes, payer: int) -> None:
+        """Count a payment that followed this certificate's quote like a correct PIN. Followers see no PINs."""
+        self._window(name).proved.add(str(payer))
 
     def _window(self, name: bytes) -> _Window:
         window, now_s = self._windows.get(name), self._monotonic()
@@ -208,6 +219,11 @@ def _of_payments(request: p.QuotePaymentsRequest) -> Iterable[str]:
     return (phone for payment in request.payments for phone in _of_payment(payment))
 
 
+def _of_screens(request: screens_pb2.ReadRequest) -> Iterable[str]:
+    payments = (phone for payment in request.quotes for phone in _of_payment(payment))
+    return chain((one.msisdn for one in request.dials), (one.msisdn for one in request.habits), payments)
+
+
 def _msisdn(request: Any) -> tuple[str]:
     return (request.msisdn,)
 
@@ -226,6 +242,7 @@ _PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
     consents_pb2.EndConsentRequest: _msisdn,
     p.QuotePaymentRequest: lambda request: _of_payment(request.payment),
     p.QuotePaymentsRequest: _of_payments,
+    screens_pb2.ReadRequest: _of_screens,
     p.ListReturnableRequest: _msisdn,
     p.ListStoppableRequest: _msisdn,
     p.ListWaitingRequest: _msisdn,

@@ -48,6 +48,7 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         asked_name=payer_name if order.terms is REVERSAL_BY_PAYER else "",
         asked_number=view.parties.shown(order.payer_account)[1] if order.terms is REVERSAL_BY_PAYER else "",
         payee_number=_payee_number(view, order, payment),
+        payee_account=order.payee_account if order.terms.payee_key and payment.payee else 0,
         earlier=view.repeats.to_quote(order, payment, now_ns) if order.refusal is OK else None,
     )
     if payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST:

@@ -209,6 +209,8 @@ class Rounds:
                 add_limit(outcome, store.columns[order.payer_account], store.tiers, applied.timestamp_ns)
                 self._stored.correct_already_paid(outcome, order.payment_id)
                 self._stored.explain_refusal(outcome, order)
+            if outcome.status == PaymentStatus.PAYEE_BALANCE_LIMIT_EXCEEDED and one.clearance.pin_verdict:
+                self._view.cap_probes.note_refusal(order.payer_account, order.payee_account, applied.timestamp_ns)
             outcomes[one.place] = outcome
         return outcomes
 

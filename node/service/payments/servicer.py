@@ -58,7 +58,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
     ) -> payments_pb2.QuotePaymentResponse:
         async with self._guard.call("QuotePayment", context):
             await self._barrier()
-            return await self._quoted(request.payment)
+            return await self._quoted(request.payment, context)
 
     async def QuotePayments(  # noqa: N802
         self, request: payments_pb2.QuotePaymentsRequest, context: Any
@@ -66,11 +66,16 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
         async with self._guard.call("QuotePayments", context):
             check_count("payments", len(request.payments))
             await self._barrier()
-            return payments_pb2.QuotePaymentsResponse(quotes=[await self._quoted(one) for one in request.payments])
+            quotes = await asyncio.gather(*(self._quoted(one, context) for one in request.payments))
+            return payments_pb2.QuotePaymentsResponse(quotes=quotes)
 
-    async def _quoted(self, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
+    async def _quoted(self, payment: payments_pb2.Payment, context: Any) -> payments_pb2.QuotePaymentResponse:
         await self._find_originals([payment])
         quote = quote_of(self._view, payment)
+        lookups = self._view.name_lookups
+        is_limited = quote.payee_name and role_of(context.auth_context()) == "edge"
+        if is_limited and not lookups.needs_no_record(payment) and not await lookups.record(payment, self._admission):
+            quote.payee_name, quote.is_name_withheld = "", True
         self._first_quotes.note(payment.payment_id, quote)
         return quote
 

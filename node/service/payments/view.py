@@ -7,6 +7,8 @@ from collections.abc import Callable
 
 from node.payments.tariffs import Tariffs
 from node.service.documents.key_ring import KeyRing, KeySource
+from node.service.payments.cap_probes import CapProbes
+from node.service.payments.name_lookups import NameLookups
 from node.service.payments.parties import PaymentParties
 from node.service.payments.past import PaymentPast
 from node.service.payments.repeats import Repeats
@@ -27,6 +29,8 @@ class LedgerView:
         self.airtime_waits = airtime_waits
         self.parties = PaymentParties(store, tariffs)
         self.past = PaymentPast(store)
+        self.name_lookups = NameLookups(store, tariffs, self.parties, time_ns)
+        self.cap_probes = CapProbes()
         self.repeats = Repeats(store, self.past)
 
     @property

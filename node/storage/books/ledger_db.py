@@ -35,6 +35,7 @@ import numpy as np
 
 from node.ledger.columns import COLUMN_COUNT
 from node.ledger.history import (
+    AppliedBatch,
     BrokenHistoryError,
     Document,
     Int64s,
@@ -375,10 +376,20 @@ class LedgerDb:
         """What `take` copies out of a stored batch, of which nothing else is copied: it may hold thousands. Raises
         BrokenHistoryError where none is stored."""
         with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
-            value = self._stored_batch(txn, position)
-            if value is None:
-                raise BrokenHistoryError(f"no batch is stored at {position}, though a reference leads there")
-            return take(open_batch(decode_batch(value)))
+            return take(open_batch(self._batch_in(txn, position)))
+
+    @contextmanager
+    def stored_batches(self) -> Iterator[Callable[[int], AppliedBatch]]:
+        """Yield a function that reads batches by position in one transaction. They are not copied, so they must not be
+        used afterwards."""
+        with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
+            yield lambda position: self._batch_in(txn, position)
+
+    def _batch_in(self, txn: Any, position: int) -> AppliedBatch:
+        value = self._stored_batch(txn, position)
+        if value is None:
+            raise BrokenHistoryError(f"no batch is stored at {position}, though a reference leads there")
+        return decode_batch(value)
 
     def timestamp_at(self, position: int) -> int:
         """The timestamp of a stored batch. Raises BrokenHistoryError where none is stored."""

@@ -31,6 +31,7 @@ from node.storage.books.held_chains import HeldChain, held_chain_in
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
 from node.storage.books.memtable import Memtable, id_key
+from node.storage.books.payments_made import Batches, PaymentMade, payments_made
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
 from node.storage.books.reservations import reserved_for_in
 from node.storage.books.row_bound import RowBound
@@ -298,6 +299,23 @@ class LedgerReader:
             reference = steps[-1].previous if steps else self._previous(self._stored(reference), account_number)
             count -= len(steps) or 1
 
+    def payments_made(
+        self, accounts: Sequence[int], references: Sequence[int], transfers_max: int
+    ) -> list[tuple[list[PaymentMade], bool]]:
+        """For each account, return its payments among so many transfers from its reference back, and whether the
+        history ends there."""
+        memtables = self._memtables()  # first: a batch that leaves them is on disk by then
+        with self._db.stored_batches() as stored:
+
+            def read(position: int) -> AppliedBatch:
+                for memtable in memtables:
+                    if (batch := memtable.batches.get(position)) is not None:
+                        return batch
+                return stored(position)
+
+            batches = Batches(read)
+            return [payments_made(batches, *one, transfers_max) for one in zip(accounts, references, strict=True)]
+
     def behind(self, reference: int, account_number: int) -> int:
         """The account's previous transfer, 0 = none. Raises UnknownReferenceError for another account's transfer."""
         return self._previous(self._page_start(reference, account_number), account_number)
@@ -401,6 +419,12 @@ class LedgerReader:
         with self._applying:
             row: Int64s = self._state.columns[account_number]
         return row
+
+    def applied_table(self, account_numbers: Sequence[int]) -> Int64s:
+        """Return copies of these rows, taken between the same two entries. An unknown account reads as zeros."""
+        with self._applying:
+            rows: Int64s = self._state.columns[account_numbers]
+        return rows
 
     def applied_rows(self, account_numbers: Sequence[int]) -> dict[int, Int64s]:
         """Copies of those that exist, all taken between the same two entries."""

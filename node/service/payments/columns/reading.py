@@ -18,14 +18,37 @@ from node.payments.plan import content_hash
 from node.service.limits import REPEAT_WINDOW_S
 from node.service.payments.calls import Asked, Seat
 from node.service.payments.columns.cleared import Cleared
-from node.service.payments.columns.tables import Bands, Tables
+from node.service.payments.columns.tables import Bands, Table, Tables
 from node.service.payments.kinds.plain import reference_is_well_formed
 from node.service.payments.members import Row
+from node.service.payments.parties import PaymentParties
 from node.service.payments.stages.price import BEARER_IS_CHOSEN
 from node.service.payments.view import LedgerView
 
 _ID_BYTES = 16
 _LOW = (1 << 64) - 1
+
+
+def find_parties(
+    parties: PaymentParties, tables: Tables, payment: payments_pb2.Payment
+) -> tuple[Table, str, str, int, int] | None:
+    """Return an everyday payment's table, the numbers of its payer and payee, and their accounts. Return None if the
+    stages must look at the payment."""
+    kind, currency, reference = payment.kind, payment.currency, payment.reference
+    table = tables[kind, currency, ""]
+    if table is None:
+        return None
+    terms, ledger = table.terms, table.tariff.ledger
+    payer = normalised(payment.payer_msisdn, currency)
+    payee = normalised(payment.payee, currency) if terms.payee_is_number else payment.payee
+    payer_account, payee_account = parties.account(ledger, "msisdn", payer), parties.payee(ledger, terms, payee)
+    if not payer_account or not payee_account or payer_account == payee_account:
+        return None
+    if (reference or terms.reference_needed) and not reference_is_well_formed(terms, reference):
+        return None
+    if terms.kind in BEARER_IS_CHOSEN:
+        table = tables[kind, currency, parties.bearer(payee_account)]
+    return None if table is None else (table, payer, payee, payer_account, payee_account)
 
 
 class Reader:
@@ -60,25 +83,20 @@ class Reader:
     ) -> tuple[list[bytes], list[int], list[str]]:
         """As kinds/plain.py, in one loop: each call here costs every payment."""
         parties = self._view.parties
-        account, name_of, pack = parties.account, parties.name_of, c.ROW.pack
+        name_of, pack, probed = parties.name_of, c.ROW.pack, self._view.cap_probes.forgiven_ns
         packed, places, names = [], [], []
         for at, ((request, payment), payment_id) in enumerate(zip(asked, new_ids, strict=True)):
-            kind, currency, pin = payment.kind, payment.currency, request.pin.encode()
-            table = tables[kind, currency, ""]
-            if table is None or not payment_id or len(pin) != PIN_DIGITS or not pin.isdigit() or request.answer:
+            pin = request.pin.encode()
+            if not payment_id or len(pin) != PIN_DIGITS or not pin.isdigit() or request.answer:
                 continue
-            terms, ledger, reference = table.terms, table.tariff.ledger, payment.reference
-            payer = normalised(payment.payer_msisdn, currency)
-            payee = normalised(payment.payee, currency) if terms.payee_is_number else payment.payee
-            payer_account, payee_account = account(ledger, "msisdn", payer), parties.payee(ledger, terms, payee)
-            if not payer_account or not payee_account or payer_account == payee_account:
+            if (found := find_parties(parties, tables, payment)) is None:
                 continue
-            if (reference or terms.reference_needed) and not reference_is_well_formed(terms, reference):
+            table, payer, payee, payer_account, payee_account = found
+            if payment.quoted_payee_account not in (0, payee_account) or (payer_account, payee_account) in probed:
                 continue
-            if terms.kind in BEARER_IS_CHOSEN:
-                table = tables[kind, currency, parties.bearer(payee_account)]
-                if table is None or payment.save_biller or self._presents_bills(payee_account):
-                    continue
+            terms, kind, currency, reference = table.terms, payment.kind, payment.currency, payment.reference
+            if terms.kind in BEARER_IS_CHOSEN and (payment.save_biller or self._presents_bills(payee_account)):
+                continue
             amount_minor, is_top_up = payment.amount_minor, terms.reference_is_payee
             packed.append(
                 pack(

@@ -23,8 +23,8 @@ from node.service.payments.past import id_of, payment_id_of, reference_text
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
-_REPEATABLE = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
-_CODES = frozenset(KINDS[kind].code for kind in _REPEATABLE)
+REPEATABLE = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
+_CODES = frozenset(KINDS[kind].code for kind in REPEATABLE)
 
 
 class Payees:
@@ -50,7 +50,7 @@ class Payees:
         is_all = only not in (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL)
         habits = payments_pb2.Habits(billers=self._billers() if is_all else ())
         lists: dict[int, Any] = {PaymentKind.SEND_MONEY: habits.payees, PaymentKind.PAY_TILL: habits.tills}
-        wanted: set[int] = set(_REPEATABLE) if is_all else {only}
+        wanted: set[int] = set(REPEATABLE) if is_all else {only}
         for payment in filter(
             None, map(self._offered, self._newest_to_each(wanted, Trails() if is_all else self._trails))
         ):
@@ -79,7 +79,7 @@ class Payees:
             if not any(self._may_be(kind, debit.code, debit.payee) for kind in wanted):
                 continue  # a payment is costly to read
             stored = view.past.payment_of(view.store.transfer_at(debit.reference))
-            if stored is not None and int(stored.record["kind"]) in _REPEATABLE:
+            if stored is not None and int(stored.record["kind"]) in REPEATABLE:
                 seen[debit.payee] = debit
                 yield stored
         trails.keep(key, self._newest, list(seen.values()))

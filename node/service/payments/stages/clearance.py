@@ -62,6 +62,8 @@ def clear_all(
             refusal, verdict = _of_pin(view.key_ring, order, signer, pin)
         if refusal is OK and terms.moves_money:
             refusal = first_broken(_of_funds(order, price, payer), _of_limits(rows, at, tiers, order, now_ns))
+            if verdict is _RIGHT and view.cap_probes.is_barred(order.payer_account, order.payee_account, now_ns):
+                refusal = first_broken(refusal, PaymentStatus.PAYEE_BALANCE_LIMIT_EXCEEDED)
             is_checked = order.refuses_repeat or payer[_KIND] != _CUSTOMER
             if is_checked and view.repeats.is_refused(order, payer[_KIND], now_ns):
                 refusal = PaymentStatus.SAME_PAYMENT_WAS_JUST_MADE  # before funds: the first one may have taken them
@@ -81,14 +83,16 @@ def dry_run(view: LedgerView, orders: Sequence[Order], now_ns: int, pin: str = "
 
 
 def refusal_before_pin(view: LedgerView, order: Order, price: Price, now_ns: int) -> PaymentStatus:
-    """For a quote. Whether a person has the money is revealed only with the PIN; an agent's float is no secret."""
+    """Return the refusal that a quote may show. Neither the payer's funds nor the payee's balance cap are checked,
+    because both would reveal a balance without the PIN. An agent's float is no secret."""
     tiers, terms = view.store.tiers, order.terms
     rows, (payer,), (payee,) = _rows_of(view, [order])
     refusal = first_broken(order.refusal, price.refusal)
     refusal = first_broken(refusal, refusal_of_parties(terms, tiers.rules, payer[_FLAGS], payee))
     if terms.too_little is not PaymentStatus.INSUFFICIENT_FUNDS:
         refusal = first_broken(refusal, _of_funds(order, price, payer))
-    return refusal or _of_limits(rows, 0, tiers, order, now_ns)
+    refusal = refusal or _of_limits(rows, 0, tiers, order, now_ns)
+    return OK if refusal is PaymentStatus.PAYEE_BALANCE_LIMIT_EXCEEDED else refusal
 
 
 def refusal_of_parties(terms: KindTerms, rules: int, payer_flags: int, payee: list[int]) -> PaymentStatus:

@@ -57,6 +57,8 @@ def order_of(
         return order
     if payment.HasField("quoted_fee_minor"):
         order = replace(order, promise=replace(order.promise, fee_max_minor=payment.quoted_fee_minor))
+    if payment.quoted_payee_account not in (0, order.payee_account):  # the number has changed hands
+        order = order.refused(PaymentStatus.QUOTE_HAS_EXPIRED)
     if payment.question_max > order.question_max:
         order = replace(order, question_max=payment.question_max)
     if payment.refuse_repeat or payment.again:

@@ -219,6 +219,7 @@ class Payment(_message.Message):
     AGAIN_FIELD_NUMBER: _builtins.int
     AS_OF_NS_FIELD_NUMBER: _builtins.int
     SAVE_BILLER_FIELD_NUMBER: _builtins.int
+    QUOTED_PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
     question_max: Global___Question.ValueType
     """the last question that the caller can show; those up to 4 are asked of every caller"""
     payment_id: _builtins.bytes
@@ -264,6 +265,10 @@ class Payment(_message.Message):
     """When the payer's session began; 0 = now. A quote tells only of a payment up to then, and `again` excuses no later one."""
     save_biller: _builtins.bool
     """of a bill: keep paybill and account number on the payer's list (GetHabits)"""
+    quoted_payee_account: _builtins.int
+    """The quote's `payee_account`. If the payee's number belongs to another account by now, nothing is paid and the status
+    is quote_has_expired. 0 = pay whoever holds the number.
+    """
     def __init__(
         self,
         *,
@@ -287,10 +292,11 @@ class Payment(_message.Message):
         again: _builtins.bool = ...,
         as_of_ns: _builtins.int = ...,
         save_biller: _builtins.bool = ...,
+        quoted_payee_account: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "quoted_fee_minor", b"quoted_fee_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "currency", b"currency", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "question_max", b"question_max", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor", "again", b"again", "amount_minor", b"amount_minor", "as_of_ns", b"as_of_ns", "currency", b"currency", "kind", b"kind", "original_number", b"original_number", "original_payment_id", b"original_payment_id", "original_receipt", b"original_receipt", "pay_request_number", b"pay_request_number", "payee", b"payee", "payee_currency", b"payee_currency", "payer", b"payer", "payer_msisdn", b"payer_msisdn", "payment_id", b"payment_id", "question_max", b"question_max", "quote", b"quote", "quoted_fee_minor", b"quoted_fee_minor", "quoted_payee_account", b"quoted_payee_account", "reference", b"reference", "refuse_repeat", b"refuse_repeat", "save_biller", b"save_biller"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__quoted_fee_minor: _TypeAlias = _typing.Literal["quoted_fee_minor"]  # noqa: Y015
     _WhichOneofArgType__quoted_fee_minor: _TypeAlias = _typing.Literal["_quoted_fee_minor", b"_quoted_fee_minor"]  # noqa: Y015
@@ -532,6 +538,8 @@ class QuotePaymentResponse(_message.Message):
     REQUESTER_NAME_FIELD_NUMBER: _builtins.int
     REQUESTER_NUMBER_FIELD_NUMBER: _builtins.int
     REQUEST_REFERENCE_FIELD_NUMBER: _builtins.int
+    PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
+    IS_NAME_WITHHELD_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     status_name: _builtins.str
     payee_name: _builtins.str
@@ -572,6 +580,12 @@ class QuotePaymentResponse(_message.Message):
     requester_number: _builtins.str
     request_reference: _builtins.str
     """as in Outcome"""
+    payee_account: _builtins.int
+    """for Payment.quoted_payee_account; 0 = the payment needs none"""
+    is_name_withheld: _builtins.bool
+    """`payee_name` is empty, because the payer's PIN is locked or the payer has looked up too many people without paying
+    them. Only quotes for an edge's certificate are limited.
+    """
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment: ...
     def __init__(
@@ -605,10 +619,12 @@ class QuotePaymentResponse(_message.Message):
         requester_name: _builtins.str = ...,
         requester_number: _builtins.str = ...,
         request_reference: _builtins.str = ...,
+        payee_account: _builtins.int = ...,
+        is_name_withheld: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "asked_name", b"asked_name", "asked_number", b"asked_number", "commission_minor", b"commission_minor", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "is_name_withheld", b"is_name_withheld", "payee_account", b"payee_account", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payee_number", b"payee_number", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "payer_name", b"payer_name", "quote", b"quote", "rate", b"rate", "request_kind", b"request_kind", "request_reference", b"request_reference", "requester_name", b"requester_name", "requester_number", b"requester_number", "status", b"status", "status_name", b"status_name", "stop_s", b"stop_s", "tariff_version", b"tariff_version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_left_today_minor: _TypeAlias = _typing.Literal["payer_left_today_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_left_today_minor: _TypeAlias = _typing.Literal["_payer_left_today_minor", b"_payer_left_today_minor"]  # noqa: Y015

@@ -1,0 +1,148 @@
+"""Reads that only prepare a USSD screen. They go to a follower in batches, over one long-lived stream.
+
+These reads never fail and never wait long. If no node answers promptly and with recent data, the result is None and
+the caller asks the leader instead. The same happens with nodes that predate this service.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+import time
+from collections.abc import Sequence
+from typing import Any
+
+import grpc
+from kibubu.payments.v1 import payments_pb2 as p
+from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
+
+from kibubu_client.batching import Batcher
+from kibubu_client.habits import HABITS_IN_CALL_MAX
+from kibubu_client.leader import LeaderCaller
+
+READS_IN_REQUEST_MAX = 512
+ANSWER_S_MAX = 0.5  # a node that takes longer is left for another
+SEARCH_EVERY_S = 0.5  # while no follower answers
+POSITION_AGE_S = 0.5  # a node must have applied every payment that this client saw confirmed twice this long ago
+_FAILURES = (grpc.RpcError, grpc.aio.UsageError, asyncio.InvalidStateError, TimeoutError)
+Read = p.Phone | p.Payment | p.HabitsQuery
+
+
+class _Stream:
+    """One open stream to one node. It carries one request at a time."""
+
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self._call: Any = screens_pb2_grpc.ScreenReadsServiceStub(channel).Read()
+        self.is_leader = False
+
+    async def ask(self, request: screens_pb2.ReadRequest) -> screens_pb2.ReadResponse | None:
+        """Return the response. If there is no usable one, close the stream and return None."""
+        response = None
+        try:
+            async with asyncio.timeout(ANSWER_S_MAX):
+                await self._call.write(request)
+                response = await self._call.read()
+        except _FAILURES:
+            pass
+        except asyncio.CancelledError:  # gRPC also raises this when the stream or its channel has been closed
+            if (task := asyncio.current_task()) is not None and task.cancelling():
+                self.close()
+                raise
+        if not isinstance(response, screens_pb2.ReadResponse) or response.is_lagging:
+            self.close()
+            return None
+        self.is_leader = response.is_leader
+        return response
+
+    def close(self) -> None:
+        self._call.cancel()
+
+
+class ScreenReads:
+    """Stays with one follower for as long as it answers. Each client chooses at random, which spreads the load."""
+
+    def __init__(self, nodes: LeaderCaller) -> None:
+        self._nodes = nodes
+        self._batcher = Batcher[Read, Any](self._send, weight_max=READS_IN_REQUEST_MAX, in_flight_max=1)
+        self._stream: _Stream | None = None
+        self._searching: asyncio.Task[None] | None = None
+        self._position_seen = self._position_ageing = self._position_min = 0
+        self._aged_at_s = 0.0
+
+    def start(self) -> None:
+        """Look for a follower in the background, unless one is in use."""
+        if (self._stream is None or self._stream.is_leader) and (self._searching is None or self._searching.done()):
+            self._searching = asyncio.get_running_loop().create_task(self._search())
+
+    def dial(self, phone: p.Phone) -> asyncio.Future[screens_pb2.Dial | None]:
+        return self._batcher.submit(phone)
+
+    def quote(self, payment: p.Payment) -> asyncio.Future[p.QuotePaymentResponse | None]:
+        """The result is also None if the quote would refuse the payment or warn of an earlier one."""
+        return self._batcher.submit(payment)
+
+    def habits(self, query: p.HabitsQuery) -> asyncio.Future[p.Habits | None]:
+        return self._batcher.submit(query, weight=READS_IN_REQUEST_MAX // HABITS_IN_CALL_MAX)
+
+    def note_position(self, position: int) -> None:
+        """Record a log position that the leader has confirmed. A follower cannot notice by itself that the leader's
+        messages reach it late, but it can be asked to have applied this position."""
+        self._position_seen = max(self._position_seen, position)
+
+    async def close(self) -> None:
+        await self._batcher.close()
+        if self._searching is not None:
+            self._searching.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await self._searching
+        if self._stream is not None:
+            self._stream.close()
+
+    def _request(self) -> screens_pb2.ReadRequest:
+        now_s = time.monotonic()
+        if now_s - self._aged_at_s >= POSITION_AGE_S:
+            self._position_min, self._position_ageing = self._position_ageing, self._position_seen
+            self._aged_at_s = now_s
+        return screens_pb2.ReadRequest(position_min=self._position_min)
+
+    async def _send(self, reads: list[Read]) -> list[Any]:
+        stream, response = self._stream, None
+        if stream is not None:
+            request = self._request()
+            request.dials.extend([one for one in reads if type(one) is p.Phone])
+            request.quotes.extend([one for one in reads if type(one) is p.Payment])
+            request.habits.extend([one for one in reads if type(one) is p.HabitsQuery])
+            response = await stream.ask(request)
+            if response is None and self._stream is stream:
+                self._stream = None
+        self.start()
+        return [None] * len(reads) if response is None else answers_in(response, reads)
+
+    async def _search(self) -> None:
+        """Try the nodes in turn until a follower answers. Meanwhile the leader's stream is better than none."""
+        while True:
+            channels = list(self._nodes.channels)
+            for channel in random.sample(channels, len(channels)):
+                stream = _Stream(channel)
+                if await stream.ask(self._request()) is None:
+                    continue
+                if self._stream is not None and stream.is_leader:
+                    stream.close()
+                    continue
+                if self._stream is not None:
+                    self._stream.close()
+                self._stream = stream
+                if not stream.is_leader:
+                    return
+            await asyncio.sleep(SEARCH_EVERY_S)
+
+
+def answers_in(response: screens_pb2.ReadResponse, reads: Sequence[Read]) -> list[Any]:
+    """Return the answers in the order of the reads."""
+    answers = {
+        p.Phone: iter(response.dials),
+        p.Payment: iter([one if one.status_name else None for one in response.quotes]),
+        p.HabitsQuery: iter(response.habits),
+    }
+    return [next(answers[type(one)]) for one in reads]

@@ -1,0 +1,95 @@
+"""Limits how many people's names a payer can see in quotes without paying them.
+
+Each node shows a payer one name after each payment, and once a day, from memory alone. That covers nearly every honest
+quote. Any further name needs the leader, which records it in the log, so the daily limit holds whichever node or edge
+answers and across restarts. Beyond the limit a quote still succeeds, but without the name.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Callable
+
+import msgspec
+from kibubu.payments.v1 import payments_pb2
+
+from kibubu_client.phones import normalised
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.statuses import CommandStatus
+from node.ledger.tiers import DAY_S, NS
+from node.ledger.usage import LAST_OUT
+from node.payments.kinds import KINDS, KindTerms
+from node.payments.tariffs import Tariffs
+from node.service.calls.admission import Admission
+from node.service.documents.puts import Puts
+from node.service.limits import NAME_LOOKUPS_DAY_MAX, NAME_LOOKUPS_OF_BUSINESS_DAY_MAX, RECENT_WALK_MAX
+from node.service.payments.parties import PaymentParties
+from node.storage.books.ledger_store import LedgerStore
+
+KIND = "name-lookups"  # a record for each payer's account: JSON of the time of each look-up, by phone number
+_DAY_NS = DAY_S * NS
+_GROWTH = 1 << 16  # accounts
+
+
+def names_a_person(terms: KindTerms) -> bool:
+    """Whether a quote of this kind shows who holds a phone number. Names of businesses are public."""
+    return terms.payee_is_number and (terms.ends_abroad or not terms.reference_is_payee)
+
+
+class NameLookups:
+    def __init__(
+        self, store: LedgerStore, tariffs: Tariffs, parties: PaymentParties, time_ns: Callable[[], int]
+    ) -> None:
+        self._store, self._tariffs, self._parties, self._time_ns = store, tariffs, parties, time_ns
+        # By payer: 32 bits that change with each payment and each day, and 32 of the number that was looked up.
+        self._free = array("Q")
+
+    def is_free(self, payer: int, number: str, last_paid_ns: int) -> bool:
+        """Whether this is the one name that the payer may see from this node without a record. Uses that chance up."""
+        if payer >= len(self._free):
+            self._free.frombytes(bytes(8 * (payer + _GROWTH - len(self._free))))
+        period = hash((last_paid_ns, self._time_ns() // _DAY_NS)) & 0xFFFF_FFFF
+        lookup, before = period << 32 | hash(number) & 0xFFFF_FFFF, self._free[payer]
+        if before >> 32 != period:
+            self._free[payer] = before = lookup
+        return before == lookup
+
+    def needs_no_record(self, payment: payments_pb2.Payment) -> bool:
+        """Whether any node may show the payee's name in the quote of this payment."""
+        terms = KINDS[payment.kind]
+        if not names_a_person(terms):
+            return True
+        payer, number = self._payer_and_number(payment)
+        row = self._store.columns[payer]
+        return not row[Column.FLAGS] & AccountFlag.PIN_LOCKED and self.is_free(payer, number, row.item(LAST_OUT))
+
+    async def record(self, payment: payments_pb2.Payment, admission: Admission) -> bool:
+        """Count a further look-up on the leader, and return whether the name may be shown."""
+        store, now_ns = self._store, self._time_ns()
+        payer, number = self._payer_and_number(payment)
+        if store.columns.item(payer, Column.FLAGS) & AccountFlag.PIN_LOCKED:
+            return False
+        paid = {debit.payee for debit in store.debits(payer, store.newest_move(payer)[1], RECENT_WALK_MAX)}
+        document = store.document(KIND, str(payer))
+        before = msgspec.json.decode(document.body, type=dict[str, int]) if document is not None else {}
+        unpaid = {
+            one: at_ns
+            for one, at_ns in before.items()
+            if now_ns - at_ns < _DAY_NS and self._parties.customer(payment.currency, one) not in paid
+        }
+        if number in unpaid or self._parties.customer(payment.currency, number) in paid:
+            return True
+        is_customer = self._parties.kind_of(payer) == AccountKind.CUSTOMER
+        if len(unpaid) >= (NAME_LOOKUPS_DAY_MAX if is_customer else NAME_LOOKUPS_OF_BUSINESS_DAY_MAX):
+            return False
+        # Of two look-ups that race, only one replaces this version of the record; the other shows no name.
+        puts = Puts("payments", now_ns)
+        puts.add(KIND, str(payer), msgspec.json.encode(unpaid | {number: now_ns}), document.version if document else 0)
+        (outcome,) = (await admission.submit(commands=puts.commands)).commands
+        return bool(outcome.status == CommandStatus.OK)
+
+    def _payer_and_number(self, payment: payments_pb2.Payment) -> tuple[int, str]:
+        ledger = self._tariffs.ledger_of(payment.currency)
+        _, payer = self._parties.caller(ledger, KINDS[payment.kind].payer_keys, payment)
+        currency = payment.payee_currency if KINDS[payment.kind].ends_abroad else payment.currency
+        return payer, normalised(payment.payee, currency)

@@ -1,0 +1,88 @@
+"""Walks an account's recent history for the payments that it made.
+
+Every dial of a phone does this, so it reads single words out of stored batches instead of decoding whole records.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import Any
+
+from msgspec import Struct
+
+from node.ledger.entry import HEADER
+from node.ledger.history import AppliedBatch
+from node.ledger.records import OFFSET_BITS, OUTCOME, PAYMENT, TRANSFER, TransferFlag
+from node.ledger.statuses import TransferCode
+
+_OFFSET_MASK = (1 << OFFSET_BITS) - 1
+_PRINCIPAL, _PENDING = int(TransferCode.PRINCIPAL), int(TransferFlag.PENDING)
+_LEG = struct.Struct("<16xQQ24x16s16xHH")  # of TRANSFER: debit_account, credit_account, group ID, code, flags
+_LINKS = struct.Struct("<40xQQQ")  # of OUTCOME: debit_previous, credit_previous, original
+_RECORD = struct.Struct("<QQ16xq24xIH")  # of PAYMENT: id_lo, id_hi, amount_minor, first_transfer, kind
+_LEG_BYTES, _LINKS_BYTES, _RECORD_BYTES = TRANSFER.itemsize, OUTCOME.itemsize, PAYMENT.itemsize
+
+
+class PaymentMade(Struct, frozen=True, gc=False):
+    payment_id: int
+    kind: int
+    payee: int
+    amount_minor: int
+    timestamp_ns: int
+    reference: int  # of its principal leg
+    was_reserved: bool
+
+
+class Batches(dict[int, tuple[AppliedBatch, int, int]]):
+    """The batches that were read so far by position, each with the offsets of its payments and its transfers."""
+
+    def __init__(self, read: Callable[[int], AppliedBatch]) -> None:
+        self._read = read
+
+    def __missing__(self, position: int) -> tuple[AppliedBatch, int, int]:
+        batch = self._read(position)
+        commands_bytes, payments = HEADER.unpack_from(batch.entry)[4:6]
+        payments_at = HEADER.size + commands_bytes
+        found = self[position] = batch, payments_at, payments_at + payments * _RECORD_BYTES
+        return found
+
+
+def payments_made(batches: Batches, account: int, reference: int, transfers_max: int) -> tuple[list[PaymentMade], bool]:
+    """Return the account's payments from this transfer back, newest first, and whether the walk reached the end."""
+    made = []
+    for _ in range(transfers_max):
+        if not reference:
+            break
+        batch, payments_at, transfers_at = batches[reference >> OFFSET_BITS]
+        offset, outcomes = reference & _OFFSET_MASK, batch.outcomes
+        debit, credit, group, code, flags = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
+        debit_previous, credit_previous, original = _LINKS.unpack_from(outcomes.data, offset * _LINKS_BYTES)
+        if not debit:  # a post or void leaves its accounts to the pending transfer
+            debit = _debit_account(batches, original)
+        elif debit == account and code == _PRINCIPAL:
+            record = _record(batch.entry[payments_at:transfers_at], group, offset)
+            if record is not None:
+                low, high, amount_minor, _, kind = record
+                was_reserved = bool(flags & _PENDING)
+                made.append(
+                    PaymentMade(
+                        high << 64 | low, kind, credit, amount_minor, batch.timestamp_ns, reference, was_reserved
+                    )
+                )
+        reference = debit_previous if debit == account else credit_previous
+    return made, not reference
+
+
+def _debit_account(batches: Batches, reference: int) -> int:
+    batch, _, transfers_at = batches[reference >> OFFSET_BITS]
+    return int(_LEG.unpack_from(batch.entry, transfers_at + (reference & _OFFSET_MASK) * _LEG_BYTES)[0])
+
+
+def _record(section: Any, payment_id: bytes, first_transfer: int) -> tuple[int, ...] | None:
+    """Return the record of the payment that begins with this transfer. A raw transfer may name a payment's ID too."""
+    records, at = bytes(section), -1
+    while (at := records.find(payment_id, at + 1)) >= 0:
+        if at % _RECORD_BYTES == 0 and (record := _RECORD.unpack_from(records, at))[3] == first_transfer:
+            return record
+    return None
