@@ -1,43 +1,57 @@
-"""`python -m ussd_edge --config FILE`: the USSD edge, served by uvicorn (uvloop, httptools)."""
+"""`python -m ussd_edge --config FILE`: the USSD edge."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
 
+import uvloop
 from prometheus_client import CollectorRegistry, Gauge
 
 from kibubu_client import Client
 from kibubu_client.tls_source import source_of
-from kibubu_process import http
 from kibubu_process.small_calls import rest_collector
-from kibubu_process.start import begin
+from kibubu_process.start import begin, refuse, until_stopped
+from ussd_edge import workers
 from ussd_edge.app import UssdApp
 from ussd_edge.config import EdgeConfig, load_config
-from ussd_edge.limits import CONNECTIONS_MAX, LEDGER_DEADLINE_S
+from ussd_edge.http_server import HttpServer
+from ussd_edge.limits import LEDGER_DEADLINE_S
 from ussd_edge.redis_store import RedisStore
 from ussd_edge.store import EmbeddedStore
 
 _log = logging.getLogger("kibubu.ussd")
+_WATCH_WORKERS_S = 0.5
 
 
 def build_app(config: EdgeConfig, registry: CollectorRegistry) -> UssdApp:
+    """Each worker gets an equal share of each gateway's rate."""
+    gateways = {
+        name: replace(one, steps_per_second_max=-(-one.steps_per_second_max // config.workers))
+        for name, one in config.settings.gateways.items()
+    }
+    return UssdApp(
+        lambda: Client(config.nodes, config.tls, deadline_s=LEDGER_DEADLINE_S),
+        lambda: RedisStore(config.redis_url, config.redis_replication) if config.redis_url else EmbeddedStore(),
+        replace(config.settings, gateways=gateways),
+        registry,
+    )
+
+
+def report_settings(config: EdgeConfig, registry: CollectorRegistry) -> None:
     Gauge("kibubu_ussd_pins_in_clear_info", "1 = PINs may cross a network without TLS", registry=registry).set(
         config.takes_pins_in_clear
     )
     for warning in _warnings(config):
         _log.warning(warning)
-    return UssdApp(
-        lambda: Client(config.nodes, config.tls, deadline_s=LEDGER_DEADLINE_S),
-        lambda: RedisStore(config.redis_url, config.redis_replication) if config.redis_url else EmbeddedStore(),
-        config.settings,
-        registry,
-    )
 
 
 def _warnings(config: EdgeConfig) -> Iterator[str]:
-    """Of what an operator must mend, though the edge can begin."""
+    """Yield what an operator must fix, although the edge can start."""
     if not config.settings.customer_care:
         yield 'screens cannot say which number to call, and send people to an agent: set it, as customer_care = "234"'
     if config.takes_pins_in_clear:
@@ -48,19 +62,54 @@ def _warnings(config: EdgeConfig) -> Iterator[str]:
     yield from config.unmet_guards
 
 
+def _load(path: Path) -> EdgeConfig:
+    config, port = load_config(path), workers.port_of_worker()
+    if not port:
+        return config
+    return replace(config, http_address=(config.http_address[0], port), metrics_address=("127.0.0.1", 0))
+
+
+async def _serve(config: EdgeConfig, registry: CollectorRegistry) -> int:
+    metrics = CollectorRegistry()
+    app, others = build_app(config, metrics), workers.Workers(metrics)
+    app.start()
+    server, host = HttpServer(app.answer), config.http_address[0]
+    try:
+        port = await server.listen(*config.http_address, config.https, shared=config.workers > 1)
+    except OSError as error:
+        await app.close()
+        refuse("edge", OSError(f"listen.http: cannot listen on {host}:{config.http_address[1]}: {error.strerror}"))
+    if workers.port_of_worker():
+        workers.report_to_first(metrics)
+    else:
+        report_settings(config, registry)
+        others.start(config.workers - 1, port)
+        registry.register(others)
+        _log.info("the edge serves on %s://%s:%d", "https" if config.https else "http", host, port)
+    rest_collector()
+    has_failed = False
+
+    async def watch_workers() -> None:
+        nonlocal has_failed
+        while not others.has_lost_one():
+            await asyncio.sleep(_WATCH_WORKERS_S)
+        _log.error("a worker process has ended, so the edge stops")
+        has_failed = True
+
+    await until_stopped(watch_workers())
+    others.terminate()
+    await server.stop()
+    await app.close()
+    others.wait()
+    return int(has_failed)
+
+
 def main() -> int:
     config, registry = begin(
-        "edge",
-        "python -m ussd_edge",
-        __doc__,
-        load_config,
-        lambda config: source_of(config.tls),
+        "edge", "python -m ussd_edge", __doc__, _load, lambda config: source_of(config.tls),
         https=lambda config: config.https,
-    )
-    app = build_app(config, registry)
-    rest_collector()
-    http.serve(app, config.http_address, connections_max=CONNECTIONS_MAX, tls=config.https)
-    return 0
+    )  # fmt: skip
+    return uvloop.run(_serve(config, registry))
 
 
 if __name__ == "__main__":

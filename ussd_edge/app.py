@@ -1,14 +1,13 @@
-"""The HTTP side of the edge: one ASGI application for all gateways, nothing of a request in any log."""
+"""The HTTP side of the edge: one application for all gateways, nothing of a request in any log."""
 
 from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable, Mapping, MutableMapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from prometheus_client import CollectorRegistry, Counter, Histogram
 
@@ -19,12 +18,12 @@ from kibubu_process.rates import RateLimit
 from kibubu_process.readiness import Readiness
 from ussd_edge import browser
 from ussd_edge.activity import is_active, note_activity
-from ussd_edge.asgi import Receive, Send, http_call, read_body, respond
 from ussd_edge.browser import BrowserPhone
 from ussd_edge.catalogues import LedgerLanguages, load_words
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.gateways.seam import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Showing, Step
 from ussd_edge.guard import Access, ForbiddenError, Refusal, admitted
+from ussd_edge.http_server import Request, Response
 from ussd_edge.limits import (
     ACTIVITY_DEADLINE_S,
     ANSWER_MS_MAX,
@@ -36,11 +35,13 @@ from ussd_edge.limits import (
 from ussd_edge.menu import texts
 from ussd_edge.menu.paging import Screen
 from ussd_edge.readiness import probe
+from ussd_edge.records import Records
 from ussd_edge.sessions import Sealer
 from ussd_edge.steps import Steps
 from ussd_edge.store import SessionStore
 
 PREFIX = "/ussd/"
+_NOT_FOUND = Response(404, b"no such path")
 _SECONDS = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5)
 _log = logging.getLogger("kibubu.ussd")
 
@@ -68,10 +69,11 @@ class EdgeSettings:
     trusted_proxies: tuple[Network, ...] = ()  # whose X-Forwarded-For says where a gateway's call comes from
     customer_care: str = ""
     menu_numbering: str = "classic"
+    refuse_dialled_pin: bool = False
 
 
 class UssdApp:
-    """`make_client` and `make_store` are called once, when the event loop runs."""
+    """`make_client` and `make_store` are called once, by `start`."""
 
     def __init__(
         self,
@@ -112,74 +114,79 @@ class UssdApp:
         self._seconds_of = {name: seconds.labels(name) for name in settings.gateways}  # found once, for each step
         self._steps_of: dict[tuple[str, str], Counter] = {}  # grows to gateways times outcomes, no further
 
-    async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
-        if scope["type"] == "lifespan":
-            await self._live(receive, send)
-        elif scope["type"] == "http":
-            await self._serve(scope, receive, send)
+    def start(self) -> None:
+        """Connect to the nodes and the session store. Needs a running event loop."""
+        settings, client, store = self._settings, self._make_client(), self._make_store()
+        records = Records(store, Sealer(settings.session_key), self._clock_ms)
+        languages = LedgerLanguages(client, records, settings.currency, settings.default_language)
+        steps = Steps(client, records, self._words_of, languages, refuses_dialled_pin=settings.refuse_dialled_pin)
+        self._open = client, store, steps
+        self._readiness = Readiness(partial(probe, client))
+        client.screen_reads.start()
 
-    async def _live(self, receive: Receive, send: Send) -> None:
-        while True:
-            message = await receive()
-            if message["type"] == "lifespan.startup":
-                client, store = self._make_client(), self._make_store()
-                steps = Steps(
-                    client, store, Sealer(self._settings.session_key), self._words_of,
-                    LedgerLanguages(client, store, self._settings.currency, self._settings.default_language),
-                    clock_ms=self._clock_ms,
-                )  # fmt: skip
-                self._open = client, store, steps
-                self._readiness = Readiness(partial(probe, client))
-                await send({"type": "lifespan.startup.complete"})
-            else:
-                if self._open is not None:
-                    await self._open[0].close()
-                    await self._open[1].close()
-                await send({"type": "lifespan.shutdown.complete"})
-                return
+    async def close(self) -> None:
+        if self._open is not None:
+            await self._open[0].close()
+            await self._open[1].close()
 
-    async def _serve(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
-        method, path = scope["method"], scope["path"]
-        name, slash, rest = path.removeprefix(PREFIX).partition("/")
-        gateway = self._gateways.get(name) if path.startswith(PREFIX) else None
-        if path == "/livez" and method == "GET":
-            await respond(send, 200, b"ok")
-        elif path == "/healthz" and method == "GET":
+    async def answer(self, request: Request) -> Response:
+        name, slash, rest = request.path.removeprefix(PREFIX).partition("/")
+        gateway = self._gateways.get(name) if request.path.startswith(PREFIX) else None
+        if gateway is None:
+            return await self._other_path(request)
+        started_at = time.perf_counter()
+        step = self._step_of(gateway, request, slash + rest)
+        if isinstance(step, Response):
+            return step
+        screen, token = await self._answer(gateway, step)
+        reply = gateway.render(step, Showing(screen.fitted, screen.ends, token))
+        self._count(gateway, screen.outcome)
+        self._seconds_of[name].observe(time.perf_counter() - started_at)
+        return Response(200, reply.body, reply.headers, reply.content_type)
+
+    async def _other_path(self, request: Request) -> Response:
+        if request.method != "GET":
+            return _NOT_FOUND
+        if request.path == "/livez":
+            return Response(200, b"ok")
+        if request.path == "/healthz":
             reason = await self._readiness.reason() if self._readiness is not None else "starting"
-            await respond(send, 503 if reason else 200, (reason or "ok").encode())
-        elif gateway is None:
-            phone = self._phone if method == "GET" else None
-            page = phone.answer(path, bytes(scope["query_string"])) if phone is not None else None
-            if page is None:
-                await respond(send, 404, b"no such path")
-            else:
-                await respond(send, 200, page[0], browser.HEADERS, page[1])
-        elif method not in gateway.methods:
-            allowed = ", ".join(sorted(gateway.methods))
-            await respond(send, 405, f"only {allowed}".encode(), ((b"allow", allowed.encode()),))
-        else:
-            body = await read_body(receive)
-            if body is None:
-                self._count(gateway, "bad_request")
-                await respond(send, 413, f"body: at most {BODY_BYTES_MAX} bytes".encode())
-            else:
-                address = caller_address(scope, self._settings.trusted_proxies)
-                call = http_call(scope, slash + rest, body, address, self._settings.currency)
-                await self._call(gateway, call, send)
+            return Response(503 if reason else 200, (reason or "ok").encode())
+        page = self._phone.answer(request.path, request.query) if self._phone is not None else None
+        return _NOT_FOUND if page is None else Response(200, page[0], browser.HEADERS, page[1])
 
-    async def _call(self, gateway: Gateway, call: HttpCall, send: Send) -> None:
+    def _step_of(self, gateway: Gateway, request: Request, path: str) -> Step | Response:
+        """Check the gateway's guards and rate, and parse its request. Return the response if it is refused."""
+        settings = self._settings
+        if request.method not in gateway.methods:
+            allowed = ", ".join(sorted(gateway.methods))
+            return Response(405, f"only {allowed}".encode(), ((b"allow", allowed.encode()),))
+        if request.body is None:
+            self._count(gateway, "bad_request")
+            return Response(413, f"body: at most {BODY_BYTES_MAX} bytes".encode())
+        address = request.address
+        if settings.trusted_proxies:
+            seen = {"client": (address,), "headers": request.headers.items()}
+            address = caller_address(seen, settings.trusted_proxies)
+        call = HttpCall(
+            request.method, path, request.query, request.headers, request.body, address, request.certificate,
+            settings.currency,
+        )  # fmt: skip
         try:
-            call = admitted(self._settings.gateways[gateway.name].access, gateway, call)
+            call = admitted(settings.gateways[gateway.name].access, gateway, call)
+            if not self._gateway_rates[gateway.name].allows("", time.monotonic()):
+                self._count(gateway, "gateway_too_often")
+                return Response(429, b"too many requests", ((b"retry-after", b"1"),))
+            return gateway.parse(call, settings.service_code)
         except ForbiddenError as error:
             self._count(gateway, "forbidden")
             self._warn_once(gateway, error.refusal)
-            await respond(send, 403, b"wrong gateway secret, signature or address")
-            return
-        if not self._gateway_rates[gateway.name].allows("", time.monotonic()):
-            self._count(gateway, "gateway_too_often")
-            await respond(send, 429, b"too many requests", ((b"retry-after", b"1"),))
-        else:
-            await self._step(gateway, call, send)
+            return Response(403, b"wrong gateway secret, signature or address")
+        except NoSuchPathError:
+            return _NOT_FOUND
+        except BadRequestError as error:
+            self._count(gateway, "bad_request")
+            return Response(400, str(error).encode())
 
     def _warn_once(self, gateway: Gateway, refusal: Refusal) -> None:
         """An operator could not find out otherwise which guard keeps the provider out."""
@@ -187,26 +194,9 @@ class UssdApp:
             self._warned.add((gateway.name, refusal))
             _log.warning("gateways.%s.%s", gateway.name, refusal.value)
 
-    async def _step(self, gateway: Gateway, call: HttpCall, send: Send) -> None:
-        started_at = time.perf_counter()
-        try:
-            step = gateway.parse(call, self._settings.service_code)
-        except NoSuchPathError:
-            await respond(send, 404, b"no such path")
-            return
-        except BadRequestError as error:
-            self._count(gateway, "bad_request")
-            await respond(send, 400, str(error).encode())
-            return
-        screen, token = await self._answer(gateway, step)
-        reply = gateway.render(step, Showing(screen.fitted, screen.ends, token))
-        await respond(send, 200, reply.body, reply.headers, reply.content_type)
-        self._count(gateway, screen.outcome)
-        self._seconds_of[gateway.name].observe(time.perf_counter() - started_at)
-
     async def _answer(self, gateway: Gateway, step: Step) -> tuple[Screen, str]:
         if self._open is None:
-            raise RuntimeError("the server did not announce its start")
+            raise RuntimeError("the application was not started")
         _, store, steps = self._open
         if step.phase is Phase.STATUS:
             return Screen("", ends=not await is_active(store, gateway, step), outcome="status"), ""

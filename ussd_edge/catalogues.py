@@ -27,9 +27,9 @@ from ussd_edge.limits import (
 )
 from ussd_edge.menu.texts import ENGLISH, LANGUAGES, Sentences
 from ussd_edge.menu.words import Words
+from ussd_edge.records import Records
 from ussd_edge.septets import without_marks
-from ussd_edge.sessions import store_key
-from ussd_edge.store import SessionStore, StoreDownError
+from ussd_edge.store import StoreDownError
 
 FOLDER = Path(__file__).resolve().parent / "locale"
 MENU_DOMAIN, SMS_DOMAIN = "kibubu", "sms"
@@ -76,9 +76,9 @@ class Languages(Protocol):
 class LedgerLanguages:
     """If the store or the ledger is down, the chosen language may be lost, but the step succeeds."""
 
-    def __init__(self, client: Client, store: SessionStore, currency: str, default: str) -> None:
+    def __init__(self, client: Client, records: Records, currency: str, default: str) -> None:
         self._client = client
-        self._store = store
+        self._records = records
         self._currency = currency
         self._default = default
 
@@ -87,15 +87,17 @@ class LedgerLanguages:
         return self._default
 
     async def language_of(self, holder: Holder) -> str:
-        with contextlib.suppress(StoreDownError):
-            stored = await self._store.get(store_key("language", holder.msisdn))
-            if stored in LANGUAGES:
-                return stored
-        language, seconds_max = self._default, LANGUAGE_UNKNOWN_S_MAX
-        with contextlib.suppress(KibubuError):
-            chosen = await holder.language()
-            language = chosen if chosen in LANGUAGES else self._default
-            seconds_max = LANGUAGE_REMEMBERED_S_MAX
+        try:
+            stored = await self._records.get(("language", holder.msisdn), str, LANGUAGE_S_MAX)
+        except StoreDownError:
+            stored = None
+        if stored in LANGUAGES:
+            return stored
+        try:
+            chosen, seconds_max = await holder.language(), LANGUAGE_REMEMBERED_S_MAX
+        except KibubuError:
+            chosen, seconds_max = "", LANGUAGE_UNKNOWN_S_MAX
+        language = chosen if chosen in LANGUAGES else self._default
         await self._remember(holder.msisdn, language, seconds_max)
         return language
 
@@ -113,4 +115,4 @@ class LedgerLanguages:
 
     async def _remember(self, msisdn: str, language: str, seconds_max: int) -> None:
         with contextlib.suppress(StoreDownError):
-            await self._store.put(store_key("language", msisdn), language, seconds_max)
+            await self._records.put(("language", msisdn), language, seconds_max)

@@ -34,7 +34,7 @@ from ussd_edge.app import EdgeSettings
 from ussd_edge.gateway_config import GatewayTable, Rate, gateway_settings, unmet_without_proxy
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.guard import Access
-from ussd_edge.limits import HANDSET_STEPS_PER_MINUTE_MAX
+from ussd_edge.limits import HANDSET_STEPS_PER_MINUTE_MAX, WORKERS_MAX
 from ussd_edge.menu.journeys import NUMBERINGS
 from ussd_edge.menu.texts import LANGUAGES
 from ussd_edge.redis_servers import Replication
@@ -88,6 +88,12 @@ class EdgeFile(Table, frozen=True):
     trusted_proxies: Annotated[Networks, "whose X-Forwarded-For says where a call comes from"] = ()
     behind_tls: Annotated[bool, "a TLS proxy or a VPN carries what gateways send, PINs included"] = False
     handset_steps_per_minute_max: Annotated[Rate, "of one phone"] = HANDSET_STEPS_PER_MINUTE_MAX
+    refuse_dialled_pin: Annotated[
+        bool, "also for gateways that send all inputs, refuse a PIN in a session's first request; needs one store"
+    ] = False
+    workers: Annotated[
+        int, Meta(ge=1, le=WORKERS_MAX, title=f"1 to {WORKERS_MAX}"), "processes on this port; several need Redis"
+    ] = 1
     https: Annotated[Https, "with it, `listen.http` speaks TLS itself"] = Https()
     development: Annotated[Development, "for an edge that serves its own machine"] = Development()
     log: Log = Log()
@@ -106,6 +112,7 @@ class EdgeConfig:
     redis_replication: Replication | None
     https: ServerContext | None
     unmet_guards: tuple[str, ...]  # unless a proxy meets them
+    workers: int = 1
 
 
 def load_config(path: Path) -> EdgeConfig:
@@ -115,6 +122,10 @@ def load_config(path: Path) -> EdgeConfig:
         settings = _settings(file)
         if file.behind_tls or file.trusted_proxies or not is_loopback(host):
             _check_guards(settings)
+        if file.workers > 1 and not file.sessions.redis_url:
+            raise ConfigError(
+                "workers: several processes need sessions.redis_url, because any of them may get any step"
+            )
         https = _https(file.https, settings)
         return EdgeConfig(
             http_address=(host, port),
@@ -127,6 +138,7 @@ def load_config(path: Path) -> EdgeConfig:
             redis_replication=_replication(file.sessions),
             https=https,
             unmet_guards=_unmet_guards(settings, host, ends_tls=https is not None),
+            workers=file.workers,
         )
 
 
@@ -158,6 +170,7 @@ def _settings(file: EdgeFile) -> EdgeSettings:
         default_language=file.default_language,
         customer_care=file.customer_care,
         menu_numbering=file.menu_numbering,
+        refuse_dialled_pin=file.refuse_dialled_pin,
         browser_phone=file.development.browser_phone,
         sms_file=file.development.sms_file,
         trusted_proxies=tuple(map(ip_network, file.trusted_proxies)),

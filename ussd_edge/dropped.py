@@ -3,15 +3,13 @@ dropped: one under way is kept to go on with, one that ended with a payment to s
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable
-
 from ussd_edge.limits import RESUME_S_MAX
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN
 from ussd_edge.menu.marks import stoppable_s
 from ussd_edge.menu.paging import Screen
-from ussd_edge.sessions import Dropped, Kept, Origin, Sealer, store_key
-from ussd_edge.store import SessionStore, StoreDownError
+from ussd_edge.records import Records
+from ussd_edge.sessions import Dropped, Kept, Origin
+from ussd_edge.store import StoreDownError
 
 # What was kept stays, to learn the real outcome: also for who reads "we still do not know" and leaves by Exit.
 _OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST, "exit"})
@@ -20,23 +18,24 @@ _OPEN_ENDS = frozenset({UNKNOWN, NOT_APPLIED, SESSION_LOST, "exit"})
 class DroppedSessions:
     """Without the store a phone starts afresh."""
 
-    def __init__(self, store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> None:
-        self._store, self._sealer, self._clock_ms = store, sealer, clock_ms
+    def __init__(self, records: Records) -> None:
+        self._records, self._clock_ms = records, records.clock_ms
 
     async def remember(self, msisdn: str, origin: Origin, screen: Screen) -> None:
-        context, kept = ("dropped", msisdn), self._kept(origin, screen)
-        with contextlib.suppress(StoreDownError):
-            if kept is not None:
-                await self._store.put(store_key(*context), self._sealer.seal(kept, *context), RESUME_S_MAX)
+        try:
+            if (kept := self._kept(origin, screen)) is not None:
+                await self._records.put(("dropped", msisdn), kept, RESUME_S_MAX)
             elif screen.outcome not in _OPEN_ENDS:
-                await self._store.drop(store_key(*context))
+                await self._records.drop(("dropped", msisdn))
+        except StoreDownError:
+            pass
 
     async def before(self, msisdn: str, origin: Origin) -> Dropped | None:
         """The phone's session before the one of this origin."""
-        context, kept = ("dropped", msisdn), None
-        with contextlib.suppress(StoreDownError):
-            if sealed := await self._store.get(store_key(*context)):
-                kept = self._sealer.open(sealed, *context, now_ms=self._clock_ms(), age_ms_max=RESUME_S_MAX * 1_000)
+        try:
+            kept = await self._records.get(("dropped", msisdn), Kept, RESUME_S_MAX)
+        except StoreDownError:
+            return None
         if kept is None or kept.origin == origin:
             return None
         return Dropped(

@@ -5,8 +5,10 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import Enum
+
+from msgspec.structs import replace
 
 from kibubu_process.addresses import Network, is_within
 from ussd_edge.gateways.seam import Gateway, HttpCall

@@ -18,10 +18,18 @@ class Lately:
         self._rate = RateLimit(LATELY_PER_SECOND_MAX, 1.0, keys_max=1)  # spares the ledger after a crash
 
     async def lost_ms(self) -> int:
-        """When the store began to remember; 0 = so long ago that nothing of use is missing. Raises StoreDownError."""
+        """Return when the store began to remember, or 0 if that is too long ago to matter or too many phones have asked
+        this second. Raises StoreDownError."""
+        now_ms = self._clock_ms()
+        return await self._since_ms() if self._rate.allows("", now_ms / 1_000) else 0
+
+    async def is_new(self) -> bool:
+        """Whether the store began to remember only minutes ago. Raises StoreDownError."""
+        return bool(await self._since_ms())
+
+    async def _since_ms(self) -> int:
         now_ms = self._clock_ms()
         since = await self._store.get(_SINCE) or str(now_ms)
-        if since == str(now_ms) or not self._store.waits:  # refreshed, or a full store would evict it first
+        if since == str(now_ms) or not self._store.is_remote:  # refreshed, or a full store would evict it first
             await self._store.put(_SINCE, since, _SINCE_S_MAX)
-        is_lately = now_ms - int(since) < RESUME_S_MAX * 1_000
-        return int(since) if is_lately and self._rate.allows("", now_ms / 1_000) else 0
+        return int(since) if now_ms - int(since) < RESUME_S_MAX * 1_000 else 0

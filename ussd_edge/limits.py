@@ -16,7 +16,8 @@ INPUTS_MAX = 40
 INPUT_CHARACTERS_MAX = 64
 
 # What the edge keeps, and for how long.
-SESSIONS_MAX = 200_000  # in the embedded store; beyond it the oldest is forgotten
+SESSIONS_MAX = 500_000  # records in the embedded store, five for a payment; beyond it the oldest is forgotten
+LIVE_SESSIONS_MAX, LIVE_SESSION_MS_MAX = 50_000, 60_000  # sessions whose profile and progress are cached, and how long
 SESSION_S_MAX = 300  # networks end a session after 120 to 180 seconds
 RESUME_S_MAX = 600  # how long a dropped session can be resumed
 UNSURE_S_MAX = 30  # a payment that the ledger does not have by then was not made
@@ -49,6 +50,7 @@ STORE_CALL_S_MAX = 1.0  # of one try, with finding the primary and waiting for a
 STORE_PAUSE_S = 0.1  # between two tries while Redis fails over
 SENTINEL_ANSWER_S_MAX = 1.0  # how long a Sentinel's word about the primary is believed
 ACTIVITY_DEADLINE_S = 0.2  # for noting or telling whether a session goes on
-CONNECTIONS_MAX = 2_000
+CONNECTIONS_MAX = 2_000  # of one process
+WORKERS_MAX = 64
 STORE_CONNECTIONS_MAX = 50
 REQUEST_REFERENCE_SEPTETS_MAX = 32  # how much of a business's reference is shown to the customer who is asked to pay

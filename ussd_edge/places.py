@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from ussd_edge.menu.marks import Input, stoppable_s, text_of
 from ussd_edge.menu.paging import NEXT
@@ -10,8 +10,7 @@ from ussd_edge.menu.walk import GO_ON
 from ussd_edge.sessions import Dropped, Origin
 
 
-@dataclass(frozen=True, slots=True)
-class Place:
+class Place(Struct, frozen=True, gc=False):
     """Where a session stands, its newest input included. `offered`: the first screen tells of that session."""
 
     origin: Origin

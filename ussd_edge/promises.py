@@ -1,30 +1,24 @@
-"""What a screen has said, until the input that answers it: a rate, a fee, the keys of a list, a field to correct.
+"""Remembers what a screen has shown until the input that answers it: a rate, a fee and payee, the keys of a list, or a
+field to correct.
 
-It lies in the session store, sealed, under the place of that screen. A screen that is asked for again shows the same.
-A PIN takes the rate that the last screen before it showed, or none: a store that has forgotten costs a customer one
-more look, and never pays at another rate. Of a plain payment at home only the fee is kept, a number that says nothing
-of anybody: it never costs more than was shown.
+It is kept in the session store under the place of that screen, so a screen that is requested again shows the same. A
+PIN pays at the rate that the last screen showed, or not at all: if the store has lost it, the customer sees a new one.
 """
 
 from __future__ import annotations
 
 import base64
 import contextlib
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TypeVar
-
-import msgspec
 
 from ussd_edge.limits import DAY_S, PROMISE_S_MAX, SESSION_S_MAX
 from ussd_edge.menu.answers import Answer, Offer
 from ussd_edge.menu.asks import AskDigest, AskOffer, AskOfMemory, AskTurn
 from ussd_edge.menu.marks import Turn
-from ussd_edge.sessions import EVER_MS, Origin, Sealer, store_key
+from ussd_edge.records import Context, Records
+from ussd_edge.sessions import EVER_MS, Origin
 from ussd_edge.step_ids import what_of
-from ussd_edge.store import SessionStore, StoreDownError
-
-Value = TypeVar("Value")
+from ussd_edge.store import StoreDownError
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,77 +42,70 @@ class Promise:
 class Promises:
     """Those of one session."""
 
-    def __init__(
-        self, store: SessionStore, sealer: Sealer, origin: Origin, msisdn: str, clock_ms: Callable[[], int]
-    ) -> None:
-        self._store, self._sealer, self._clock_ms = store, sealer, clock_ms
-        self._context = ("promise", origin.gateway, origin.session_id, msisdn)
-        self._begun_ms = origin.begun_ms
+    __slots__ = ("_begun_ms", "_context", "_number", "_records")
+
+    def __init__(self, records: Records, origin: Origin, msisdn: str) -> None:
+        self._records, self._begun_ms = records, origin.begun_ms
+        self._context = self._number = ("promise", origin.gateway, origin.session_id, msisdn)
+        if origin.follows_ms:  # what the earlier session with this number was shown does not bind this one
+            self._context = (*self._number, f"after {origin.follows_ms}")
 
     async def is_number_reused(self) -> bool:
         """Whether an earlier session of this phone has asked this under the same number, within a day."""
         if self._begun_ms != EVER_MS:
-            key = store_key(*self._context, "first")
+            records, context = self._records, (*self._number, "first")
             with contextlib.suppress(StoreDownError):
-                if not await self._store.add(key, str(self._begun_ms or self._clock_ms()), DAY_S):
-                    return int(await self._store.get(key) or self._begun_ms) < self._begun_ms
+                if not await records.add(context, str(self._begun_ms or records.clock_ms()), DAY_S):
+                    return int(await records.get(context, str, DAY_S) or self._begun_ms) < self._begun_ms
         return False
 
+    async def offer(self, ask: AskOffer) -> Answer:
+        """Keep or recall what a screen offered. A store that is down keeps nothing and recalls nothing."""
+        context = (*self._context, str(ask.screen), ask.about if isinstance(ask.about, str) else what_of(ask.about))
+        try:
+            if ask.keep is not None and await self._records.add(context, ask.keep, PROMISE_S_MAX):
+                return Answer("ok", offer=ask.keep)
+            return Answer("ok", offer=await self._records.get(context, Offer, PROMISE_S_MAX))
+        except StoreDownError:
+            return Answer("ok")
+
     async def answer(self, ask: AskOfMemory) -> Answer:
-        """A store that is down keeps nothing and recalls nothing."""
+        if isinstance(ask, AskOffer):
+            return await self.offer(ask)
         if isinstance(ask, AskDigest):
-            return Answer("ok", digest=self._sealer.digest(*self._context, ask.pin))
+            return Answer("ok", digest=self._records.sealer.digest(*self._context, ask.pin))
         with contextlib.suppress(StoreDownError):
-            if isinstance(ask, AskOffer):
-                return Answer("ok", offer=await self._offer(ask))
             return Answer("ok", turn=await self._turn(ask))
         return Answer("ok")
 
     async def shown(self, screen: int, what: str) -> Promise | None:
         """What the screen behind so many inputs has promised for this order. None also where the store is down."""
-        context = (*self._context, str(screen))
         with contextlib.suppress(StoreDownError):
-            promise = self._opened(await self._store.get(store_key(*context)), context, Promise)
-            if promise is not None and promise.what == what:
-                return promise
+            for context in self._places(screen, what):
+                promise = await self._records.get(context, Promise, PROMISE_S_MAX)
+                if promise is not None and promise.what == what:
+                    return promise
         return None
 
     async def keep(self, screen: int, promise: Promise) -> Promise:
         """Stores the promise and returns the one to show, which a concurrent call may have stored first. Raises
         StoreDownError: a quote that is not stored must not be shown."""
-        context = (*self._context, str(screen))
-        if await self._store.add(store_key(*context), self._sealed(promise, context), PROMISE_S_MAX):
-            return promise
-        first = await self.shown(screen, promise.what)
-        if first is None:
-            raise StoreDownError("what was promised cannot be read")
-        return first
+        for context in self._places(screen, promise.what):
+            if await self._records.add(context, promise, PROMISE_S_MAX):
+                return promise
+            if (first := await self.shown(screen, promise.what)) is not None:
+                return first
+        raise StoreDownError("what was promised cannot be read")
 
-    async def _offer(self, ask: AskOffer) -> Offer | None:
-        context = (*self._context, str(ask.screen), ask.about if isinstance(ask.about, str) else what_of(ask.about))
-        key, offer = store_key(*context), ask.keep
-        if offer is not None:
-            is_plain = offer.fee_minor is not None and offer == Offer(fee_minor=offer.fee_minor)
-            if await self._store.add(
-                key, str(offer.fee_minor) if is_plain else self._sealed(offer, context), PROMISE_S_MAX
-            ):
-                return offer
-        stored = await self._store.get(key)
-        return Offer(fee_minor=int(stored)) if stored and stored.isdecimal() else self._opened(stored, context, Offer)
+    def _places(self, screen: int, what: str) -> tuple[Context, Context]:
+        """Edges of earlier releases know only the first place. The second serves if a session number has come again
+        with another order."""
+        return (*self._context, str(screen)), (*self._context, str(screen), "rate", what)
 
     async def _turn(self, ask: AskTurn) -> Turn | None:
         # The input may be a PIN: without the edge's key, its place in the store must not lead back to it.
-        context = (*self._context, "turn", self._sealer.digest(*self._context, str(ask.step), *ask.typed))
+        context = (*self._context, "turn", self._records.sealer.digest(*self._context, str(ask.step), *ask.typed))
         if ask.keep is None:
-            return self._opened(await self._store.get(store_key(*context)), context, Turn)
-        await self._store.put(store_key(*context), self._sealed(ask.keep, context), SESSION_S_MAX)
+            return await self._records.get(context, Turn, PROMISE_S_MAX)
+        await self._records.put(context, ask.keep, SESSION_S_MAX)
         return ask.keep
-
-    def _sealed(self, value: Promise | Offer | Turn, context: tuple[str, ...]) -> str:
-        return self._sealer.seal_plain({"p": msgspec.to_builtins(value), "t": self._clock_ms()}, *context)
-
-    def _opened(self, sealed: str | None, context: tuple[str, ...], kind: type[Value]) -> Value | None:
-        if not sealed:
-            return None
-        plain = self._sealer.open_plain(sealed, *context, now_ms=self._clock_ms(), age_ms_max=PROMISE_S_MAX * 1_000)
-        return None if plain is None else msgspec.convert(plain["p"], kind)

@@ -44,7 +44,7 @@ class RedisStore:
     """`url` as redis-py takes it: redis://, rediss:// (TLS) or unix://. With Sentinels, its host is the name under
     which they watch the primary."""
 
-    waits = True
+    is_remote = True
 
     def __init__(self, url: str, replication: Replication | None = None) -> None:
         self._servers = servers_at(url, replication)

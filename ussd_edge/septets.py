@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import unicodedata
 
 SCREEN_SEPTETS_MAX = 182
@@ -13,6 +14,7 @@ BASIC_IN_ORDER = (  # by their codes, without the escape at 0x1B
 BASIC = frozenset(BASIC_IN_ORDER)
 EXTENSION = frozenset("^{}\\[~]|€\f")  # an escape septet and one more
 _SHOWN = BASIC | EXTENSION
+_other_than_basic = re.compile(f"[^{re.escape(''.join(sorted(BASIC)))}]").search  # faster than a set for whole screens
 _OTHERWISE = {
     "`": "'", "’": "'", "‘": "'", "“": '"', "”": '"', "–": "-", "—": "-", "…": "...",
     "ɓ": "b", "ɗ": "d", "ƙ": "k", "ƴ": "y", "Ɓ": "B", "Ɗ": "D", "Ƙ": "K", "Ƴ": "Y",
@@ -21,7 +23,7 @@ _OTHERWISE = {
 
 def length(text: str) -> int:
     """Septets of a text that is all GSM 7-bit. Raises ValueError for any other character."""
-    if BASIC.issuperset(text):
+    if not _other_than_basic(text):
         return len(text)
     total = 0
     for character in text:
@@ -75,7 +77,7 @@ def abridged(text: str, septets_max: int) -> str:
 
 def shortened(text: str, septets_max: int) -> str:
     """As GSM text of at most so many septets; what was cut ends in two dots."""
-    if len(text) <= septets_max and BASIC.issuperset(text):
+    if len(text) <= septets_max and not _other_than_basic(text):
         return text
     gsm = to_gsm(text)
     if length(gsm) <= septets_max:

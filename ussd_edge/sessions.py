@@ -1,4 +1,4 @@
-"""What is kept of a session, always sealed: in a gateway's token, or in the session store.
+"""What is kept of a session, and how it is encrypted for a gateway's token or a remote session store.
 
 A sealed text is AES-256-GCM under the edge's key: nobody reads the numbers and sums in it, nobody changes it, and it
 opens only for the gateway, session and phone that it was made for, and only for a while. PINs are never in it.
@@ -21,6 +21,7 @@ from typing import Any
 import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from msgspec import Struct
 
 from ussd_edge.menu.marks import Challenged, Input, Mark, StaleQuote, Stoppable, Turn, WrongPin
 
@@ -48,10 +49,10 @@ class Origin:
     gateway: str
     session_id: str
     begun_ms: int = field(default=0, compare=False)
+    follows_ms: int = field(default=0, compare=False)  # when an earlier session had the same id; 0 = none is known
 
 
-@dataclass(frozen=True, slots=True)
-class Dropped:
+class Dropped(Struct, frozen=True, gc=False):
     """An unfinished session that the phone may resume. `tried_ms`: the time of a PIN whose outcome stayed unknown, 0 =
     there was none. `looks`: the phone is offered to look the payment up again, not to resume. `recap`: what the
     first screen says of it."""
@@ -64,8 +65,7 @@ class Dropped:
     at_ms: int = 0  # of its last step; known only at the next dial
 
 
-@dataclass(frozen=True, slots=True)
-class Kept:
+class Kept(Struct, frozen=True, gc=False):
     origin: Origin
     inputs: tuple[Input, ...]
     at_ms: int
@@ -142,6 +142,8 @@ def _plain(kept: Kept) -> dict[str, Any]:
     plain: dict[str, Any] = {"o": [kept.origin.gateway, kept.origin.session_id], "i": inputs, "t": kept.at_ms}
     if kept.origin.begun_ms:
         plain["b"] = kept.origin.begun_ms
+    if kept.origin.follows_ms:
+        plain["f"] = kept.origin.follows_ms
     if kept.ended:
         plain["e"] = 1
     if kept.tried:
@@ -163,7 +165,7 @@ def _kept(plain: dict[str, Any]) -> Kept:
     dropped = plain.get("d")
     offered = _dropped(plain.get("dw", ""), *dropped[:6]) if dropped else None
     gateway, session_id = plain["o"]
-    origin = Origin(gateway, session_id, plain.get("b", 0))
+    origin = Origin(gateway, session_id, plain.get("b", 0), plain.get("f", 0))
     return Kept(
         origin,
         _path(plain["i"]),

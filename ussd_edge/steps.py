@@ -1,9 +1,12 @@
-"""One step of a session: finds the path that led to it, has the menu tell the screen, keeps what the next step needs.
+"""Answers one step of a session: finds the inputs that led to it, has the menu make the screen, and stores what the
+next step needs.
 
-Where the gateway sends the whole path, nothing is needed, and only when it began is noted. Elsewhere the path before
-comes back in the gateway's token or from the session store. Payment ids follow from where the session began and from
-the place of the PIN in its path, so whatever is sent again is the same payment; and a dropped session that is gone on
-with is the same.
+A gateway either sends all inputs each time, or the earlier ones come back from its token or from the session store.
+Payment IDs are derived from the session's origin and the place of the PIN among its inputs, so a repeated request is
+the same payment, and so is a dropped session that is resumed.
+
+The edge caches each live session's profile and progress through the menu. The cache only saves work: an edge without
+it reads the profile again, replays the inputs, and shows the same screen.
 """
 
 from __future__ import annotations
@@ -11,9 +14,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import time
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from collections import OrderedDict
+from collections.abc import Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from kibubu_client import Client, KibubuError
 from ussd_edge.catalogues import Languages
@@ -26,6 +31,9 @@ from ussd_edge.limits import (
     ANSWER_MS_MAX,
     KEEPING_S_MAX,
     LATELY_DEADLINE_S,
+    LIVE_SESSION_MS_MAX,
+    LIVE_SESSIONS_MAX,
+    PROMISE_S_MAX,
     REPLAY_CHARACTERS_MIN,
     REPLAY_MS_MAX,
     RETRY_MS_MAX,
@@ -33,122 +41,130 @@ from ussd_edge.limits import (
 )
 from ussd_edge.menu import resuming, texts
 from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
-from ussd_edge.menu.asks import Asking, Result
 from ussd_edge.menu.marks import Mark, stoppable_s, text_of
 from ussd_edge.menu.paging import Screen
-from ussd_edge.menu.session import converse, dialled_inputs
+from ussd_edge.menu.session import Progress, converse, dialled_inputs, has_pin
 from ussd_edge.menu.walk import GO_ON, Phone
 from ussd_edge.menu.words import Words
 from ussd_edge.places import Place, chosen
-from ussd_edge.promises import Promises
-from ussd_edge.sessions import EVER_MS, Dropped, Kept, Origin, Sealer, store_key
-from ussd_edge.step_ids import StepIds
-from ussd_edge.store import Found, SessionStore, StoreDownError
+from ussd_edge.records import Context, Records
+from ussd_edge.sessions import EVER_MS, Dropped, Kept, Origin
+from ussd_edge.store import StoreDownError
 
 
-@dataclass(frozen=True, slots=True)
-class _Call:
-    """Who is answered in this step, and until when the ledger is waited for, by the event loop's clock."""
+class _Live(Struct, gc=False):
+    """What this edge has cached of a session."""
 
     holder: Holder
     phone: Phone
-    until_s: float
+    until_ms: int
+    progress: Progress
+    origin: Origin | None = None  # of the progress
 
 
-@dataclass(slots=True)
-class _Fallback:
-    """What to show if the store is down or time runs out. A final screen is shown anyway, because what it reports has
-    happened. Until the session is found (`is_placed`), the step may be the retry of one that paid."""
+class _Call(Struct, gc=False):
+    """One step's state. It says what to show if the store is down or time runs out."""
 
+    context: Context
+    until_s: float  # for ledger calls, by the event loop's clock
     words: Words
-    is_placed: bool
-    screen: Screen | None = None
+    is_placed: bool  # until the session is found, the step may be the retry of one that paid
+    screen: Screen | None = None  # a final screen is shown in any case, because what it reports has happened
 
-    def shown(self) -> Screen:
+    def fallback(self) -> Screen:
         text = texts.BUSY if self.is_placed else texts.BROKEN
         return self.screen or Screen(self.words(text), ends=True, outcome="store_down")
 
 
 class Steps:
-    """`clock_ms` is the time of day, since several edges share a store."""
-
     def __init__(
-        self,
-        client: Client,
-        store: SessionStore,
-        sealer: Sealer,
-        words_of: Mapping[str, Words],
-        languages: Languages,
-        *,
-        clock_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
-    ) -> None:
+        self, client: Client, records: Records, words_of: Mapping[str, Words], languages: Languages, *,
+        refuses_dialled_pin: bool = False,
+    ) -> None:  # fmt: skip
         self._client = client
-        self._store = store
-        self._sealer = sealer
+        self._records = records
+        self._clock_ms = records.clock_ms
         self._words_of = words_of
         self._languages = languages
-        self._currency = words_of[languages.default].currency
-        self._clock_ms = clock_ms
-        self._numbering = words_of[languages.default].numbering
-        self._dropped = DroppedSessions(store, sealer, clock_ms)
-        self._lately = Lately(store, clock_ms)
+        self._refuses_dialled_pin = refuses_dialled_pin
+        self._words = words_of[languages.default]
+        self._currency, self._numbering = self._words.currency, self._words.numbering
+        self._dropped = DroppedSessions(records)
+        self._lately = Lately(records.store, records.clock_ms)
+        self._live: OrderedDict[Context, _Live] = OrderedDict()
+        self._loop = asyncio.get_running_loop()
 
     async def take(self, gateway: Gateway, step: Step, within_s: float = ANSWER_MS_MAX / 1_000) -> tuple[Screen, str]:
-        """The screen, and the token for a gateway that carries one. Returns `within_s`, even if store or ledger
-        hang."""
-        fallback = _Fallback(self._words_of[self._languages.default], is_placed=step.phase is Phase.BEGIN)
-        ledger_until_s = asyncio.get_running_loop().time() + within_s - KEEPING_S_MAX
+        """Return the screen, and the token for a gateway that carries one. It returns within `within_s`, even if the
+        store or the ledger hangs."""
+        context = ("session", gateway.name, step.session_id, step.msisdn)
+        call = _Call(context, self._loop.time() + within_s - KEEPING_S_MAX, self._words, step.phase is Phase.BEGIN)
         try:
-            async with asyncio.timeout(within_s) if self._store.waits else contextlib.nullcontext():
-                return await self._taken(gateway, step, fallback, ledger_until_s)
+            if not self._records.store.is_remote:
+                return await self._taken(gateway, step, call)
+            async with asyncio.timeout(within_s):
+                return await self._taken(gateway, step, call)
         except (StoreDownError, TimeoutError):
-            return fallback.shown(), ""
+            return call.fallback(), ""
 
-    async def _taken(
-        self, gateway: Gateway, step: Step, fallback: _Fallback, ledger_until_s: float
-    ) -> tuple[Screen, str]:
-        holder = Holder(self._client, step.msisdn, self._currency.letters)
-        language = await self._languages.language_of(holder)
-        call = _Call(holder, Phone(step.msisdn, self._words_of, language, gateway.screen_septets_max), ledger_until_s)
-        words = fallback.words = self._words_of[language]
-        place = await self._place(gateway, step)
+    async def _taken(self, gateway: Gateway, step: Step, call: _Call) -> tuple[Screen, str]:
+        live = self._live.pop(call.context, None)  # so two concurrent steps of a session never share it
+        is_dial = not step.inputs if step.phase is Phase.PATH else step.tail is not None
+        if live is None or is_dial or live.until_ms < self._clock_ms():
+            live = await self._read_phone(gateway, step)
+        live.holder.begin_step()
+        words = call.words = self._words_of[live.phone.language]
+        place = await (self._whole if step.phase is Phase.PATH else self._stepwise)(gateway, step, call.context)
         if place is None:
             return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
         if place.pin_dialled:
             return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
         if not place.inputs:
-            place = await self._offering(gateway, step, place, call)
-        place, fallback.is_placed = chosen(place), True
-        screen = await self._screen(place, call)
+            place = await self._offering(step, place, live, call)
+        place, call.is_placed = chosen(place), True
+        screen = await self._screen(place, live, call)
         if place.is_unknown:
             place = self._begun_now(place) if _begins(screen) else replace(place, is_unknown=False)
         if screen.ends or screen.recap or screen.outcome == MAY_BE_STOPPED:
-            fallback.screen = screen
-        elif screen.language not in ("", language):
+            call.screen = screen
+        elif screen.language not in ("", live.phone.language):
             await self._languages.choose(step.msisdn, screen.language)
-        return screen, await self._kept_for_next(gateway, step, place, screen)
+        else:
+            self._live[call.context] = live
+            if len(self._live) > LIVE_SESSIONS_MAX:
+                self._live.popitem(last=False)
+        return screen, await self._kept_for_next(gateway, step, place, screen, call.context)
+
+    async def _read_phone(self, gateway: Gateway, step: Step) -> _Live:
+        holder = Holder(self._client, step.msisdn, self._currency.letters)
+        phone = Phone(
+            step.msisdn, self._words_of, await self._languages.language_of(holder), gateway.screen_septets_max
+        )
+        return _Live(holder, phone, self._clock_ms() + LIVE_SESSION_MS_MAX, Progress())
 
     # --- where the session stands -----------------------------------------------------------------------------------
 
-    async def _place(self, gateway: Gateway, step: Step) -> Place | None:
-        """None = the session is lost."""
-        if step.phase is Phase.PATH:
-            return await self._whole(gateway, step)
+    async def _stepwise(self, gateway: Gateway, step: Step, context: Context) -> Place | None:
+        """Find the place for a gateway that sends only the last input. Return None if the session is lost."""
         if step.phase is Phase.BEGIN:
-            return await self._begun(gateway, step)
-        return await self._continued(gateway, step)
-
-    async def _continued(self, gateway: Gateway, step: Step) -> Place | None:
-        context = _context(gateway, step)
-        found = Found(step.token) if gateway.carries_token else await self._store.get_session(store_key(*context))
-        kept = self._opened(found.value, context, SESSION_S_MAX)
+            return await self._begun(gateway, step, context)
+        if gateway.carries_token:
+            sealer, age_ms_max = self._records.sealer, SESSION_S_MAX * 1_000
+            kept, may_be_stale = (
+                sealer.open(step.token, *context, now_ms=self._clock_ms(), age_ms_max=age_ms_max),
+                False,
+            )
+        else:
+            kept, may_be_stale = await self._records.get_session(context, SESSION_S_MAX)
         if step.tail is not None and (kept is None or kept.ended or not (kept.inputs or kept.offered)):
-            return await self._begun(gateway, step)  # a gateway that does not say which request is the first
+            return await self._begun(gateway, step, context)  # a gateway that does not say which request is the first
         # An ended session has no later step to lose, unless the next session may have the same number.
         is_final = kept is not None and kept.ended and step.session_id and not gateway.numbers_come_again
-        if found.may_be_stale and not is_final:
+        if may_be_stale and not is_final:
             if kept is None or kept.ended:
-                return await self._begun(gateway, step)  # the fail-over may have lost this session's first screen
+                return await self._begun(
+                    gateway, step, context
+                )  # the fail-over may have lost this session's first screen
             # The phone may be answering a later screen than the one kept, so the input is not used.
             return Place(kept.origin, kept.inputs, kept.offered, is_repeated=True)
         if kept is None:
@@ -158,25 +174,35 @@ class Steps:
         typed = () if self._is_replay(kept, step.inputs[0]) else step.inputs
         return Place(kept.origin, kept.inputs + typed, kept.offered)
 
-    async def _whole(self, gateway: Gateway, step: Step) -> Place:
-        origin = Origin(gateway.name, step.session_id, EVER_MS if gateway.is_unique(step.session_id) else 0)
-        with contextlib.suppress(StoreDownError):  # only resuming a dropped session needs the store
-            kept = await self._stored(gateway, step)
-            if kept is not None:
+    async def _whole(self, gateway: Gateway, step: Step, context: Context) -> Place | None:
+        """Find the place for a gateway that sends all inputs. That works without the store, too."""
+        try:
+            kept = await self._records.get(context, Kept, PROMISE_S_MAX)
+            if kept is not None and not self._is_earlier_session(kept, step):
                 return Place(kept.origin, step.inputs, kept.offered)
+            origin = _origin_of(gateway, step, kept)
+            if self._refuses_dialled_pin and has_pin(step.inputs, self._currency, self._numbering):
+                # A store that has just lost its data may have seen this session, and the PIN may have paid.
+                return None if await self._lately.is_new() else Place(origin, (), pin_dialled=True)
             dropped = None if step.inputs else await self._dropped.before(step.msisdn, origin)
-            if dropped is not None:
-                return Place(origin, (), dropped, is_unknown=True)
-        return Place(origin, step.inputs, is_unknown=not origin.begun_ms)
+        except StoreDownError:
+            origin, dropped = _origin_of(gateway, step, None), None
+        is_unknown = dropped is not None or not origin.begun_ms or self._refuses_dialled_pin
+        return Place(origin, step.inputs, dropped, is_unknown=is_unknown)
 
-    async def _begun(self, gateway: Gateway, step: Step) -> Place:
+    def _is_earlier_session(self, kept: Kept, step: Step) -> bool:
+        """Whether the gateway has used this session number again. A dial is only a retry for a short time."""
+        is_new_dial = not step.inputs and kept.origin.begun_ms != EVER_MS
+        return self._clock_ms() - kept.at_ms > (RETRY_MS_MAX if is_new_dial else SESSION_S_MAX * 1_000)
+
+    async def _begun(self, gateway: Gateway, step: Step, context: Context) -> Place:
         tail = dialled_inputs(step.tail or (), self._currency, self._numbering)
         if tail is None:
             return Place(Origin(gateway.name, step.session_id), (), pin_dialled=True)
         now_ms = self._clock_ms()
         origin = Origin(gateway.name, f"{step.session_id}.{secrets.token_hex(8)}", EVER_MS)
         if step.session_id and not gateway.carries_token:
-            kept = await self._stored(gateway, step)
+            kept = await self._records.get(context, Kept, SESSION_S_MAX)
             if kept is not None and not kept.ended and now_ms - kept.at_ms < REPLAY_MS_MAX:
                 return Place(kept.origin, kept.inputs, kept.offered)
             retry_ms_max = REPLAY_MS_MAX if gateway.numbers_come_again else RETRY_MS_MAX
@@ -186,7 +212,8 @@ class Steps:
 
     def _begun_now(self, place: Place) -> Place:
         origin = place.origin
-        return replace(place, origin=replace(origin, begun_ms=origin.begun_ms or self._clock_ms()))
+        begun = Origin(origin.gateway, origin.session_id, origin.begun_ms or self._clock_ms(), origin.follows_ms)
+        return replace(place, origin=begun)
 
     def _is_replay(self, kept: Kept, typed: str) -> bool:
         """A gateway's retry, where neither a token nor a sequence number tells: nobody types the same number, or reads
@@ -197,59 +224,63 @@ class Steps:
 
     # --- the screen -------------------------------------------------------------------------------------------------
 
-    async def _offering(self, gateway: Gateway, step: Step, place: Place, call: _Call) -> Place:
+    async def _offering(self, step: Step, place: Place, live: _Live, call: _Call) -> Place:
         """Finds what the first screen tells of the last session, and stores it if the gateway sends whole paths."""
-        dropped = await self._looked_up(place.offered, call) if place.offered else await self._sent_lately(place, call)
-        if dropped is None or await _is_overtaken(dropped, place, call.holder):
+        offered = place.offered
+        dropped = await self._looked_up(offered, live, call) if offered else await self._sent_lately(place, live, call)
+        if dropped is None or await _is_overtaken(dropped, place, live.holder):
             return replace(place, offered=None)
         if step.phase is Phase.PATH:
             place = self._begun_now(place)
             try:
-                await self._store_session(gateway, step, Kept(place.origin, (), self._clock_ms(), dropped))
+                await self._records.put(call.context, Kept(place.origin, (), self._clock_ms(), dropped), PROMISE_S_MAX)
             except StoreDownError:
                 return replace(place, offered=None)
         return replace(place, offered=dropped, is_unknown=False)
 
-    async def _looked_up(self, dropped: Dropped, call: _Call) -> Dropped:
+    async def _looked_up(self, dropped: Dropped, live: _Live, call: _Call) -> Dropped:
         if dropped.recap and not resuming.offers_key(dropped.recap):
             return dropped
+        live.holder.use_leader()  # only the leader may say whether money moved
         tried_s = (self._clock_ms() - dropped.tried_ms) / 1_000 if dropped.tried_ms else None
-        asking = resuming.look_up(dropped.inputs, tried_s, call.phone, only_looks=dropped.looks)
-        left = await self._run(asking, dropped.origin, call)
+        asking = resuming.look_up(dropped.inputs, tried_s, live.phone, only_looks=dropped.looks)
+        left = await LedgerAnswers(live.holder, self._records, dropped.origin).run(asking, call.until_s)
         return Dropped(dropped.origin, left.inputs, dropped.tried_ms if left.looks else 0, left.looks, left.recap)
 
-    async def _sent_lately(self, place: Place, call: _Call) -> Dropped | None:
-        with contextlib.suppress(StoreDownError):
-            if lost_ms := await self._lately.lost_ms():
-                soon = replace(call, until_s=min(call.until_s, asyncio.get_running_loop().time() + LATELY_DEADLINE_S))
-                asking = resuming.lately(lost_ms, self._words_of[call.phone.language])
-                if recap := await self._run(asking, place.origin, soon):
-                    return Dropped(place.origin, (), looks=True, recap=recap)
-        return None
+    async def _sent_lately(self, place: Place, live: _Live, call: _Call) -> Dropped | None:
+        try:
+            lost_ms = await self._lately.lost_ms()
+        except StoreDownError:
+            return None
+        if not lost_ms:
+            return None
+        answers = LedgerAnswers(live.holder, self._records, place.origin)
+        until_s = min(call.until_s, self._loop.time() + LATELY_DEADLINE_S)
+        recap = await answers.run(resuming.lately(lost_ms, call.words), until_s)
+        return Dropped(place.origin, (), looks=True, recap=recap) if recap else None
 
-    async def _screen(self, place: Place, call: _Call) -> Screen:
+    async def _screen(self, place: Place, live: _Live, call: _Call) -> Screen:
         dropped = place.offered
         if dropped is None:
-            return await self._run(converse(place.inputs, call.phone, is_resumed=place.is_resumed), place.origin, call)
-        if GO_ON in map(text_of, place.inputs):
-            dropped = await self._looked_up(dropped, call)
-        return await self._run(resuming.first_screen(dropped.recap, place.inputs, call.phone), place.origin, call)
-
-    async def _run(self, asking: Asking[Result], origin: Origin, call: _Call) -> Result:
-        promises = Promises(self._store, self._sealer, origin, call.phone.number, self._clock_ms)
-        ids = StepIds(origin, call.phone.number, self._clock_ms())
-        return await LedgerAnswers(call.holder, ids, promises).run(asking, call.until_s)
+            if live.origin is not place.origin and live.origin != place.origin:
+                live.origin, live.progress = place.origin, Progress()
+            asking = converse(place.inputs, live.phone, is_resumed=place.is_resumed, progress=live.progress)
+        else:
+            if GO_ON in map(text_of, place.inputs):
+                dropped = await self._looked_up(dropped, live, call)
+            asking = resuming.first_screen(dropped.recap, place.inputs, live.phone)
+        return await LedgerAnswers(live.holder, self._records, place.origin).run(asking, call.until_s)
 
     # --- what is kept -----------------------------------------------------------------------------------------------
 
-    async def _kept_for_next(self, gateway: Gateway, step: Step, place: Place, screen: Screen) -> str:
+    async def _kept_for_next(self, gateway: Gateway, step: Step, place: Place, screen: Screen, context: Context) -> str:
         """An ended session is stored without its last input, so that a retry of that input is the same step."""
         if place.offered is None and (step.inputs or step.tail):  # a first screen leaves the last session as it is
             await self._dropped.remember(step.msisdn, place.origin, screen)
         if step.phase is Phase.PATH:
             if place.is_unknown:
                 with contextlib.suppress(StoreDownError):
-                    await self._store_session(gateway, step, Kept(place.origin, (), self._clock_ms()))
+                    await self._records.put(context, Kept(place.origin, (), self._clock_ms()), PROMISE_S_MAX)
             return ""
         if screen.ends and gateway.carries_token:
             return ""
@@ -258,24 +289,19 @@ class Steps:
             place.origin, path, self._clock_ms(), place.offered, ended=screen.ends, is_repeated=place.is_repeated
         )
         if gateway.carries_token:
-            return self._sealer.seal(kept, *_context(gateway, step))
-        with contextlib.suppress(*([StoreDownError] if screen.ends else [])):  # a final screen is shown in any case
-            await self._store_session(gateway, step, kept)
+            return self._records.sealer.seal(kept, *context)
+        if screen.ends:
+            with contextlib.suppress(StoreDownError):  # a final screen is shown in any case
+                await self._records.put(context, kept, SESSION_S_MAX)
+        else:
+            await self._records.put_session(context, kept, SESSION_S_MAX)
         return ""
 
-    async def _stored(self, gateway: Gateway, step: Step) -> Kept | None:
-        context = _context(gateway, step)
-        return self._opened(await self._store.get(store_key(*context)), context, SESSION_S_MAX)
 
-    async def _store_session(self, gateway: Gateway, step: Step, kept: Kept) -> None:
-        context = _context(gateway, step)
-        put = self._store.put if step.phase is Phase.PATH or kept.ended else self._store.put_session
-        await put(store_key(*context), self._sealer.seal(kept, *context), SESSION_S_MAX)
-
-    def _opened(self, sealed: str | None, context: tuple[str, ...], seconds_max: int) -> Kept | None:
-        if not sealed:
-            return None
-        return self._sealer.open(sealed, *context, now_ms=self._clock_ms(), age_ms_max=seconds_max * 1_000)
+def _origin_of(gateway: Gateway, step: Step, earlier: Kept | None) -> Origin:
+    begun_ms = EVER_MS if gateway.is_unique(step.session_id) else 0
+    follows_ms = earlier.at_ms if earlier is not None and not begun_ms else 0
+    return Origin(gateway.name, step.session_id, begun_ms, follows_ms)
 
 
 async def _is_overtaken(dropped: Dropped, place: Place, holder: Holder) -> bool:
@@ -291,7 +317,3 @@ async def _is_overtaken(dropped: Dropped, place: Place, holder: Holder) -> bool:
 def _begins(screen: Screen) -> bool:
     """Whether the step may begin a session. One with a PIN in its path may be a late retry, and does not."""
     return not screen.ends and all(one and isinstance(one, str) for one in screen.path)
-
-
-def _context(gateway: Gateway, step: Step) -> tuple[str, ...]:
-    return ("session", gateway.name, step.session_id, step.msisdn)

@@ -3,7 +3,6 @@ each payment under its id, as the ledger does."""
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -21,6 +20,8 @@ from tests.kibubu_client.scripted import NOT_LEADER, ScriptedNode
 from tests.ussd_edge.wires import CODE
 from ussd_edge.app import EdgeSettings, GatewaySettings, UssdApp
 from ussd_edge.gateways import GATEWAYS
+from ussd_edge.http_server import Request
+from ussd_edge.limits import BODY_BYTES_MAX
 from ussd_edge.store import EmbeddedStore, SessionStore
 
 PIN, PAYER, KEY = "2468", "254712000001", b"k" * 32
@@ -134,6 +135,16 @@ class Node(ScriptedNode):
         return self.outcomes[payment.payment_id]
 
 
+class SharedStore(EmbeddedStore):
+    """Stands in for Redis: the edge gives it hashed keys and encrypted values."""
+
+    is_remote = True
+
+    async def put(self, key, value, seconds_max):
+        assert (type(key), type(value)) == (str, str)
+        await super().put(key, value, seconds_max)
+
+
 class Clock:
     """Each look at it is two seconds later than the one before: a person who reads."""
 
@@ -184,18 +195,23 @@ async def running_edge(
 
 @asynccontextmanager
 async def serving(app: UssdApp, address: str = "127.0.0.1") -> AsyncIterator[httpx.AsyncClient]:
-    inbox: asyncio.Queue[dict[str, str]] = asyncio.Queue()
-    outbox: asyncio.Queue[object] = asyncio.Queue()
-    living = asyncio.ensure_future(app({"type": "lifespan"}, inbox.get, outbox.put))  # type: ignore[arg-type]
-    await inbox.put({"type": "lifespan.startup"})
-    assert await outbox.get() == {"type": "lifespan.startup.complete"}
-    transport = httpx.ASGITransport(app=app, client=(address, 1))  # type: ignore[arg-type]
+    """Hands requests to the application without a socket. test_http_server.py has the server."""
+
+    async def answer(sent: httpx.Request) -> httpx.Response:
+        headers = {name.lower(): value for name, value in reversed(sent.headers.raw)}
+        if b"x-forwarded-for" in headers:
+            headers[b"x-forwarded-for"] = ",".join(sent.headers.get_list("x-forwarded-for")).encode("latin-1")
+        body = sent.content if len(sent.content) <= BODY_BYTES_MAX else None
+        response = await app.answer(Request(sent.method, sent.url.path, sent.url.query, headers, body, address))
+        headers = [(b"content-type", response.content_type), *response.headers]
+        return httpx.Response(response.status, headers=headers, content=response.body)
+
+    app.start()
     try:
-        async with httpx.AsyncClient(transport=transport, base_url="http://edge") as client:
+        async with httpx.AsyncClient(transport=httpx.MockTransport(answer), base_url="http://edge") as client:
             yield client
     finally:
-        await inbox.put({"type": "lifespan.shutdown"})
-        await living
+        await app.close()
 
 
 def counted(registry: CollectorRegistry) -> dict[str, float]:

@@ -13,8 +13,9 @@ from __future__ import annotations
 import asyncio
 import tempfile
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES, Currency
 from tests.service.leader import Leader

@@ -4,8 +4,9 @@ it, without network."""
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
 from hashlib import sha256
+
+from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind

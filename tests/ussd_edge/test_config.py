@@ -10,7 +10,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from kibubu_process.config import ConfigError
-from ussd_edge.__main__ import build_app
+from ussd_edge.__main__ import report_settings
 from ussd_edge.config import load_config
 from ussd_edge.guard import Access
 from ussd_edge.limits import ANSWER_MS_MAX
@@ -169,17 +169,17 @@ def test_pins_in_the_clear_are_told_and_not_refused(tmp_path: Path, caplog: pyte
     ):  # fmt: skip
         registry = CollectorRegistry()
         caplog.clear()
-        build_app(load_config(write(tmp_path, text)), registry)
+        report_settings(load_config(write(tmp_path, text)), registry)
         assert registry.get_sample_value("kibubu_ussd_pins_in_clear_info") == in_clear
         assert caplog.text.count("then say behind_tls = true") == in_clear
 
 
 def test_an_edge_without_a_number_to_call_starts_and_says_so(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     config = load_config(write(tmp_path, 'customer_care = "234"\nmenu_numbering = "withdraw_second"' + GUARDED))
-    build_app(config, CollectorRegistry())
+    report_settings(config, CollectorRegistry())
     assert (config.settings.customer_care, config.settings.menu_numbering) == ("234", "withdraw_second")
     assert "customer_care" not in caplog.text
-    build_app(load_config(write(tmp_path, GUARDED)), CollectorRegistry())
+    report_settings(load_config(write(tmp_path, GUARDED)), CollectorRegistry())
     assert "customer_care" in caplog.text
 
 
@@ -190,7 +190,7 @@ def test_an_allow_list_that_nobody_fits_is_told(tmp_path: Path, caplog: pytest.L
         (GUARDED, 1), (trusting, 0), (GUARDED.replace(*ELSEWHERE), 0), (GUARDED.replace("2001:db8::1", "::1"), 0),
     ):  # fmt: skip
         caplog.clear()
-        build_app(load_config(write(tmp_path, text)), CollectorRegistry())
+        report_settings(load_config(write(tmp_path, text)), CollectorRegistry())
         assert caplog.text.count("NOBODY CAN CALL AS hubtel") == told
 
 

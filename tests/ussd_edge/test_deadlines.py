@@ -30,7 +30,7 @@ NewWire = Callable[..., Wire]
 class StuckStore(EmbeddedStore):
     """Keeps until it is stuck; then no call ends."""
 
-    waits = True
+    is_remote = True
 
     def __init__(self) -> None:
         super().__init__()

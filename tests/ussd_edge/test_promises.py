@@ -10,10 +10,11 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.ussd_edge.edge import PIN, Clock, Node, running_edge, running_node
+from tests.ussd_edge.edge import PIN, Clock, Node, SharedStore, running_edge, running_node
 from tests.ussd_edge.wires import WHOLE_PATH, WIRES, AfricasTalking, Hubtel, Wire, replay
 from ussd_edge.menu import texts
 from ussd_edge.promises import Promise, Promises
+from ussd_edge.records import Records
 from ussd_edge.sessions import Origin, Sealer
 from ussd_edge.store import EmbeddedStore, StoreDownError
 
@@ -204,7 +205,7 @@ async def test_without_a_store_nothing_is_promised(edge: Edge) -> None:
 
 def promises(store: EmbeddedStore, key: bytes = b"k" * 32, **changes: str) -> Promises:
     names = {"session": "s1", "msisdn": "254712000001"} | changes
-    return Promises(store, Sealer(key), Origin("x", names["session"]), names["msisdn"], lambda: 1_000)
+    return Promises(Records(store, Sealer(key), lambda: 1_000), Origin("x", names["session"]), names["msisdn"])
 
 
 PROMISE = Promise("14", "cXVvdGU=", "Nakato", 700, 28_450, "UGX", "28.45", 9)
@@ -219,7 +220,7 @@ async def test_of_two_that_ask_at_once_the_first_is_promised_to_both() -> None:
 
 
 async def test_a_promise_is_good_for_its_session_phone_screen_and_order_alone() -> None:
-    store = EmbeddedStore()
+    store = SharedStore()
     await promises(store).keep(3, PROMISE)
     assert await promises(store).shown(3, "14") == PROMISE
     assert PROMISE.sealed_quote == b"quote"

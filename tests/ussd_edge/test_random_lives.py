@@ -9,7 +9,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, event, given, settings
+from hypothesis import HealthCheck, event, example, given, settings
 from hypothesis import strategies as st
 
 from node.ledger.columns import Column
@@ -22,10 +22,9 @@ from ussd_edge.ledger.holder import Holder
 from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import converse
 from ussd_edge.menu.walk import Phone
-from ussd_edge.promises import Promises
+from ussd_edge.records import Records
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length
 from ussd_edge.sessions import Origin, Sealer
-from ussd_edge.step_ids import StepIds
 from ussd_edge.store import EmbeddedStore
 
 WORDS_OF = load_words(KES)
@@ -43,8 +42,8 @@ class Lives(Town):
 
     async def shows(self, who: str, session: int, inputs: list[str], language: str) -> Screen:
         origin = Origin("test", f"{who}.{session}")
-        promises = Promises(self.store, self.sealer, origin, PHONES[who], lambda: 1)
-        answers = LedgerAnswers(Holder(self.client, PHONES[who], "KES"), StepIds(origin, PHONES[who], 1), promises)
+        records = Records(self.store, self.sealer, lambda: 1)
+        answers = LedgerAnswers(Holder(self.client, PHONES[who], "KES"), records, origin)
         conversation = converse(tuple(inputs), Phone(PHONES[who], WORDS_OF, language))
         try:
             ask = next(conversation)
@@ -97,8 +96,11 @@ LIVES = st.lists(
 )  # fmt: skip
 
 
-@settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=40, deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 @given(LIVES)
+@example(  # a session number comes again with another order abroad
+    [("customer", 0, ["12", "+256772000001", "100"], "en"), ("customer", 0, ["12", "+256772000001", "500.50"], "en")]
+)
 def test_any_life_with_a_phone_leaves_the_books_balanced(lives: list[tuple[str, int, list[str], str]]) -> None:
     async def live(folder: Path) -> None:
         town = Lives(folder)

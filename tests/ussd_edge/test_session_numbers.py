@@ -13,7 +13,7 @@ from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
 from tests.service.one_node import PIN
-from tests.ussd_edge.edge import KEY
+from tests.ussd_edge.edge import KEY, SharedStore
 from tests.ussd_edge.streets import FARE, Streets
 from tests.ussd_edge.wires import (
     LAST_INPUT,
@@ -163,7 +163,7 @@ class OlderEdge:
 
 
 async def test_a_retry_that_reaches_an_edge_of_before_is_the_same_payment(streets: Streets) -> None:
-    shared, phone = EmbeddedStore(), Arkesel(session="4711")
+    shared, phone = SharedStore(), Arkesel(session="4711")
     async with streets.edge(shared) as edge:
         await phone.journey(edge, *FARE)
         older = OlderEdge(shared, streets.town.leader.now_ns // 1_000_000)
@@ -173,7 +173,7 @@ async def test_a_retry_that_reaches_an_edge_of_before_is_the_same_payment(street
 
 
 async def test_a_session_that_an_edge_of_before_began_is_gone_on_with(streets: Streets) -> None:
-    shared, phone = EmbeddedStore(), Arkesel(session="4711")
+    shared, phone = SharedStore(), Arkesel(session="4711")
     async with streets.edge(shared) as edge:
         older = OlderEdge(shared, streets.town.leader.now_ns // 1_000_000)
         await older.keep(phone, FARE)

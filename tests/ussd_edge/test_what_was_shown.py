@@ -11,9 +11,11 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client import InvalidRequestError
 from tests.service.one_node import PIN
+from tests.ussd_edge.edge import SharedStore
 from tests.ussd_edge.phone import home
 from tests.ussd_edge.streets import Streets
 from tests.ussd_edge.test_steps import Down
+from tests.ussd_edge.town import DirectReads
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Shown, replay
 from ussd_edge.menu import texts
 from ussd_edge.sessions import Sealer
@@ -145,7 +147,7 @@ async def test_no_pin_is_sealed_and_nobody_else_goes_on_to_choose_one(
     sealed, seal = [], Sealer.seal_plain
     monkeypatch.setattr(Sealer, "seal_plain", lambda *args: sealed.append(str(args[1])) or seal(*args))
     streets.town.give_temporary_pin("wanjiku")
-    async with streets.edge() as edge:
+    async with streets.edge(SharedStore()) as edge:
         phone = wire(session="a")
         await phone.dial(edge)
         for text in (PIN, "1", PIN, OTIENO, "100", PIN, "7391"):
@@ -172,12 +174,12 @@ async def test_a_dormant_account_is_woken_where_its_holder_stands(streets: Stree
         assert shown.text.startswith("Sent KES 500.00")
 
 
-async def test_a_screen_costs_one_call_of_the_ledger(streets: Streets) -> None:
+async def test_paying_a_recent_payee_takes_two_reads_and_one_payment(streets: Streets) -> None:
     async with streets.edge() as edge:
         await Arkesel(session="a").journey(edge, "1", OTIENO, "70", PIN)
         streets.town.client.calls.clear()
         await Arkesel(session="b").journey(edge, "1", "1", "80", PIN)
-    assert streets.town.client.calls == ["GetProfiles", "GetHabits", "QuotePayment", "MakePayment"]
+    assert streets.town.client.calls == ["ScreenRead", "ScreenRead", "MakePayment"]
 
 
 async def test_a_node_of_an_earlier_release_gives_the_plain_menu(streets: Streets) -> None:
@@ -186,6 +188,7 @@ async def test_a_node_of_an_earlier_release_gives_the_plain_menu(streets: Street
 
     for name in ("profile", "habits", "identify", "check_pin"):
         setattr(streets.town.client, name, unknown_call)
+    streets.town.client.screen_reads = DirectReads(unknown_call)
     async with streets.edge() as edge:
         assert (await Arkesel(session="a").dial(edge)).text == home("arkesel")
         assert (await Arkesel(session="b").journey(edge, "2", "888880", "70", "123456", PIN)).text.startswith("Paid")

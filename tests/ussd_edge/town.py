@@ -9,11 +9,15 @@ from typing import Any, NoReturn
 from kibubu.consents.v1.consents_pb2 import EndConsentRequest, ListPhoneConsentsRequest
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.raft.v1 import raft_pb2
+from kibubu.screens.v1 import screens_pb2
 
 from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
+from kibubu_client import KibubuError
+from kibubu_client.screen_reads import answers_in
 from node.payments.pin import verifier
 from node.service.business.consents.servicer import ConsentsServicer
 from node.service.business.operations import Operations
+from node.service.calls.edge_watch import EdgeWatch
 from node.service.calls.guard import Guard
 from node.service.calls.reads import ReadBarrier
 from node.service.customers.servicer import CustomersServicer
@@ -21,6 +25,7 @@ from node.service.keys.keys import Keys
 from node.service.payments.requests_servicer import PayRequestsServicer
 from node.service.payments.servicer import PaymentsServicer
 from node.service.runners.stops import StopRunner
+from node.service.screens.servicer import ScreenReadsServicer
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, PIN_KEY, OneNode
 
@@ -46,6 +51,33 @@ class _Context:
         raise AssertionError(f"{code}: {reason}")
 
 
+class DirectReads:
+    """The screen reads of kibubu_client, one at a time and without a stream."""
+
+    def __init__(self, call: Callable[[str, Any], Awaitable[Any]]) -> None:
+        self._call = call
+
+    def start(self) -> None: ...
+
+    def note_position(self, position: int) -> None: ...
+
+    async def _read(self, field: str, read: Any) -> Any:
+        try:
+            response = await self._call("ScreenRead", screens_pb2.ReadRequest(**{field: [read]}))
+        except KibubuError:
+            return None
+        return None if response.is_lagging else answers_in(response, [read])[0]
+
+    async def dial(self, phone: p.Phone) -> Any:
+        return await self._read("dials", phone)
+
+    async def quote(self, payment: p.Payment) -> Any:
+        return await self._read("quotes", payment)
+
+    async def habits(self, query: p.HabitsQuery) -> Any:
+        return await self._read("habits", query)
+
+
 class DirectClient:
     """The calls of kibubu_client that the edge makes, to a leader in this process. `calls` names those made."""
 
@@ -59,10 +91,14 @@ class DirectClient:
             PayRequestsServicer(node.store, leader.view, leader.pipeline, leader.admission, barrier, guard),
             CustomersServicer(leader.view, leader.pipeline, barrier, guard, leader.admission),
         )
+        self.screens = ScreenReadsServicer(leader.view, node, guard, EdgeWatch())
+        self.screen_reads = DirectReads(lambda method, request: self._call(method, request))
         self.calls: list[str] = []
 
     async def _call(self, method: str, request: Any) -> Any:
         self.calls.append(method)
+        if method == "ScreenRead":
+            return await self.screens.answer(request, _Context())
         servicer = next(one for one in self._servicers if hasattr(one, method))
         return await getattr(servicer, method)(request, _Context())
 

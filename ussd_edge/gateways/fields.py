@@ -21,6 +21,8 @@ _TRUE, _FALSE = frozenset({"true", "1", "yes"}), frozenset({"false", "0", "no"})
 
 def form_fields(raw: bytes, where: str = "body", *, fold: bool = False) -> Fields:
     """A urlencoded form or query. `fold`: names in lower case, for gateways whose own documents do not agree."""
+    if not fold and (fields := _plain_form(raw)) is not None:
+        return fields
     try:
         pairs = parse_qsl(
             raw.decode("utf-8"), keep_blank_values=True, strict_parsing=True, max_num_fields=FIELDS_MAX,
@@ -29,6 +31,20 @@ def form_fields(raw: bytes, where: str = "body", *, fold: bool = False) -> Field
     except ValueError:
         raise BadRequestError(f"{where}: must be a urlencoded form in UTF-8") from None
     return _once(pairs, where, fold=fold)
+
+
+def _plain_form(raw: bytes) -> Fields | None:
+    """Read a form whose only escapes are the three signs of a USSD code, which is several times as fast as parse_qsl.
+    Return None for any other form, including a malformed one."""
+    text = raw.replace(b"+", b" ").replace(b"%2A", b"*").replace(b"%23", b"#").replace(b"%2B", b"+")
+    if b"%" in text or not text.isascii():
+        return None
+    pairs = [pair.split("=", 1) for pair in text.decode().split("&")]
+    try:
+        fields = dict(pairs)
+    except ValueError:
+        return None
+    return fields if len(fields) == len(pairs) <= FIELDS_MAX else None
 
 
 def query_fields(raw: bytes, *, fold: bool = False) -> Fields:
@@ -82,9 +98,14 @@ def needed(fields: Fields, *names: str) -> None:
             raise BadRequestError(f"{name}: missing")
 
 
+def _value(fields: Fields, name: str) -> str:
+    if name not in fields:
+        raise BadRequestError(f"{name}: missing")
+    return fields[name].strip()
+
+
 def session_of(fields: Fields, name: str) -> str:
-    needed(fields, name)
-    value = fields[name].strip()
+    value = _value(fields, name)
     if not _SESSION.fullmatch(value):
         raise BadRequestError(f"{name}: must be 1 to {SESSION_ID_CHARACTERS_MAX} letters, digits or _ . : -")
     return value
@@ -93,8 +114,7 @@ def session_of(fields: Fields, name: str) -> str:
 def msisdn_of(fields: Fields, name: str, currency: str) -> str:
     """E.164 digits. A + that was not escaped arrives as a space. What is no known mobile number passes in its
     international form, for sandboxes dial from such numbers and new ranges come before the library's data."""
-    needed(fields, name)
-    value = fields[name].strip()
+    value = _value(fields, name)
     if currency and (msisdn := normalised(value, currency)):
         return msisdn
     if not _PHONE.fullmatch(value):

@@ -7,8 +7,10 @@ came before is kept by the edge, or by the gateway itself in a token that it han
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum
+
+from msgspec import Struct
 
 from ussd_edge.septets import SCREEN_SEPTETS_MAX
 
@@ -31,8 +33,7 @@ class Phase(Enum):
     STATUS = "status"  # the gateway asks whether the session goes on
 
 
-@dataclass(frozen=True, slots=True)
-class HttpCall:
+class HttpCall(Struct, frozen=True, gc=False):
     """`path` is what follows the gateway's own: "" or "/events"."""
 
     method: str
@@ -45,8 +46,7 @@ class HttpCall:
     currency: str = ""  # in whose country a national number is read; "" = only international ones
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
+class Step(Struct, frozen=True, gc=False):
     phase: Phase
     session_id: str  # "" where the gateway has none
     msisdn: str = ""  # digits, without +
@@ -54,18 +54,16 @@ class Step:
     tail: tuple[str, ...] | None = None  # what was dialled behind the code; None where a code is due: another code
     token: str = ""
     ending: str = ""
-    echo: Mapping[str, object] = field(default_factory=dict)  # what the answer must say again
+    echo: Mapping[str, object] = {}  # what the answer must say again
 
 
-@dataclass(frozen=True, slots=True)
-class Reply:
+class Reply(Struct, frozen=True, gc=False):
     body: bytes
     content_type: bytes = b"text/plain; charset=utf-8"
     headers: tuple[tuple[bytes, bytes], ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Showing:
+class Showing(Struct, frozen=True, gc=False):
     """A screen on its way out. An ended session is answered with nothing to show."""
 
     text: str

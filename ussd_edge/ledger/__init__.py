@@ -14,11 +14,14 @@ from ussd_edge.menu.asks import (
     Ask,
     AskApproveConsent,
     AskBalance,
+    AskFirstQuote,
     AskForPayment,
+    AskHabits,
     Asking,
     AskOfAccount,
     AskOfConsent,
     AskOfCustomer,
+    AskOffer,
     AskOfHint,
     AskOfList,
     AskOfMemory,
@@ -27,31 +30,51 @@ from ussd_edge.menu.asks import (
     AskQuote,
     Result,
 )
+from ussd_edge.menu.orders import Kind
 from ussd_edge.promises import Promises
+from ussd_edge.records import Records
+from ussd_edge.sessions import Origin
 from ussd_edge.step_ids import StepIds
+
+_HABITS_OF_SEND = AskHabits(Kind.SEND_MONEY)
+_ONLY_READS = (AskQuote, AskFirstQuote, AskOfHint, AskOfList)
 
 
 class LedgerAnswers:
-    """Answers for one step of a session."""
+    """Answers the menu in one step of a session."""
 
-    def __init__(self, holder: Holder, ids: StepIds, promises: Promises) -> None:
-        self._holder, self._ids, self._promises = holder, ids, promises
+    __slots__ = ("_holder", "_origin", "_promises", "_records")
+
+    def __init__(self, holder: Holder, records: Records, origin: Origin) -> None:
+        self._holder, self._records, self._origin = holder, records, origin
+        self._promises = Promises(records, origin, holder.msisdn)
 
     async def run(self, asking: Asking[Result], until_s: float) -> Result:
+        """Drive the menu to its result. Ledger calls are given up at `until_s`, a time of the event loop's clock."""
+        holder = self._holder
         try:
             ask = next(asking)
             while True:
-                ask = asking.send(await self.answer(ask, until_s))
+                if type(ask) is AskOffer:
+                    answer = await self._promises.offer(ask)
+                elif type(ask) is AskProfile and holder.profile is not None:
+                    answer = Answer("ok", profile=holder.profile)
+                elif holder.payees is not None and ask == _HABITS_OF_SEND:
+                    answer = account.recent_payees(holder.payees)
+                else:
+                    answer = await self.answer(ask, until_s)
+                ask = asking.send(answer)
         except StopIteration as stop:
             result: Result = stop.value
             return result
 
     async def answer(self, ask: Ask, until_s: float) -> Answer:
-        """Gives up on the ledger at `until_s`, a time of the event loop's clock."""
         if isinstance(ask, AskOfMemory):
             return await self._promises.answer(ask)
         if isinstance(ask, AskOfHint):
             until_s = min(until_s, asyncio.get_running_loop().time() + HINT_DEADLINE_S)
+        elif not isinstance(ask, _ONLY_READS):
+            self._holder.use_leader()
         try:
             async with asyncio.timeout_at(until_s):
                 return await self._dispatch(ask)
@@ -61,14 +84,15 @@ class LedgerAnswers:
             return Answer(NOT_APPLIED)
 
     async def _dispatch(self, ask: AskProfile | AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent) -> Answer:
-        if isinstance(ask, AskProfile):
-            return Answer("ok", profile=await self._holder.profile())
+        holder, ids = self._holder, StepIds(self._origin, self._holder.msisdn, self._records.clock_ms())
         if isinstance(ask, AskOfPayment):
-            return await PaymentAnswers(self._holder, self._ids, self._promises).answer(ask)
+            return await PaymentAnswers(holder, ids, self._promises).answer(ask)
+        if isinstance(ask, AskProfile):
+            return Answer("ok", profile=await holder.read_profile())
         if isinstance(ask, AskBalance | AskForPayment | AskOfCustomer | AskApproveConsent):
-            self._ids.is_number_reused = await self._promises.is_number_reused()
+            ids.is_number_reused = await self._promises.is_number_reused()
         if isinstance(ask, AskOfAccount):
-            return await account.answer(self._holder, self._ids, ask)
+            return await account.answer(holder, ids, ask)
         if isinstance(ask, AskOfConsent):
-            return await consents.answer(self._holder, self._ids, ask)
-        return await customers.answer(self._holder, self._ids, ask)
+            return await consents.answer(holder, ids, ask)
+        return await customers.answer(holder, ids, ask)

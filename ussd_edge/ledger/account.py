@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from kibubu.payments.v1 import payments_pb2
 
 from ussd_edge.ledger.holder import Holder
@@ -28,7 +30,7 @@ async def answer(holder: Holder, ids: StepIds, ask: AskOfAccount) -> Answer:
     client, msisdn, currency = holder.client, holder.msisdn, holder.currency
     match ask:
         case AskHabits(only):
-            return Answer("ok", habits=_habits(await client.habits(msisdn, currency, only=only or 0)))
+            return Answer("ok", habits=_habits(await holder.habits(only or 0)))
         case AskBalance():
             return await _balance(holder, ids, ask)
         case AskIdentity(number):
@@ -112,6 +114,10 @@ def _returnable(one: payments_pb2.Returnable) -> Waiting:
         one.number, one.other_name, one.amount_minor, one.is_asked, one.pay_time_ns, one.other_number, one.receipt,
         one.expire_time_ns, one.is_received,
     )  # fmt: skip
+
+
+def recent_payees(payees: Sequence[payments_pb2.PastPayment]) -> Answer:
+    return Answer("ok", habits=Habits(tuple(map(_habit, payees))))
 
 
 def _habits(found: payments_pb2.Habits) -> Habits:

@@ -1,6 +1,12 @@
-"""Whose phone dials. A step asks the ledger for that once at most, for language and menu together."""
+"""Reads the ledger for the phone that is dialling, and keeps the answers for the rest of its session.
+
+A follower answers where it can. The leader is asked if no follower answers, if the follower's answer would turn the
+customer away, and whenever the session needs the newest state.
+"""
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 from kibubu.customers.v1 import customers_pb2
 from kibubu.payments.v1 import payments_pb2
@@ -11,47 +17,86 @@ from ussd_edge.menu.answers import Profile
 
 
 class Holder:
-    """Its calls raise KibubuError."""
+    """Its methods raise KibubuError."""
+
+    __slots__ = ("_asks_leader", "_error", "_found", "client", "currency", "msisdn", "payees", "profile")
 
     def __init__(self, client: Client, msisdn: str, currency: str) -> None:
         self.client, self.msisdn, self.currency = client, msisdn, currency
-        self._found: payments_pb2.Profile | KibubuError | None = None
+        self.profile: Profile | None = None  # once it has been read
+        self.payees: Sequence[payments_pb2.PastPayment] | None = None  # if they came with the profile
+        self._found: payments_pb2.Profile | None = None
+        self._error: KibubuError | None = None
+        self._asks_leader = False
+
+    def begin_step(self) -> None:
+        """A read that failed is not repeated within one step, but the next step tries again."""
+        self._error = None
+
+    def use_leader(self) -> None:
+        """Forget what was read and ask the leader from now on: the session has changed something, or is about to say
+        whether money moved."""
+        self._asks_leader, self._found, self.profile, self.payees = True, None, None, None
 
     async def language(self) -> str:
         try:
-            return (await self._profile()).language
+            return (self._found or await self._read()).language
         except InvalidRequestError:  # a node of an earlier release
             return await self.client.language(self.msisdn, self.currency, deadline_s=LANGUAGE_DEADLINE_S)
 
     async def last_pay_ms(self) -> int:
-        return (await self._profile()).last_pay_time_ns // 1_000_000
+        return (self._found or await self._read()).last_pay_time_ns // 1_000_000
 
-    async def profile(self) -> Profile:
-        found = await self._profile()
-        standing = found.standing
-        is_lately = found.as_of_ns - found.last_pay_time_ns < RESUME_S_MAX * 1_000_000_000
-        return Profile(
-            is_known=True,
-            has_account=found.has_account,
-            is_agent=found.is_agent,
-            is_business=found.is_business,
-            has_paid=bool(found.last_pay_time_ns),
-            paid_lately_ns=found.last_pay_time_ns if is_lately else 0,
-            is_first_pin_due=standing.pin_state == customers_pb2.PIN_STATE_FIRST_DUE,
-            is_pin_locked=found.pin_state == payments_pb2.PIN_STATE_LOCKED,
-            may_register=standing.may_register,
-            id_kinds=tuple(standing.id_kinds),
-            resets_by_id=standing.resets_by_id,
-            reset_ready_ns=standing.reset_ready_time_ns,
-            is_reset_ready=standing.reset_is_ready,
+    async def read_profile(self) -> Profile:
+        return self.profile or _profile_of(await self._read())
+
+    async def habits(self, only: int) -> payments_pb2.Habits:
+        query = payments_pb2.HabitsQuery(
+            msisdn=self.msisdn, currency=self.currency, only=payments_pb2.PaymentKind.ValueType(only)
         )
+        found = None if self._asks_leader else await self.client.screen_reads.habits(query)
+        return found if found is not None else await self.client.habits(self.msisdn, self.currency, only=only)
 
-    async def _profile(self) -> payments_pb2.Profile:
-        if self._found is None:
+    async def quote(self, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse | None:
+        """Return a follower's quote, or None if the leader must be asked."""
+        return None if self._asks_leader else await self.client.screen_reads.quote(payment)
+
+    async def _read(self) -> payments_pb2.Profile:
+        if self._error is not None:
+            raise self._error
+        phone = payments_pb2.Phone(msisdn=self.msisdn, currency=self.currency)
+        dial = None if self._asks_leader else await self.client.screen_reads.dial(phone)
+        if dial is not None and _is_ordinary(found := dial.profile):
+            self.payees = dial.payees if dial.has_payees else None
+        else:
             try:
-                self._found = await self.client.profile(self.msisdn, self.currency, deadline_s=HINT_DEADLINE_S)
+                found = await self.client.profile(self.msisdn, self.currency, deadline_s=HINT_DEADLINE_S)
             except KibubuError as error:
-                self._found = error
-        if isinstance(self._found, KibubuError):
-            raise self._found
-        return self._found
+                self._error = error
+                raise
+        self._found, self.profile = found, _profile_of(found)
+        return found
+
+
+def _is_ordinary(found: payments_pb2.Profile) -> bool:
+    """Whether the phone has an account and a usable PIN. A follower may not know yet of a registration or a reset."""
+    return found.pin_state == payments_pb2.PIN_STATE_CHOSEN and not found.standing.reset_ready_time_ns
+
+
+def _profile_of(found: payments_pb2.Profile) -> Profile:
+    standing, paid_ns = found.standing, found.last_pay_time_ns
+    return Profile(
+        is_known=True,
+        has_account=found.has_account,
+        is_agent=found.is_agent,
+        is_business=found.is_business,
+        has_paid=bool(paid_ns),
+        paid_lately_ns=paid_ns if found.as_of_ns - paid_ns < RESUME_S_MAX * 1_000_000_000 else 0,
+        is_first_pin_due=standing.pin_state == customers_pb2.PIN_STATE_FIRST_DUE,
+        is_pin_locked=found.pin_state == payments_pb2.PIN_STATE_LOCKED,
+        may_register=standing.may_register,
+        id_kinds=tuple(standing.id_kinds) if standing.may_register else (),
+        resets_by_id=standing.resets_by_id,
+        reset_ready_ns=standing.reset_ready_time_ns,
+        is_reset_ready=standing.reset_is_ready,
+    )

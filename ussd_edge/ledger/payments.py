@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import base64
-from dataclasses import replace
 
 from kibubu.payments.v1 import payments_pb2
+from msgspec.structs import replace
 
 from kibubu_process.trail import ERROR, TRAIL
 from ussd_edge.ledger.holder import Holder
@@ -44,6 +44,7 @@ def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
         payee_number=quote.asked_number if quote.asked_name else quote.payee_number,
         earlier_ns=quote.earlier.pay_time_ns, request_kind=quote.request_kind, requester_name=quote.requester_name,
         requester_number=quote.requester_number, request_reference=quote.request_reference,
+        payee_account=quote.payee_account, hides_name=quote.is_name_withheld,
     )  # fmt: skip
 
 
@@ -77,7 +78,7 @@ def _answer_of(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer
 class PaymentAnswers:
     def __init__(self, holder: Holder, ids: StepIds, promises: Promises) -> None:
         self._client, self._msisdn, self._currency = holder.client, holder.msisdn, holder.currency
-        self._ids, self._promises = ids, promises
+        self._holder, self._ids, self._promises = holder, ids, promises
 
     async def answer(self, ask: AskOfPayment) -> Answer:
         if isinstance(ask, AskQuote):
@@ -91,27 +92,29 @@ class PaymentAnswers:
         return await self._stop(ask)
 
     def _payment(self, order: Order, payment_id: bytes) -> payments_pb2.Payment:
-        return payments_pb2.Payment(
-            payment_id=payment_id,
-            kind=payments_pb2.PaymentKind.ValueType(order.kind),
-            payer_msisdn=self._msisdn,
-            payee=order.payee,
-            amount_minor=order.amount_minor,
-            currency=self._currency,
-            reference=order.reference,
-            original_receipt=order.original if len(order.original) == RECEIPT_CHARACTERS else "",
-            original_number=int(order.original) if 0 < len(order.original) < RECEIPT_CHARACTERS else 0,
-            pay_request_number=order.request,
-            payee_currency=order.to_currency,
-        )
+        payment = payments_pb2.Payment(
+            payment_id=payment_id, kind=payments_pb2.PaymentKind.ValueType(order.kind), payer_msisdn=self._msisdn,
+            payee=order.payee, amount_minor=order.amount_minor, currency=self._currency,
+        )  # fmt: skip
+        if order.reference or order.request or order.to_currency:
+            payment.reference, payment.pay_request_number = order.reference, order.request
+            payment.payee_currency = order.to_currency
+        if len(order.original) == RECEIPT_CHARACTERS:
+            payment.original_receipt = order.original
+        elif 0 < len(order.original) < RECEIPT_CHARACTERS:
+            payment.original_number = int(order.original)
+        return payment
 
     async def _quote(self, ask: AskQuote) -> Answer:
-        what = what_of(ask.order)
-        promise = await self._promises.shown(ask.screen, what) if ask.order.to_currency else None
+        order = ask.order
+        if not order.to_currency and (quote := await self._holder.quote(self._payment(order, b""))) is not None:
+            return _quoted(quote)
+        what = what_of(order)
+        promise = await self._promises.shown(ask.screen, what) if order.to_currency else None
         if promise is not None:
             return _promised(promise)
-        quote = await self._client.quote(self._payment(ask.order, self._ids.of_quote(ask.order, ask.screen)))
-        if ask.order.to_currency and quote.status_name == "ok":
+        quote = await self._client.quote(self._payment(order, self._ids.of_quote(order, ask.screen)))
+        if order.to_currency and quote.status_name == "ok":
             promise = Promise(
                 what, base64.b64encode(quote.quote).decode(), quote.payee_name, quote.fee_minor,
                 quote.payee_amount_minor, quote.payee_currency, quote.rate, quote.expire_time_ns,
@@ -136,9 +139,10 @@ class PaymentAnswers:
         if offer is not None:  # without it the question cannot be asked, for its answer would be forgotten too
             payment.refuse_repeat, payment.again, payment.as_of_ns = True, bool(offer.earlier_ns), offer.earlier_ns
             if offer.fee_minor is not None and not order.to_currency:
-                payment.quoted_fee_minor = offer.fee_minor
+                payment.quoted_fee_minor, payment.quoted_payee_account = offer.fee_minor, offer.payee_account
         request = payments_pb2.MakePaymentRequest(payment=payment, pin=pin, secret=order.secret, answer=answer)
         outcome = await self._outcome(request)
+        self._client.screen_reads.note_position(outcome.position)
         if outcome.duplicate and self._ids.is_of_another_session(outcome):
             request.payment.payment_id = self._ids.of_payment_anew(order, step)
             if not request.payment.payment_id:

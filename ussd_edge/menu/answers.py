@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+
+from msgspec import Struct
 
 from ussd_edge.menu.marks import Turn
 from ussd_edge.menu.orders import Kind, Order
@@ -68,24 +70,21 @@ class Consent:
     first_due_date: str = ""  # set where payments are due on a day such as the last Friday of the month
 
 
-@dataclass(frozen=True, slots=True)
-class Habit:
+class Habit(Struct, frozen=True, gc=False):
     """An earlier payment that may be made again."""
 
     order: Order
     name: str
 
 
-@dataclass(frozen=True, slots=True)
-class Habits:
+class Habits(Struct, frozen=True, gc=False):
     payees: tuple[Habit, ...] = ()
     tills: tuple[Habit, ...] = ()
     billers: tuple[Habit, ...] = ()
     last: Habit | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Profile:
+class Profile(Struct, frozen=True, gc=False):
     """Whose phone it is. The defaults give the plain menu, for a ledger that does not say."""
 
     is_known: bool = False
@@ -103,12 +102,11 @@ class Profile:
     is_reset_ready: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Offer:
+class Offer(Struct, frozen=True, gc=False):
     """What a screen said and what its keys stand for. The next input is read by this, not by the ledger."""
 
     text: str = ""
-    choices: dict[str, tuple[str, ...]] = field(default_factory=dict)  # by key, the accepted inputs that it leads to
+    choices: dict[str, tuple[str, ...]] = {}  # by key, the accepted inputs that it leads to
     fee_minor: int | None = None  # a PIN pays, at this fee; None = no PIN was asked for
     earlier_ns: int = 0  # it said that the same was paid then
     pin_page: int = 0  # which of its pages asks for the PIN
@@ -117,6 +115,8 @@ class Offer:
     goes_on: tuple[str, ...] = ()  # it showed the quote of these accepted inputs instead
     disputable: str = ""  # the receipt of a payment that is asked back
     asked_name: str = ""  # who is asked to give money back
+    payee_account: int = 0  # the PIN pays only this account, even if the number has changed hands
+    hides_name: bool = False  # the payee's name was withheld, so a refusal must not show it either
 
     @property
     def asks_again(self) -> bool:
@@ -124,8 +124,7 @@ class Offer:
         return bool(self.earlier_ns and self.choices)
 
 
-@dataclass(slots=True)  # frozen, so many fields would take ten times as long to set
-class Answer:
+class Answer(Struct, gc=False):
     """`status` is a PaymentStatus name, or UNKNOWN or NOT_APPLIED where there was no answer."""
 
     status: str
@@ -151,6 +150,8 @@ class Answer:
     left_minor: int = 0  # ... and what can still be paid today
     asked_name: str = ""  # who has the money that is to go back, and is asked first
     payee_number: str = ""  # beside `asked_name` if there is one, else beside `payee_name`
+    payee_account: int = 0
+    hides_name: bool = False  # the payer has looked up too many names without paying
     request_kind: int = 0  # what a request to pay is paid as
     request_reference: str = ""  # the account or order for which a request to pay asks
     requester_name: str = ""  # the business that asks for a transfer to somebody else

@@ -6,13 +6,14 @@ from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import TypeVar
 
+from msgspec import Struct
+
 from ussd_edge.menu.answers import Answer, Offer
 from ussd_edge.menu.marks import Turn
 from ussd_edge.menu.orders import Kind, Order
 
 
-@dataclass(frozen=True, slots=True)
-class AskQuote:
+class AskQuote(Struct, frozen=True, gc=False):
     """`screen`: how many inputs lead to the screen that shows the answer; asked for again, it shows the same one."""
 
     order: Order
@@ -139,13 +140,11 @@ class AskBlock:
     step: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskProfile:
+class AskProfile(Struct, frozen=True, gc=False):
     """Whose phone this is."""
 
 
-@dataclass(frozen=True, slots=True)
-class AskHabits:
+class AskHabits(Struct, frozen=True, gc=False):
     """Whom this phone pays often."""
 
     only: Kind | None = None
@@ -231,8 +230,7 @@ class AskEndConsent:
     number: int
 
 
-@dataclass(frozen=True, slots=True)
-class AskOffer:
+class AskOffer(Struct, frozen=True, gc=False):
     """What a screen offered. With `keep`: that is its offer, unless it has one already."""
 
     screen: int

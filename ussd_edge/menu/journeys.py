@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from msgspec import Struct
+
 from kibubu_client.amounts import typed_minor
 from kibubu_client.currencies import Currency
 from ussd_edge.menu import abroad, fields, texts
@@ -17,8 +19,7 @@ from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.texts import N_
 
 
-@dataclass(frozen=True, slots=True)
-class Caller:
+class Caller(Struct, frozen=True, gc=False):
     """Whose phone it is, without +, and the currency of this edge."""
 
     number: str
@@ -161,8 +162,7 @@ def path_to(journey: Journey, menu: Menu = HOME) -> tuple[str, ...]:
     return ()
 
 
-@dataclass(frozen=True, slots=True)
-class Place:
+class Place(Struct, frozen=True, gc=False):
     """Where accepted inputs lead: a menu or a journey, that journey's fields so far, and what is asked next."""
 
     node: Menu | Journey

@@ -4,7 +4,9 @@ keeps its position, from which payment ids are derived."""
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,7 +18,10 @@ class WrongPin:
 
 @dataclass(frozen=True, slots=True)
 class StaleQuote:
-    """The rate or price had changed. The new one is shown, and the next input is the PIN for it."""
+    """The rate, the price or the holder of the payee's number had changed. A new quote is shown, and the next input is
+    the PIN for it."""
+
+    is_of_payee: bool = field(default=False, compare=False)  # only chooses the notice, and is not stored
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,8 +38,7 @@ class Stoppable:
     stop_s: int
 
 
-@dataclass(frozen=True, slots=True)
-class Turn:
+class Turn(Struct, frozen=True, gc=False):
     """The ledger's answer to an input moved the session to `accepted`, with `text` above the next screen; or, with an
     `outcome`, ended it with that text."""
 

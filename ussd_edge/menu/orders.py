@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import IntEnum
+
+from msgspec import Struct
 
 
 class Kind(IntEnum):
@@ -25,8 +26,7 @@ class Kind(IntEnum):
     PAY_REQUEST = 15
 
 
-@dataclass(frozen=True, slots=True)
-class Order:
+class Order(Struct, frozen=True, gc=False):
     """`original`: the receipt of what is to go back, or its number in the phone's list,
     or the receipt of the voucher that is to be paid out with its `secret`; then no amount = all of it."""
 

@@ -4,8 +4,11 @@ a key means the same on every page."""
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
+
+from msgspec import Struct
 
 from ussd_edge.menu.marks import Input
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length, shortened
@@ -16,8 +19,7 @@ _UNBROKEN_SEPTETS_MAX = 60  # the lines of a list are shorter, and stay whole
 _BREAKS = (re.compile(r"(?<=[.?:]) "), re.compile(r"(?<![A-Z]{3}) "), re.compile(" "))
 
 
-@dataclass(frozen=True, slots=True)
-class View:
+class View(Struct, frozen=True, gc=False):
     """All that a step has to say, in GSM text. `prompt` and `keys` stand on each page."""
 
     lines: tuple[str, ...]
@@ -28,7 +30,7 @@ class View:
     takes_next: bool = False  # 98 is an answer here, an amount for one, so it cannot turn a page
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Screen:
     text: str
     ends: bool
@@ -44,19 +46,27 @@ class Screen:
         return shortened(self.text, SCREEN_SEPTETS_MAX)
 
 
-def pages(view: View, more: str, septets_max: int) -> list[str]:
-    """At least one. The way home goes unsaid where that spares a page."""
+def pages(view: View, more: str, septets_max: int) -> Sequence[str]:
+    """Return the pages of a view, at least one. The key for the main menu is left out where that saves a page."""
+    whole = "\n".join(filter(None, (*view.lines, view.prompt, *view.keys)))
+    if len(whole) <= septets_max and "\n\n" not in f"\n{whole}\n" and length(whole) <= septets_max:
+        return (whole,)
+    return _fitted(view, more, septets_max)
+
+
+@lru_cache(maxsize=512)  # menus are the same for every phone of a language and screen size
+def _fitted(view: View, more: str, septets_max: int) -> Sequence[str]:
     lines = [line for text in view.lines for line in text.split("\n") if line]
     prompt = [view.prompt] if view.prompt else []
     for keys in (view.keys, view.keys[:1]):
         whole = "\n".join([*lines, *prompt, *keys])
         if len(whole) <= septets_max and length(whole) <= septets_max:
-            return [whole]
+            return (whole,)
     if view.takes_next:
-        return [_last_sentences("\n".join([*lines, *prompt]), septets_max)]
+        return (_last_sentences("\n".join([*lines, *prompt]), septets_max),)
     footer, more_line = "".join(f"\n{line}" for line in (*prompt, *view.keys)), f"\n{NEXT} {more}"
     *first, last = _filled(lines, septets_max - length(footer), length(more_line))
-    return [*(body + more_line + footer for body in first), last + footer]
+    return (*(body + more_line + footer for body in first), last + footer)
 
 
 def _filled(lines: list[str], room: int, more_septets: int) -> Iterator[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from ussd_edge.menu import fields, payment_texts, pins, questions, quoting, texts
 from ussd_edge.menu.answers import (
@@ -127,7 +127,7 @@ def _pay(at: Walk, order: Order, pin: str) -> Asking[Mark]:
     if answer.status == CHALLENGED:
         return Challenged(min(answer.question, 9))
     if answer.status in NEW_QUOTE:
-        return StaleQuote()
+        return StaleQuote(is_of_payee=answer.status == "quote_has_expired" and not order.to_currency)
     if answer.status == "pin_wrong":
         return at.failed(answer)
     if answer.status in pins.MUST_CHANGE:
@@ -179,4 +179,6 @@ def _ending(at: Walk, order: Order, answer: Answer) -> Turn:
         text = payment_texts.asked_back(words, order, answer)
     else:
         text = not_paid(words, answer, order)
+        if at.offer is None or at.offer.hides_name:  # or payments that fail on purpose would reveal names
+            answer = replace(answer, payee_name="")
     return Turn(text, outcome=status, recap=payment_texts.recap_of(words, order, answer))

@@ -82,6 +82,8 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
     if quote.asked_name:
         return about(words, _ASK_BACK, order, quote, name=name)
     fee = words.say(_FEE, fee=words.currency.text(quote.fee_minor)) if quote.fee_minor else words(_NO_FEE)
+    if quote.hides_name:
+        fee = f"{words(texts.NAME_WITHHELD)} {fee}"
     asks_again = quote.earlier_ns and not is_agreed
     if asks_again and order.kind is Kind.SEND_MONEY:
         return f"{about(words, _SEND_AGAIN, order, quote, name=name, time=words.time(quote.earlier_ns))} {fee}"

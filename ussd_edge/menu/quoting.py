@@ -3,7 +3,7 @@ what is possible instead. What it offers is kept before it is shown, and the fir
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from ussd_edge.menu import fields, journeys, payment_texts, texts
 from ussd_edge.menu.answers import Answer, Offer
@@ -57,7 +57,8 @@ def view(at: Walk, order: Order) -> Asking[View]:
     quote = yield AskQuote(order, at.screen)
     # A dormant account is woken by a new PIN, which is asked for behind the old one.
     is_payable = quote.status == "ok" or (quote.status == "payer_dormant" and not order.to_currency)
-    offer = yield from (to_pay if is_payable else to_correct)(at, order, quote)
+    question = _question(at, order, quote) if is_payable else None
+    offer = yield from (to_pay(at, order, quote, question) if is_payable else to_correct(at, order, quote))
     kept = None if offer is None else (yield AskOffer(at.screen, order, offer)).offer
     if kept is None and offer is not None and not offer.goes_on:
         kept = offer  # the store is down; recalling.py does without it
@@ -66,9 +67,9 @@ def view(at: Walk, order: Order) -> Asking[View]:
         return (yield from view(at, at.order() or order))
     if kept is not None and kept.refusal:
         return _correcting(at, kept)
-    if not is_payable:
+    if question is None:
         return last_view(refused(at.words, quote, order), quote.status)
-    return at.view(kept.text) if kept is not None and kept.choices else _question(at, order, quote)
+    return at.view(kept.text) if kept is not None and kept.choices else question
 
 
 def _question(at: Walk, order: Order, quote: Answer) -> View:
@@ -87,9 +88,12 @@ def _correcting(at: Walk, offer: Offer) -> View:
     return at.asking(at.place.form[offer.field_index], above, offer.refusal)
 
 
-def to_pay(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
-    words, pin_page = at.words, len(at.pages(_question(at, order, quote))) - 1
-    offer = Offer(fee_minor=quote.fee_minor, earlier_ns=quote.earlier_ns, pin_page=pin_page)
+def to_pay(at: Walk, order: Order, quote: Answer, question: View | None = None) -> Asking[Offer | None]:
+    words, pin_page = at.words, len(at.pages(question or _question(at, order, quote))) - 1
+    offer = Offer(
+        fee_minor=quote.fee_minor, earlier_ns=quote.earlier_ns, pin_page=pin_page, payee_account=quote.payee_account,
+        hides_name=quote.hides_name,
+    )  # fmt: skip
     if quote.earlier_ns and not at.place.is_agreed:
         text = f"{payment_texts.confirm(words, order, quote)}\n{words(fields.YES.prompt)}"
         return replace(offer, text=text, choices={INSTEAD: (*at.accepted, INSTEAD)}, pin_page=0)

@@ -4,7 +4,7 @@ inputs were tried as a PIN."""
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from ussd_edge.menu import fields, quoting
 from ussd_edge.menu.answers import NOT_APPLIED, NOT_MADE, UNKNOWN, Answer, Offer

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from ussd_edge.menu import fields, journeys, pins
 from ussd_edge.menu.answers import Answer

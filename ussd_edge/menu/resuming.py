@@ -4,8 +4,10 @@ on, looking again or stopping is one line more."""
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import takewhile
+
+from msgspec.structs import replace
 
 from ussd_edge.limits import INPUTS_MAX, RESUME_S_MAX, UNSURE_S_MAX
 from ussd_edge.menu import journeys, menus, paying, payment_texts, quoting, texts

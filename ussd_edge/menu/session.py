@@ -1,8 +1,11 @@
 """The menu: a pure function of the inputs so far and of the answers that it gets.
 
-Every request brings all inputs of the session; they are read again from the first. Wrong inputs are passed over, `0`
-takes the last accepted one back, `00` takes back all. The ledger changes meanwhile, so an input whose meaning depends
-on it (a key of a list, a correction after a refusal) is read by what its screen offered, and never guessed.
+Every request brings all inputs of the session. Wrong inputs are passed over, `0` takes the last accepted one back, and
+`00` takes back all. The ledger changes meanwhile, so an input whose meaning depends on it (a key of a list, a
+correction after a refusal) is read by what its screen offered, and never guessed.
+
+An edge that has answered an earlier step continues from that step's `Progress`. Any other edge reads the inputs from
+the first one, and reaches the same screen.
 
 A screen carries the path that led to it, with marks in place of PINs (marks.py). An edge keeps that path for gateways
 that send only the last input.
@@ -11,7 +14,8 @@ that send only the last input.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from kibubu_client.currencies import Currency
 from ussd_edge.limits import INPUT_CHARACTERS_MAX, INPUTS_MAX
@@ -32,7 +36,7 @@ from ussd_edge.menu import (
 from ussd_edge.menu.answers import Offer
 from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskWaiting
 from ussd_edge.menu.journeys import Menu, place_of
-from ussd_edge.menu.marks import Input, Turn, text_of
+from ussd_edge.menu.marks import Input, Turn, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, Screen, View
 from ussd_edge.menu.texts import LANGUAGES, N_
@@ -58,20 +62,63 @@ def dialled_inputs(tail: Sequence[str], currency: Currency, numbering: str = "cl
     return tuple(tail)
 
 
-def converse(inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False) -> Asking[Screen]:
-    """The screen for these inputs; yields what it must ask first."""
-    at = yield from fold(inputs, phone, is_resumed=is_resumed)
+def has_pin(dialled: Sequence[str], currency: Currency, numbering: str) -> bool:
+    """Whether inputs that were dialled at once contain a PIN, or may contain one after a key of a list or a mistake."""
+    known = dialled_inputs(dialled, currency, numbering)
+    return known is None or any(fields.OLD_PIN.accepts(one.strip(), currency) for one in dialled[len(known) :])
+
+
+class Progress:
+    """The state of the menu after some inputs, if no later input can change it. It holds no PIN: the inputs are
+    recognised by a hash that is keyed for this process."""
+
+    __slots__ = ("_hash", "_walk")
+
+    def __init__(self) -> None:
+        self._walk: Walk | None = None
+        self._hash = 0
+
+    def save(self, at: Walk) -> None:
+        self._walk, self._hash = at.fork(), hash((at.may_be_resumed, *at.inputs[: len(at.path)]))
+        self._walk.inputs = ()
+
+    def resume(self, inputs: Sequence[Input], phone: Phone, *, is_resumed: bool) -> Walk:
+        """Return the saved state if the inputs continue it, and otherwise the state before the first input."""
+        saved = self._walk
+        is_longer = saved is not None and saved.phone is phone and len(saved.path) < len(inputs)
+        if saved is None or not is_longer or self._hash != hash((is_resumed, *inputs[: len(saved.path)])):
+            return Walk(phone, phone.language, inputs, may_be_resumed=is_resumed)
+        at = saved.fork()
+        at.inputs = inputs
+        return at
+
+
+def converse(
+    inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False, progress: Progress | None = None
+) -> Asking[Screen]:
+    """Return the screen for these inputs, and yield what must be asked first."""
+    at = yield from fold(inputs, phone, is_resumed=is_resumed, progress=progress)
     return screen_of(at, (yield from _view(at)))
 
 
-def fold(inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False) -> Asking[Walk]:
-    at = Walk(phone, phone.language, inputs, may_be_resumed=is_resumed)
-    if len(inputs) > INPUTS_MAX or any(isinstance(one, str) and len(one) > INPUT_CHARACTERS_MAX for one in inputs):
+def fold(
+    inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False, progress: Progress | None = None
+) -> Asking[Walk]:
+    progress = progress or Progress()
+    if len(inputs) > INPUTS_MAX or any([type(one) is str and len(one) > INPUT_CHARACTERS_MAX for one in inputs]):  # noqa: C419
+        at = Walk(phone, phone.language, inputs, may_be_resumed=is_resumed)
         at.ending = at.end(texts.TOO_LONG, "too_long")
-    for raw in inputs:
+    else:
+        at = progress.resume(inputs, phone, is_resumed=is_resumed)
+    for raw in inputs[len(at.path) :]:
         if at.ending is None:
+            was_provisional = at.is_provisional
             at.path.append(raw)
             yield from _read(at, raw)
+            if type(at.path[-1]) is WrongPin:  # that verdict is final, and the ledger need not be asked for it again
+                at.is_provisional = was_provisional
+            if not at.is_provisional and at.ending is None:
+                progress.save(at)
         elif at.goes_on_after(at.ending):
             at.path.append("")
             at.page += 1
@@ -112,7 +159,7 @@ def _depth(at: Walk) -> int:
 
 def _read(at: Walk, raw: Input) -> Asking[None]:
     text, page, at.page, at.paid = text_of(raw), at.page, 0, None
-    order = None if at.permit else (yield from quoting.shown_order(at))
+    order = None if at.permit or not at.place.is_last else (yield from quoting.shown_order(at))
     if not isinstance(raw, str):
         if isinstance(raw, Turn) or at.place.field.is_secret:
             at.follow(raw)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, Offer
@@ -23,8 +25,7 @@ _REJECTED = "?"  # in a path, in place of what was typed: it may have been a PIN
 _START = place_of(())
 
 
-@dataclass(frozen=True, slots=True)
-class Phone:
+class Phone(Struct, frozen=True, gc=False):
     """`number` is without +; `words_of` holds the languages that there are, `language` is the one to begin in."""
 
     number: str
@@ -33,12 +34,11 @@ class Phone:
     septets_max: int = SCREEN_SEPTETS_MAX
 
 
-@dataclass(slots=True)
-class Walk:
+class Walk(Struct, gc=False):
     phone: Phone
     language: str
     inputs: Sequence[Input] = ()
-    path: list[Input] = field(default_factory=list)  # up to the input that is being read
+    path: list[Input] = []  # up to the input that is being read
     accepted: tuple[str, ...] = ()
     place: Place = _START
     screen: int = 0  # the inputs before the screen that is shown; its pages and further tries count as that screen
@@ -57,6 +57,11 @@ class Walk:
     permit: str = ""  # as in Turn
     digest: str = ""
     ending: Turn | None = None
+    is_provisional: bool = False  # an input was read by what follows it, so a longer path may read it differently
+    _order: tuple[Place, Order | None] | None = None  # the order of that place
+
+    def fork(self) -> Walk:
+        return replace(self, path=self.path.copy())
 
     @property
     def words(self) -> Words:
@@ -69,11 +74,13 @@ class Walk:
     @property
     def is_newest(self) -> bool:
         """Whether the input was typed just now; all earlier ones have been answered before."""
+        self.is_provisional = True
         return len(self.path) == len(self.inputs)
 
     @property
     def ahead(self) -> list[str]:
         """What was typed after the input that is being read."""
+        self.is_provisional = True
         return [text_of(one) for one in self.inputs[len(self.path) :]]
 
     @property
@@ -82,7 +89,11 @@ class Walk:
         return self.accepted[:-1] if self.place.is_agreed else self.accepted
 
     def order(self) -> Order | None:
-        return self.place.order(Caller(self.phone.number, self.words.currency)) if self.place.is_last else None
+        if not self.place.is_last:
+            return None
+        if self._order is None or self._order[0] is not self.place:
+            self._order = self.place, self.place.order(Caller(self.phone.number, self.words.currency))
+        return self._order[1]
 
     # --- moving -----------------------------------------------------------------------------------------------------
 
@@ -107,9 +118,10 @@ class Walk:
             case Stoppable() if not self.is_stoppable:
                 self.paid_step = self.step if self.question is None else self.paid_step
                 self.question, self.is_stoppable = None, True
-            case StaleQuote():
+            case StaleQuote(is_of_payee):
                 is_abroad = (order := self.order()) is not None and order.to_currency
-                self.go(self.accepted, self.words(texts.RATE_CHANGED if is_abroad else texts.PRICE_CHANGED))
+                changed = texts.PAYEE_CHANGED if is_of_payee else texts.PRICE_CHANGED
+                self.go(self.accepted, self.words(texts.RATE_CHANGED if is_abroad else changed))
             case Turn() if mark.outcome:
                 self.ending = mark
                 self.path[-1] = mark if self.goes_on_after(mark) else ""
@@ -168,7 +180,7 @@ class Walk:
         takes_next = expected.accepts(NEXT, self.words.currency)
         return View((above, self.words.say(expected.prompt)), self.words.back, outcome=outcome, takes_next=takes_next)
 
-    def pages(self, view: View) -> list[str]:
+    def pages(self, view: View) -> Sequence[str]:
         return pages(view, self.words(texts.MORE), self.phone.septets_max)
 
 

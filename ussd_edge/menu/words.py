@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from kibubu_client import phones
 from kibubu_client.currencies import Currency
 from kibubu_process.country_clock import clock_of
@@ -10,6 +12,7 @@ from ussd_edge.menu.texts import N_, Sentences
 from ussd_edge.septets import shortened, to_gsm
 
 NAME_SEPTETS_MAX = 24
+_PLAIN_NAME = re.compile(r"[A-Za-z]+(?: [A-Za-z0-9]+)*")  # needs no change
 _MINUTE_NS = 60_000_000_000
 
 
@@ -22,6 +25,7 @@ class Words(Sentences):
         super().__init__(sentences.translate, sentences.plural)
         self.currency, self.customer_care, self.numbering = currency, customer_care, numbering
         self.back = (f"0 {self(texts.BACK)}", f"00 {self(texts.HOME)}")
+        self._prepared: dict[str, str] = {}  # grows to the catalogue's sentences, no further
         self._clock = clock_of(currency.letters)
         # Who is told to call and not which number asks around, and swindlers answer.
         no_number = N_("Ask a Kibubu agent.")
@@ -34,7 +38,17 @@ class Words(Sentences):
         }
 
     def say(self, template: str, **values: object) -> str:
-        return self(template).format(**self._everywhere, **values) if template else ""
+        """Translate the template and fill in the values. The operator's own values are filled in only once."""
+        prepared = self._prepared.get(template)
+        if prepared is None:
+            prepared = self._prepared[template] = self._prepare(template)
+        return prepared.format_map(values)
+
+    def _prepare(self, template: str) -> str:
+        text = self(template) if template else ""
+        for name, value in self._everywhere.items():
+            text = text.replace(f"{{{name}}}", value.replace("{", "{{").replace("}", "}}"))
+        return text
 
     def complaint(self, text: str) -> str:
         has_no_cents = text == texts.NOT_AN_AMOUNT and not self.currency.exponent
@@ -51,6 +65,8 @@ class Words(Sentences):
 
     def name(self, name: str, number: str = "", septets_max: int = NAME_SEPTETS_MAX) -> str:
         """On one line. The number stands in for a name that is missing or that phones cannot show."""
+        if len(name) <= septets_max and _PLAIN_NAME.fullmatch(name):
+            return name
         name = " ".join(name.split())
         if number and (not name or to_gsm(name).count("?") > name.count("?")):
             return self.number(number)
@@ -64,7 +80,8 @@ class Words(Sentences):
 
     def time(self, time_ns: int) -> str:
         """Rounded down to the minute, so that a deadline never promises too much."""
-        return f"{self._clock.local(time_ns):%H:%M}"
+        local = self._clock.local(time_ns)
+        return f"{local.hour:02}:{local.minute:02}"
 
     def end_of_wait(self, time_ns: int) -> str:
         """Rounded up to the minute, so that nobody comes back too early."""

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from tests.ussd_edge.phone import CUSTOMER, KES, PIN, RECEIPT, Memory, screen
 from ussd_edge.catalogues import load_words

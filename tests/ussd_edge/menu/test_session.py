@@ -351,7 +351,8 @@ def test_every_refusal_of_the_ledger_ends_with_a_sentence_that_says_no_success(s
     goes_on = {*NEW_QUOTE, *OF_AMOUNT, *MUST_CHANGE, "voucher_secret_wrong", "same_payment_was_just_made"}
     assert shown.ends == (status not in {"pin_wrong", *goes_on})
     assert shown.outcome == ("continue" if status in goes_on else status)
-    assert shown.text.startswith(texts.PRICE_CHANGED) == (status in NEW_QUOTE)
+    assert shown.text.startswith(texts.PRICE_CHANGED) == (status in NEW_QUOTE - {"quote_has_expired"})
+    assert shown.text.startswith(texts.PAYEE_CHANGED) == (status == "quote_has_expired")
     assert "Paid" not in shown.text
     assert shown.text == shown.fitted
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from tests.ussd_edge.people.days import CALM, HASTY, WORDS_OF, Setting, day_in, seeded_day, swept_day
 from tests.ussd_edge.people.errands import ERRANDS
@@ -67,7 +68,7 @@ async def _forgotten(*_: object) -> None: ...
 def _paying(**otherwise: object) -> object:
     """Quotes what was typed and pays something else."""
     pay = PaymentAnswers._pay
-    return lambda self, ask, **more: pay(self, replace(ask, order=replace(ask.order, **otherwise)), **more)
+    return lambda self, ask, **more: pay(self, replace(ask, order=structs.replace(ask.order, **otherwise)), **more)
 
 
 PLANTED = {

@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import uvicorn
 from prometheus_client import CollectorRegistry
 
 from cluster.setup.certificates import tls_paths
@@ -23,6 +22,7 @@ from tests.ussd_edge.smpp.centre import Centre
 from tests.ussd_edge.wires import CODE
 from ussd_edge.app import EdgeSettings, GatewaySettings, UssdApp
 from ussd_edge.guard import Access
+from ussd_edge.http_server import HttpServer
 from ussd_edge.smpp.bridge import Bridge, BridgeMetrics
 from ussd_edge.smpp.config import load_config
 from ussd_edge.smpp.ussd import Answer, Delivered, LinkSettings, encoded
@@ -69,17 +69,15 @@ async def world(tmp_path: Path) -> AsyncIterator[World]:
         app = UssdApp(
             lambda: Client([node.address], tls, deadline_s=5), EmbeddedStore, settings, CollectorRegistry(),
         )  # fmt: skip
-        server = uvicorn.Server(uvicorn.Config(app, port=0, lifespan="on", log_config=None))
-        serving = asyncio.create_task(server.serve())
-        while not server.started:
-            await asyncio.sleep(0.01)
-        port = server.servers[0].sockets[0].getsockname()[1]
+        app.start()
+        server = HttpServer(app.answer)
+        port = await server.listen("127.0.0.1", 0)
         centre = Centre()
         listening = await centre.start()
         yield World(centre, node, f"http://127.0.0.1:{port}/ussd/smpp")
         listening.close()
-        server.should_exit = True
-        await serving
+        await server.stop()
+        await app.close()
 
 
 async def test_a_whole_journey(world: World) -> None:

@@ -1,0 +1,271 @@
+"""The USSD edge's HTTP/1.1 server: httptools on an asyncio protocol.
+
+A session is five small requests, so the server's own cost matters; ASGI under uvicorn took three times as much CPU for
+each. This server reads whole requests, answers those of one connection in order, and logs nothing about them, because
+they contain PINs.
+
+A client that keeps the server waiting is disconnected after a fixed time, however many bytes it sends meanwhile. When
+all connections are taken, the one that has been silent for longest makes way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import ssl
+from collections import deque
+from collections.abc import Awaitable, Callable
+from email.utils import formatdate
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import unquote
+
+import httptools
+from msgspec import Struct
+
+from kibubu_process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, STOP_S
+from ussd_edge.limits import BODY_BYTES_MAX, CONNECTIONS_MAX
+
+PLAIN_TEXT = b"text/plain; charset=utf-8"
+_REQUEST_BYTES_MAX = HEAD_BYTES_MAX + 2 * BODY_BYTES_MAX  # with the framing and trailers of a chunked body
+_CHECKS_PER_TIMEOUT = 10
+_STATUS_LINES = {one.value: f"HTTP/1.1 {one.value} {one.phrase}\r\n".encode() for one in HTTPStatus}
+_log = logging.getLogger("kibubu.ussd")
+
+
+class Request(Struct, frozen=True, gc=False):
+    method: str
+    path: str
+    query: bytes
+    headers: dict[bytes, bytes]  # by lower-case name; the first value, but all values of X-Forwarded-For
+    body: bytes | None  # None = it is larger than BODY_BYTES_MAX
+    address: str
+    certificate: bytes = b""  # the client's, in DER, as the TLS handshake verified it
+
+
+class Response(Struct, frozen=True, gc=False):
+    status: int
+    body: bytes
+    headers: tuple[tuple[bytes, bytes], ...] = ()
+    content_type: bytes = PLAIN_TEXT
+
+
+Handler = Callable[[Request], Awaitable[Response]]
+_MALFORMED = Response(400, b"this is not a valid HTTP/1.1 request")
+_FAILED = Response(500, b"internal error")
+
+
+class HttpServer:
+    def __init__(
+        self, handler: Handler, *, connections_max: int = CONNECTIONS_MAX, request_s: float = REQUEST_S,
+        keep_alive_s: float = KEEP_ALIVE_S,
+    ) -> None:  # fmt: skip
+        self.handler, self.request_s, self.keep_alive_s = handler, request_s, keep_alive_s
+        self.connections: set[_Connection] = set()
+        self.loop = asyncio.get_running_loop()
+        self.is_stopping = False
+        self._connections_max = connections_max
+        self._tick()
+
+    async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None, *, shared: bool = False) -> int:
+        """Start to accept connections, and return the port. `shared` lets other processes listen on it as well."""
+        self._listener = await self.loop.create_server(
+            lambda: _Connection(self), host, port, ssl=tls, reuse_port=shared, backlog=self._connections_max,
+            ssl_handshake_timeout=self.request_s if tls else None,
+        )  # fmt: skip
+        return int(self._listener.sockets[0].getsockname()[1])
+
+    async def stop(self) -> None:
+        """Close the port and idle connections, and give the requests in progress a few seconds to finish."""
+        self.is_stopping = True
+        self._listener.close()
+        for connection in tuple(self.connections):
+            connection.close_if_idle()
+        if tasks := [one.task for one in self.connections]:
+            await asyncio.wait(tasks, timeout=STOP_S)
+        for connection in tuple(self.connections):
+            connection.abort()
+        self._timer.cancel()
+
+    def admit(self, connection: _Connection) -> None:
+        self.connections.add(connection)
+        if len(self.connections) > self._connections_max:
+            waiting = [one for one in self.connections if one.deadline_s < math.inf and one is not connection]
+            min(waiting, key=lambda one: one.waits_since_s, default=connection).abort()
+
+    def _tick(self) -> None:
+        """One timer checks all deadlines, because a timer for each request would cost as much as parsing it."""
+        self.now_s = self.loop.time()
+        self.date = b"date: %b\r\n" % formatdate(usegmt=True).encode()
+        for connection in [one for one in self.connections if one.deadline_s < self.now_s]:
+            connection.abort()
+        self._timer = self.loop.call_later(self.request_s / _CHECKS_PER_TIMEOUT, self._tick)
+
+
+class _Connection(asyncio.Protocol):
+    """The parser calls the `on_` methods. One task for the connection's whole life answers its requests."""
+
+    def __init__(self, server: HttpServer) -> None:
+        self._server = server
+        self._parser = httptools.HttpRequestParser(self)
+        self._requests: deque[tuple[Request | None, bool]] = deque()  # None = malformed; and whether to stay open
+        self._wake: asyncio.Future[None] | None = None
+        self._is_reading = self._is_answering = self._is_blocked = self._is_over = self._is_paused = False
+        self._is_head_open, self._request_bytes = True, 0
+        self._url = self._body = b""
+        self._headers: dict[bytes, bytes] = {}
+        self.deadline_s = self.waits_since_s = math.inf
+
+    def connection_made(self, transport: Any) -> None:
+        self._transport: asyncio.Transport = transport
+        self._address = str((transport.get_extra_info("peername") or ("",))[0])
+        tls = transport.get_extra_info("ssl_object")
+        self._certificate = (tls and tls.getpeercert(binary_form=True)) or b""
+        self.task = self._server.loop.create_task(self._answer_all())
+        self._allow(self._server.request_s)
+        self.waits_since_s = self._server.loop.time()
+        self._server.admit(self)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._server.connections.discard(self)
+        self._is_over, self._is_blocked = True, False
+        self._requests.clear()
+        self._resume()
+
+    def abort(self) -> None:
+        self._server.connections.discard(self)
+        self._transport.abort()
+
+    def close_if_idle(self) -> None:
+        if not self._is_answering and not self._requests:
+            self._transport.close()
+
+    def _allow(self, seconds: float) -> None:
+        self.waits_since_s = self._server.now_s
+        self.deadline_s = self._server.now_s + seconds
+
+    # --- reading ----------------------------------------------------------------------------------------------------
+
+    def data_received(self, data: bytes) -> None:
+        if self._is_over:
+            return
+        self._request_bytes += len(data)
+        try:
+            try:
+                self._parser.feed_data(data)
+            except httptools.HttpParserUpgrade as upgrade:
+                self._decline_upgrade(data[upgrade.args[0] :])
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+            self._queue(None, stays_open=False)
+        if self._request_bytes > (HEAD_BYTES_MAX if self._is_head_open else _REQUEST_BYTES_MAX) and not self._is_over:
+            self.abort()
+
+    def _decline_upgrade(self, rest: bytes) -> None:
+        """Some clients offer HTTP/2 with every request. The parser then stops before the body, so the request is read
+        again without the offer."""
+        lines = [b"%b: %b\r\n" % one for one in self._headers.items() if one[0] not in (b"upgrade", b"expect")]
+        head = b"%b %b HTTP/1.1\r\n%b\r\n" % (self._parser.get_method(), self._url, b"".join(lines))
+        self._parser, self._is_head_open = httptools.HttpRequestParser(self), True
+        self._parser.feed_data(head + rest)
+
+    def on_message_begin(self) -> None:
+        self._url, self._headers, self._body, self._is_reading = b"", {}, b"", True
+        if not self._is_answering:
+            self.deadline_s = min(self.deadline_s, self._server.now_s + self._server.request_s)
+
+    def on_url(self, part: bytes) -> None:
+        self._url += part
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if not self._is_head_open:  # trailers of a chunked body are no headers
+            return
+        name = name.lower()
+        if self._headers.setdefault(name, value) is not value and name == b"x-forwarded-for":
+            self._headers[name] += b"," + value
+
+    def on_headers_complete(self) -> None:
+        self._is_head_open = False
+        if b"expect" in self._headers and not self._is_answering and not self._requests:
+            self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+
+    def on_body(self, part: bytes) -> None:
+        if not self._is_over:
+            self._body += part
+            if len(self._body) > BODY_BYTES_MAX:
+                self._queue(self._request(None), stays_open=False)
+
+    def on_message_complete(self) -> None:
+        if not self._parser.should_upgrade():
+            self._is_head_open, self._is_reading, self._request_bytes = True, False, 0
+            self._queue(self._request(self._body), stays_open=self._parser.should_keep_alive())
+
+    def _request(self, body: bytes | None) -> Request:
+        raw_path, _, query = self._url.partition(b"?")
+        if not raw_path.startswith(b"/"):  # a proxy may send the whole URL
+            raw_path = httptools.parse_url(self._url).path or b"/"
+        path, method = unquote(raw_path.decode("ascii")), self._parser.get_method().decode()
+        return Request(method, path, query, self._headers, body, self._address, self._certificate)
+
+    def _queue(self, request: Request | None, *, stays_open: bool) -> None:
+        if self._is_over:
+            return
+        if (self._requests or self._is_answering) and not self._is_paused:
+            self._is_paused = True
+            self._transport.pause_reading()
+        self._requests.append((request, stays_open))
+        self._is_over = not stays_open
+        if not self._is_blocked:
+            self.deadline_s = math.inf
+            self._resume()
+
+    # --- answering --------------------------------------------------------------------------------------------------
+
+    def pause_writing(self) -> None:
+        self._is_blocked = True
+
+    def resume_writing(self) -> None:
+        self._is_blocked = False
+        self._resume()
+
+    def _resume(self) -> None:
+        if self._wake is not None:
+            self._wake.set_result(None)
+            self._wake = None
+
+    async def _answer_all(self) -> None:
+        server, requests = self._server, self._requests
+        while requests or not self._is_over:
+            if self._is_blocked or not requests:
+                self._wake = server.loop.create_future()
+                await self._wake
+                continue
+            request, stays_open = requests.popleft()
+            self._is_answering, self.deadline_s = True, math.inf
+            try:
+                response = _MALFORMED if request is None else await server.handler(request)
+            except Exception as error:
+                _log.error("a request failed: %s", type(error).__name__)  # its text may contain what a person typed
+                response = _FAILED
+            self._is_answering = False
+            self._send(response, has_body=request is None or request.method != "HEAD", stays_open=stays_open)
+
+    def _send(self, response: Response, *, has_body: bool, stays_open: bool) -> None:
+        server, transport = self._server, self._transport
+        if transport.is_closing():
+            return
+        stays_open = stays_open and not server.is_stopping
+        more = b"".join([b"%b: %b\r\n" % one for one in response.headers]) if response.headers else b""
+        transport.write(
+            b"%b%bcontent-type: %b\r\ncontent-length: %d\r\n%b%b\r\n%b" % (
+                _STATUS_LINES[response.status], server.date, response.content_type, len(response.body), more,
+                b"" if stays_open else b"connection: close\r\n", response.body if has_body else b"",
+            )
+        )  # fmt: skip
+        self._allow(server.request_s if self._is_reading else server.keep_alive_s)
+        if not stays_open:
+            self._requests.clear()
+            transport.close()
+        elif self._is_paused and not self._requests:
+            self._is_paused = False
+            transport.resume_reading()
