@@ -69,13 +69,12 @@ def repair_store(site: Site) -> list[str]:
         suspects = [key for key in catalog.records if not store.can_read(key)]
         # The second attempt keeps a passing network fault from costing a good copy.
         unreadable = {key for key in suspects if not store.can_read(key)}
-        lost = [one for one in catalog.copies if one.id in unreadable]
-        lost_notes = {key for key, record in catalog.records.items() if record in lost}
-        for key in sorted(unreadable - lost_notes):
+        # The note of a deleted copy stays, because it may be the store's only record of that copy's generation.
+        for key in sorted(unreadable):
             if not isinstance(record := catalog.records[key], Upload):
                 store.note(tag_of(record))  # A note's facts are in its tag, which is still intact.
-        if doomed := sorted(unreadable | lost_notes | set(catalog.damage_notes)):
+        if doomed := sorted(unreadable | set(catalog.damage_notes)):
             store.forget(doomed)
         store.prune_fully()
         report_damage(site)
-    return [one.id for one in lost]
+    return [one.id for one in catalog.copies if one.id in unreadable]
