@@ -184,7 +184,7 @@ def close(account: str, *, yes: bool) -> None:
 def free_number(account: str, *, yes: bool) -> None:
     """Detach a phone number from its account.
 
-    The phone number of ACCOUNT belongs to somebody else now: it may be registered anew."""
+    The phone number of ACCOUNT belongs to somebody else now: it may be registered again."""
     from cluster.operations.accounts import AccountNameError, find_account, handle_of
 
     with caller_as(OPERATOR) as caller:

@@ -29,7 +29,7 @@ _OPERATION_ID = click.argument("operation_id", type=click.UUID)
 def approval() -> None:
     """Decide payments above a business's own limit.
 
-    Payments above a business's own limit. Its second person decides under /kibubu/v1, or an operator here."""
+    The business's second approver decides under /kibubu/v1, or an operator decides here."""
 
 
 @approval.command("list")
@@ -37,7 +37,7 @@ def approval() -> None:
 def list_approvals(business: str) -> None:
     """List pending approvals.
 
-    What waits, of all businesses or of one, newest first."""
+    The list covers all businesses or one, newest first."""
     with caller_as(OPERATOR) as caller:
         found = list(_waiting(caller, business))
     output.result("\n".join(map(_line, found)) or "nothing waits", operations=[_fields(one) for one in found])

@@ -154,7 +154,7 @@ def withdraw(key_id: str, person: str, *, yes: bool) -> None:
 def business_account(name: str, approval_above: str, business: str, currency: str, person: str, *, yes: bool) -> None:
     """Set which payments of an account need an approval.
 
-    Which payments of a till, paybill or agent (NAME as till:123456) wait for the business's second person."""
+    NAME is a till, paybill or agent, as till:123456. The business's second approver decides these payments."""
     from cluster.operations import api_keys, proposals
 
     with caller_as(person) as caller:

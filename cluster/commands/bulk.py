@@ -187,7 +187,7 @@ def approve(
 def reject(batch_id: str, person: str, *, yes: bool) -> None:
     """Reject a batch.
 
-    For ever: what is right in it is submitted anew."""
+    A rejection is permanent. Submit the correct rows again as a new batch."""
     from cluster.commands import bulk_views as views
     from cluster.operations import bulk as batches
 

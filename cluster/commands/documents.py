@@ -189,7 +189,7 @@ def put(
 ) -> None:
     """Store or propose a new version of a document.
 
-    A new version of a document, from FILE; the older ones stay. Where two persons must agree, it is proposed."""
+    The new version comes from FILE, and older versions stay. Where maker-checker applies, it is proposed."""
     _put(kind, key, file, saved, author, person, yes=yes, accept_unusual=accept_unusual)
 
 

@@ -15,9 +15,9 @@ _ID = click.argument("proposal_id")
 
 @click.group()
 def proposal() -> None:
-    """Review changes that need a second person's approval.
+    """Review changes that need a second approver.
 
-    What waits for a second person: documents, accounts, transfers. The document `two_persons` says which do."""
+    The document `two_persons` says which documents, account changes and transfers need one."""
 
 
 @proposal.command("list")
@@ -66,7 +66,7 @@ def approve(proposal_id: str, person: str, *, yes: bool) -> None:
 def refuse(proposal_id: str, person: str, *, yes: bool) -> None:
     """Reject a proposal.
 
-    It does not happen; whoever wants it must ask anew."""
+    The change is not applied. Whoever still wants it must propose it again."""
     from cluster.operations import proposals
 
     with caller_as(person) as caller:
