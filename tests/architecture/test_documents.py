@@ -19,6 +19,7 @@ from tests.architecture.pages import DOCS, PAGES, WHOLLY_MADE
 
 ROOT = DOCS.parent
 MANUAL = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", *sorted(DOCS.rglob("*.md"))]
+POLICIES = [ROOT / "SECURITY.md", ROOT / "CONTRIBUTING.md"]
 ENDS = (".py", "/__main__.py")
 PACKAGES = (
     "node",
@@ -105,7 +106,9 @@ def _pin(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KIBUBU_PIN", "2468")
 
 
-@pytest.mark.parametrize("page", [page for page in MANUAL if page.name not in WHOLLY_MADE], ids=lambda page: page.name)
+@pytest.mark.parametrize(
+    "page", [page for page in (*MANUAL, *POLICIES) if page.name not in WHOLLY_MADE], ids=lambda page: page.name
+)
 def test_what_a_page_names_is_there(page: Path) -> None:
     text = page.read_text(encoding="utf-8")
     is_run = page.parent.name == "hosts" and page.name != "containers.md"

@@ -17,6 +17,12 @@ def files_of(path):
         return {file.filename: file.CRC for file in archive.infolist() if ".dist-info/" not in file.filename}
 
 
+def licence_in(path):
+    with zipfile.ZipFile(path) as archive:
+        [name] = [name for name in archive.namelist() if name.endswith(".dist-info/licenses/LICENSE")]
+        return archive.read(name)
+
+
 def requirements_of(path):
     with zipfile.ZipFile(path) as archive:
         [name] = [name for name in archive.namelist() if name.endswith(".dist-info/METADATA")]
@@ -44,6 +50,12 @@ def test_the_client_takes_no_common_name_and_pins_nothing():
 def test_an_sdist_gives_the_same_wheel(tmp_path, name):
     built = build_wheel(sdist(name), tmp_path)
     assert (files_of(built), requirements_of(built)) == (files_of(wheel(name)), requirements_of(wheel(name)))
+    assert licence_in(built) == licence_in(wheel(name))
+
+
+@pytest.mark.parametrize("name", ["kibubu", "kibubu-host", "kibubu-client"])
+def test_each_wheel_has_the_licence(name):
+    assert licence_in(wheel(name)) == (ROOT / "LICENSE").read_bytes()
 
 
 def test_all_places_name_the_same_pythons():
