@@ -24,7 +24,7 @@ from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.long_readers import GrowthGuard
 from node.storage.data_folder import NEW_CLUSTER, RESTORING
 from node.storage.disk.damage import FOLDERS, MARK
-from node.storage.disk.files import sync_path
+from node.storage.disk.files import make_parents, sync_path
 from node.storage.disk.kept_away import why_kept_away
 from node.storage.journal.raft_log import RaftLog
 from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, LedgerEnd, write_mark
@@ -118,7 +118,8 @@ def _made_beside(target: Path) -> Iterator[Path]:
     """A folder that takes the target's name at the end, and is gone if that is not reached. One that a killed process
     has left is made anew."""
     partial = target.with_name(target.name + PARTIAL)
-    partial.mkdir(parents=True, mode=0o700, exist_ok=True)
+    make_parents(partial)
+    partial.mkdir(mode=0o700, exist_ok=True)
     descriptor = os.open(partial, os.O_RDONLY)
     try:
         if not _try_lock(descriptor, fcntl.LOCK_EX):
@@ -187,7 +188,8 @@ def restore(
             f"{config.node_id} itself began generation {begun}, and beginning there again would give receipts twice: "
             "restore here without --generation, then at all other nodes with the new one"
         )
-    data_folder.mkdir(parents=True, mode=0o700, exist_ok=True)
+    make_parents(data_folder)
+    data_folder.mkdir(mode=0o700, exist_ok=True)
     making = data_folder / RESTORING
     shutil.rmtree(making, ignore_errors=True)
     try:
