@@ -72,7 +72,7 @@ class Leader:
             self._proposals.appended(proposal, self._log.append(term, proposal.data), term)
 
     def replicate(self, *, everyone: bool = False) -> None:
-        if self._reads.begin(self._read_floor()):
+        if self._reads.are_waiting() and self._reads.begin(self._read_floor()):
             everyone = True
         self._replicator.replicate(self._view(), everyone=everyone)
         if everyone:
@@ -83,7 +83,8 @@ class Leader:
         self.replicate(everyone=True)
 
     def catch_up(self) -> None:
-        self._replicator.catch_up(self._view())
+        if self._replicator.needs_disk():
+            self._replicator.catch_up(self._view())
 
     def on_append_reply(self, peer: str, reply: AppendReply) -> None:
         raft = self._raft

@@ -14,6 +14,7 @@ import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import NamedTuple
 
 from node.consensus.contract import Clock
@@ -21,10 +22,12 @@ from node.consensus.messages import Append, AppendReply
 from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog, Room
 
 IN_FLIGHT_MAX = 256
+ROUND_TRIP_WEIGHT = 0.25  # of the newest one in the average
 SPARE_HOLD_S = 0.04
 OVERDUE_S = 0.01  # the longest that a stalled follower delays a commit which the spare one could have made
 ROUND_ENTRIES_MAX = 8_192  # to one peer, from memory
 DISK_ENTRIES_MAX, DISK_BYTES_MAX = 128, 1 << 20  # to one peer in a round, from the disk: some three milliseconds
+_NEXT_INDEX = attrgetter("next_index")
 _ROOMS = {int(room): room for room in Room}
 
 
@@ -43,15 +46,21 @@ class Progress:
     needs_snapshot: bool = False  # what it lacks was compacted away
     in_flight: deque[tuple[int, int, float]] = field(default_factory=deque)  # (last index, bytes, time sent)
     in_flight_bytes: int = 0
-    round_trip_s: float = 0.0  # of the last entries that it acknowledged
+    round_trip_s: float = 0.0  # from sending entries to their acknowledgement, as a moving average
     sent_all_at: float = -math.inf  # when it was last sent entries up to the end of the log
-    held_until: float = 0.0  # as a spare peer, it is sent no entries before this time
+    held_until: float = 0.0  # as a spare peer, it is sent no entries before this time; 0 = it is not spare
 
     def probe(self, next_index: int) -> None:
         self.next_index = max(next_index, self.match_index + 1)
         self.probing, self.probe_sent, self.sent_all_at = True, False, -math.inf
         self.in_flight.clear()
         self.in_flight_bytes = 0
+
+
+def _rank(item: tuple[str, Progress]) -> float:
+    """A spare peer takes over only if it is twice as fast, because each change of places costs an Append."""
+    _, progress = item
+    return progress.round_trip_s * (2 if progress.held_until else 1)
 
 
 class LeaderView(NamedTuple):
@@ -113,6 +122,10 @@ class Replicator:
         for peer, progress in self.peers.items():
             if progress.next_index < self._log.memory_first and self._has_more(progress):
                 self._send_batch(peer, progress, view, DISK_ENTRIES_MAX, DISK_BYTES_MAX)
+
+    def needs_disk(self) -> bool:
+        """Whether a peer lacks entries that are no longer in memory."""
+        return min(map(_NEXT_INDEX, self.peers.values()), default=math.inf) < self._log.memory_first
 
     def next_send_at(self) -> float:
         """Returns when a peer is due to be sent more entries, if nothing arrives before."""
@@ -229,8 +242,8 @@ class Replicator:
         while progress.in_flight and progress.in_flight[0][0] <= progress.match_index:
             _, size, sent_at = progress.in_flight.popleft()
             progress.in_flight_bytes -= size
-            progress.round_trip_s = self._clock.monotonic() - sent_at
-            self._fastest_first.sort(key=lambda item: item[1].round_trip_s)
+            progress.round_trip_s += (self._clock.monotonic() - sent_at - progress.round_trip_s) * ROUND_TRIP_WEIGHT
+            self._fastest_first.sort(key=_rank)
         progress.next_index = max(progress.next_index, progress.match_index + 1)
         if progress.probing:
             progress.probing = False

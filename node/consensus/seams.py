@@ -227,8 +227,5 @@ class PeerTransport(Protocol):
 
 
 class SystemClock:
-    def monotonic(self) -> float:
-        return time.monotonic()
-
-    def time_ns(self) -> int:
-        return time.time_ns()
+    monotonic = staticmethod(time.monotonic)
+    time_ns = staticmethod(time.time_ns)

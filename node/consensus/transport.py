@@ -80,7 +80,8 @@ class _Outbox:
         self._bytes_max = bytes_max
         self._bytes = 0
         self._frames: deque[bytes] = deque()
-        self._change = threading.Condition()
+        self._lock = threading.Lock()
+        self._change = threading.Condition(self._lock)
         self._closed = False
         self._busy = True  # a frame is being sent, the hello first; gRPC takes one at a time
         self._sender: DirectSender | None = None
@@ -90,7 +91,7 @@ class _Outbox:
         self._sender = DirectSender(call, self._sent)
 
     def put(self, frame: bytes) -> bool:
-        with self._change:
+        with self._lock:
             if self._closed or self._bytes + len(frame) > self._bytes_max:
                 return False
             if not self._busy and not self._frames and self._sender is not None and len(frame) <= DIRECT_BYTES_MAX:
@@ -103,7 +104,7 @@ class _Outbox:
             return True
 
     def _sent(self) -> None:
-        with self._change:
+        with self._lock:
             self._busy = False
             if self._frames:
                 self._change.notify()

@@ -342,8 +342,9 @@ def _reservation(row: Int64s) -> Reservation:
 def words_of(transfers: Records) -> Int64s:
     """The kernel's view, read-only always, so that it is compiled once; a copy only where commands of an odd length
     before the transfers have moved them off their alignment."""
-    aligned = transfers if transfers.ctypes.data % 8 == 0 else transfers.copy()
-    words = aligned.view(np.int64).reshape(-1, TRANSFER_WORDS)
+    words = np.frombuffer(transfers, np.int64).reshape(-1, TRANSFER_WORDS)
+    if not words.flags.aligned:
+        words = words.copy()
     words.flags.writeable = False
     return words
 
@@ -353,8 +354,9 @@ def chain_hash(previous: bytes, batch: AppliedBatch) -> bytes:
     digest = blake3(previous)
     digest.update(batch.position.to_bytes(8, "little") + batch.timestamp_ns.to_bytes(8, "little"))
     digest.update(batch.entry)
-    digest.update(batch.outcomes.reshape(-1).view(np.uint8).data)
-    digest.update(np.array(batch.expired, dtype="<i8").tobytes())
+    digest.update(np.frombuffer(batch.outcomes, np.uint8).data)
+    if batch.expired:
+        digest.update(np.array(batch.expired, dtype="<i8").tobytes())
     return digest.digest()
 
 

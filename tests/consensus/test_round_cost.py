@@ -107,7 +107,7 @@ def test_a_follower_that_becomes_slow_is_replaced_by_the_spare_one(monkeypatch: 
         return post(source, target, frame)
 
     monkeypatch.setattr(cluster, "_post", delayed)
-    assert max(commit_in_turn(cluster, leader, 100)[1:]) <= 4 * HOP_S
+    assert max(commit_in_turn(cluster, leader, 100)[3:]) <= 4 * HOP_S
 
 
 class Started(Alone):

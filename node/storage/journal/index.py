@@ -37,6 +37,8 @@ class LogIndex:
 
     def cut(self, first: int) -> None:
         """Entries from `first` on were taken back."""
+        if first > self.last:
+            return
         keep = len(self)
         while keep and self._firsts[keep - 1] >= first:
             keep -= 1
@@ -46,7 +48,8 @@ class LogIndex:
     def drop(self, base: int) -> None:
         """Entries up to `base` are not needed any more."""
         count = len(self) if base >= self.last else bisect_right(self._firsts, base + 1) - 1
-        self._delete(0, max(0, count))
+        if count > 0:
+            self._delete(0, count)
 
     def find(self, index: int) -> Found:
         """Raises KeyError when no group has the entry."""
