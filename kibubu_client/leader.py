@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Any, overload
 
 import grpc
+from kibubu.streams.v1 import streams_pb2_grpc
 
 from kibubu_client.attempts import Attempts, Ending, Route, failure_of
 from kibubu_client.channels import TO_NODE, Shown, TlsFiles
@@ -20,6 +21,7 @@ from kibubu_client.errors import (
 )
 from kibubu_client.reasons import METADATA
 from kibubu_client.rescue import Rescue
+from kibubu_client.streams import STREAMED_METHODS, StreamedMethod
 
 RELOAD_EVERY_S = 1.0  # a call looks at the certificate's files if none has for so long
 HANDSHAKE_S_MAX = 30.0  # after that look was due, until which calls may use the former files
@@ -60,6 +62,9 @@ class LeaderCaller:
     async def close(self) -> None:
         for closing in self._replaced.values():
             closing.cancel()
+        for method in self._methods.values():
+            if isinstance(method, StreamedMethod):
+                method.close()
         channels = (*self._replaced, *self._channels.values(), *self._next.values())
         await asyncio.gather(*(channel.close() for channel in channels))
 
@@ -145,7 +150,11 @@ class LeaderCaller:
     def _method(self, address: str, stub: type[Any], method: str) -> Any:
         key = (address, stub, method)
         if key not in self._methods:
-            self._methods[key] = getattr(stub(self._channels[address]), method)
+            channel = self._channels[address]
+            call = getattr(stub(channel), method)
+            if method in STREAMED_METHODS:
+                call = StreamedMethod(call, getattr(streams_pb2_grpc.StreamsServiceStub(channel), method))
+            self._methods[key] = call
         return self._methods[key]
 
 

@@ -27,6 +27,7 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
 from kibubu.staff.v1 import staff_pb2, staff_pb2_grpc
+from kibubu.streams.v1 import streams_pb2
 from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, Gauge
 
 from kibubu_client.tls_source import source_of
@@ -404,7 +405,7 @@ class Node:
 def _service_names() -> tuple[str, ...]:
     files = [ledger_pb2, payments_pb2, customers_pb2, review_pb2, config_pb2, feed_pb2, bulk_pb2, admin_pb2]
     files += [accounts_pb2, audit_pb2, callbacks_pb2, consents_pb2, keys_pb2, operations_pb2, staff_pb2]
-    files += [screens_pb2]
+    files += [screens_pb2, streams_pb2]
     names = (service.full_name for file in files for service in file.DESCRIPTOR.services_by_name.values())
     return (*names, health.SERVICE_NAME, reflection.SERVICE_NAME)
 

@@ -19,6 +19,7 @@ from urllib.parse import unquote
 import grpc
 
 from kibubu_client import reasons
+from kibubu_client.streams import ACCEPTED_KEY
 from kibubu_process.memory import port_options
 from node.ledger.records import BATCH_TRANSFERS_MAX, TRANSFER
 from node.service.audit.actors import Actor, write_for
@@ -68,6 +69,14 @@ _ALLOWED_BY_METHOD: Mapping[str, frozenset[str]] = {
 PERSONS = STAFF | {"operator", "auditor", BUSINESS}  # the other roles belong to processes
 # These act on one node and write no log entry, so the node's own log names the person.
 NODE_ACTIONS = frozenset({"Begin", "MoveToArchive", "TransferLeadership"})
+
+
+_STREAMS = "/kibubu.streams.v1.StreamsService/"
+# A stream that repeats a unary method. It has no handler or roles of its own: each request goes through that method's.
+STREAMED: Mapping[str, str] = {
+    _STREAMS + "CreateTransfersPacked": "/kibubu.ledger.v1.LedgerService/CreateTransfersPacked",
+    _STREAMS + "MakePayments": "/kibubu.payments.v1.PaymentsService/MakePayments",
+}
 
 
 def server_options() -> list[tuple[str, int]]:
@@ -142,20 +151,25 @@ class _Checked(grpc.GenericRpcHandler):
         self._wrapped: dict[str, Any] = {}
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
-        method = handler_call_details.method
-        wrapped = self._wrapped.get(method)
+        path = handler_call_details.method
+        wrapped = self._wrapped.get(path)
         if wrapped is None:
-            handler = self._inner.service(handler_call_details)
+            method = STREAMED.get(path, path)
+            handler = self._inner.service(handler_call_details if method == path else _Details(method))
             if handler is None:
                 return None  # another service's; gRPC answers UNIMPLEMENTED where it is nobody's
             service = method.lstrip("/").partition("/")[0]
             allowed = _ALLOWED_BY_METHOD.get(method) or _ALLOWED.get(service, frozenset())
             allowed |= ROLES_BY_METHOD.get(method, frozenset())
-            called = method.lstrip("/")
-            wrapped = self._wrapped[method] = _with_check(
-                handler, _Door(called, allowed, self._is_refused), self._edges
-            )
+            door = _Door(method.lstrip("/"), allowed, self._is_refused)
+            wrapped = _with_check(handler, door, self._edges)
+            wrapped = self._wrapped[path] = wrapped if method == path else _repeated(wrapped, door)
         return wrapped
+
+
+class _Details(grpc.HandlerCallDetails):
+    def __init__(self, method: str) -> None:
+        self.method, self.invocation_metadata = method, ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,6 +188,18 @@ class _Door:
         if (role := role_of(shown)) not in self.allowed:
             whom = f"a certificate of the role {role!r}" if role else "a certificate without a role"
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, f"{whom} may not call {self.called}")
+
+
+def _repeated(checked: Any, door: _Door) -> Any:
+    """Returns a stream handler that passes one request after the other to a checked unary handler."""
+
+    async def stream(_: Any, context: Any) -> None:
+        await door.check(context)
+        await context.send_initial_metadata(((ACCEPTED_KEY, "1"),))
+        while (request := await context.read()) is not grpc.aio.EOF:
+            await context.write(await checked.unary_unary(request, context))
+
+    return grpc.stream_stream_rpc_method_handler(stream, checked.request_deserializer, checked.response_serializer)
 
 
 def _with_check(handler: Any, door: _Door, edges: EdgeWatch) -> Any:

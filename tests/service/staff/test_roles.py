@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from cluster import vocabulary
-from node.service.calls.auth import RoleChecks
+from node.service.calls.auth import STREAMED, RoleChecks
 from node.service.staff import interest, roles
 from tests.service.street import AbortedError, Context
 
@@ -38,7 +38,8 @@ def methods() -> list[str]:
     names = (".".join(path.relative_to(PROTOS).with_suffix("").parts) for path in PROTOS.glob("kibubu/*/v1/*.proto"))
     files = (importlib.import_module(f"{name}_pb2").DESCRIPTOR for name in names)
     services = (service for file in files for service in file.services_by_name.values())
-    return [f"/{service.full_name}/{method.name}" for service in services for method in service.methods]
+    paths = [f"/{service.full_name}/{method.name}" for service in services for method in service.methods]
+    return [path for path in paths if path not in STREAMED]  # these have the roles of their unary methods
 
 
 async def passed(role: str, methods: list[str]) -> list[str]:
