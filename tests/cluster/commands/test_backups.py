@@ -1,33 +1,32 @@
-"""`kibubu backups restore` says what is lost before it does anything. The node's program is played."""
+"""What `kibubu backups` prints about a damaged store. tests/backups has the work behind it."""
+
+import json
 
 import pytest
 from click.testing import CliRunner
 
 from cluster.cli import main
 
-LOSS = "Every later payment is lost."
+DAMAGED = {"copies": [], "damaged_copies": ["76b969c8"]}
+ANSWERS = {"list": DAMAGED, "check": DAMAGED, "repair": {"deleted_copies": ["76b969c8"]}}
 
 
 @pytest.fixture
-def calls(monkeypatch):
-    calls = []
-
-    def call_as_node(*words):
-        calls.append(words)
-        return {"node": "host1", "copy": "0a1b2c3d", "loss": LOSS, "kept": "before-restore/1"}
-
-    monkeypatch.setattr("cluster.operations.backups.call_as_node", call_as_node)
-    return calls
+def actions(monkeypatch):
+    called = []
+    monkeypatch.setattr("cluster.operations.backups.call_as_node", lambda one: called.append(one) or ANSWERS[one])
+    return called
 
 
-@pytest.mark.parametrize(("answer", "restored"), [("n", []), ("y", [("restore", "--copy=0a1b2c3d")])])
-def test_only_the_copy_that_was_agreed_to_is_restored(calls, monkeypatch, answer, restored):
-    monkeypatch.setattr("cluster.confirmation.somebody_is_there", lambda: True)
-    assert LOSS in CliRunner().invoke(main, ["backups", "restore", "latest"], input=answer).output
-    assert calls == [("plan", "--copy=latest"), *restored]
+@pytest.mark.usefixtures("actions")
+@pytest.mark.parametrize(("command", "exit_code"), [("list", 0), ("check", 1)])
+def test_damaged_copies_are_named_with_the_way_out(command, exit_code):
+    result = CliRunner().invoke(main, ["backups", command])
+    assert result.exit_code == exit_code
+    assert "These copies are damaged: 76b969c8. Run `kibubu backups repair`." in result.output
 
 
-@pytest.mark.parametrize("words", [["latest"], ["--yes"], ["latest", "--join", "--yes"]])
-def test_a_script_says_yes_and_names_one_copy(calls, words):
-    assert CliRunner().invoke(main, ["backups", "restore", *words]).exit_code == 2
-    assert "restore" not in [action for action, _ in calls]
+def test_repair_deletes_nothing_without_confirmation(actions):
+    assert (CliRunner().invoke(main, ["backups", "repair"]).exit_code, actions) == (2, [])
+    result = CliRunner().invoke(main, ["backups", "repair", "--yes", "-o", "json"])
+    assert json.loads(result.stdout) == ANSWERS["repair"]
