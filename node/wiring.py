@@ -99,7 +99,6 @@ from node.service.runners.expiry import Expiry
 from node.service.runners.rules import RulesRunner
 from node.service.runners.scrubbing import ScrubThread
 from node.service.runners.stops import StopRunner
-from node.service.runners.vouchers import VoucherPayer
 from node.service.screens.servicer import ScreenReadsServicer
 from node.service.staff.servicer import StaffServicer
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
@@ -245,7 +244,10 @@ class Node:
         thresholds = thresholds_in_force(self._store)
         fraud = build_fraud_client(config, metrics, thresholds)
         provider = PROVIDERS[config.airtime_provider]
-        view = LedgerView(self._store, self._tariffs, self._pin_key, time_ns, airtime_waits=provider is not None)
+        view = LedgerView(
+            self._store, self._tariffs, self._pin_key, time_ns, airtime_waits=provider is not None,
+            voucher_needs_number=config.voucher_needs_number,
+        )  # fmt: skip
         in_flight, rules = InFlight(), rules_in_force(self._store, config.fraud_rules)
         pipeline = PaymentPipeline(
             view, admission, fraud, metrics, unscored_allow_max_minor=config.unscored_allow_max_minor,
@@ -301,7 +303,6 @@ class Node:
     ) -> list[Coroutine[Any, Any, None]]:
         engine, store = self._engine, self._store
         work = [
-            VoucherPayer(engine, store, view, pipeline, engine.time_ns).run(),
             RulesRunner(engine, store, admission, engine.rules_known, lambda: view.pin_key).run(),
             StopRunner(engine, store, admission, engine.time_ns).run(),
             PinKeyRunner(

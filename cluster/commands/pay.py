@@ -38,7 +38,8 @@ def pay(
 
     PAYER (a number, agent:..., till:..., paybill:...) pays AMOUNT to PAYEE: a quote, then the payment.
 
-    What is reversed, refunded, redeemed or asked for has its payee and amount from there; leave them out."""
+    What is reversed, refunded, redeemed or asked for has its payee and amount from there; leave them out. Only to
+    redeem a voucher, give the receiver's number as PAYEE if the nodes have `vouchers.needs_number`."""
     from cluster.ids import new_id
     from cluster.operations import payments
 

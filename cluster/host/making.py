@@ -76,6 +76,7 @@ def _bring_keys(plan: Plan, *, is_new: bool) -> Record:
     if plan.file.authority == OWN:
         ensure_certificates(plan.certificates, [])
     record = replace(record, origin=record.origin or secrets.token_hex(8), cluster_id=plan.file.cluster_id, nodes=nodes)
+    record = replace(record, has_safe_defaults=record.has_safe_defaults or (is_new and is_first))
     write_record(plan.folder, record)
     return record
 

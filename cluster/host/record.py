@@ -22,6 +22,7 @@ class Record(msgspec.Struct):
     nodes: list[str] = msgspec.field(default_factory=list)
     tickets: dict[str, bytes] = msgspec.field(default_factory=dict)  # of a beginning that is under way, by node
     has_begun: bool = False
+    has_safe_defaults: bool = False  # made after release 0.2.0, so no program relies on that release's defaults
 
 
 def read_record(folder: Path) -> Record:

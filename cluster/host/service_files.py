@@ -6,6 +6,7 @@ from pathlib import Path
 
 from cluster.host import models
 from cluster.host.plan import Plan
+from cluster.host.record import read_record
 from cluster.host.services import HostError, Service
 from cluster.host.settings import Values, explained, is_within, setting_for
 from cluster.layout import LOOPBACK
@@ -93,6 +94,8 @@ def _of_node(plan: Plan, host: str) -> Values:
         if peer != host
     ]
     values: Values = {"node_id": host, "cluster_id": plan.file.cluster_id, "pin.key_file": PIN_KEY, "peers": peers}
+    if read_record(plan.folder).has_safe_defaults:
+        values["vouchers.needs_number"] = True
     if sidecars:
         sidecar = host if host in sidecars else sidecars[nodes.index(host) % len(sidecars)]
         values["fraud.address"] = plan.address(sidecar, "fraud", "grpc")

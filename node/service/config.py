@@ -30,6 +30,7 @@ class NodeConfig:
     pin_key_file: Path
     tariff_path: Path | None
     airtime_provider: str = _AIRTIME.provider
+    voucher_needs_number: bool = False
     fraud_address: str = ""
     fraud_deadline_ms: int = _FRAUD.deadline_ms
     unscored_allow_max_minor: int = _FRAUD.unscored_allow_max_minor
@@ -68,6 +69,7 @@ def load_config(path: Path) -> NodeConfig:
             pin_key_file=file.pin.key_file,
             tariff_path=path.parent / file.tariff.file if file.tariff.file else None,
             airtime_provider=file.airtime.provider,
+            voucher_needs_number=file.vouchers.needs_number,
             fraud_address=file.fraud.address,
             fraud_deadline_ms=file.fraud.deadline_ms,
             unscored_allow_max_minor=file.fraud.unscored_allow_max_minor,

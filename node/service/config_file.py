@@ -85,6 +85,10 @@ class Airtime(_Lenient, frozen=True):
     provider: Annotated[str, one_of(PROVIDERS), "who delivers airtime; instant = the operator sells it"] = "instant"
 
 
+class Vouchers(_Lenient, frozen=True):
+    needs_number: Annotated[bool, "an agent must give the receiver's phone number to pay a voucher out"] = False
+
+
 class Ledger(_Lenient, frozen=True):
     map_gib: Annotated[int, "limits the ledger's file; with the default, the disk is the limit"] = MAP_GIB_DEFAULT
     checkpoint_interval_s: Annotated[
@@ -151,6 +155,7 @@ class NodeFile(Table, frozen=True):
     fraud: Fraud = Fraud()
     tariff: Tariff = Tariff()
     airtime: Airtime = Airtime()
+    vouchers: Vouchers = Vouchers()
     ledger: Ledger = Ledger()
     storage: Storage = Storage()
     edge_limits: Annotated[EdgeAllowance, "what one edge's certificate may do in a window of time"] = EdgeAllowance()

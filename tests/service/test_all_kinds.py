@@ -21,7 +21,6 @@ from node.ledger.statuses import PaymentStatus, TransferCode
 from node.service.payments.providers import SimulatedProvider
 from node.service.payments.requests import PayRequests
 from node.service.runners.airtime import AirtimeRunner
-from node.service.runners.vouchers import VoucherPayer
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, OneNode
 
@@ -78,7 +77,6 @@ class Life:
         self.airtime = AirtimeRunner(
             self.node, self.node.store, self.leader.view, self.leader.admission, SimulatedProvider(), self.now_s
         )
-        self.vouchers = VoucherPayer(self.node, self.node.store, self.leader.view, self.leader.pipeline)
         self.asked: dict[int, dict[str, Any]] = {}
         self.told: dict[int, payments_pb2.Outcome] = {}
         self.registered: set[str] = set()
@@ -94,7 +92,7 @@ class Life:
         elif kind == -2 and who not in self.registered:
             self.registered.add(who)
             self.node.account("msisdn", who, pin=PIN)
-            await self.vouchers.look()
+            await self.pay(number, _P.PAYMENT_KIND_REDEEM_VOUCHER, who, "", 0, before)
         elif kind == -3:
             await self.airtime.look()
         elif kind == -4:

@@ -22,7 +22,6 @@ from node.ledger.entry import encode_entry
 from node.ledger.statuses import FraudDecision
 from node.payments.tariffs import SAMPLE_FOLDER
 from node.service.feed.events import FeedReader
-from node.service.runners.vouchers import VoucherPayer
 from node.storage.books.ledger_store import EntryResult
 from tests.service.every_kind.by_key import KeyHolders
 from tests.service.one_node import PIN, START_NS
@@ -80,7 +79,6 @@ class Country(Town):
         self.trusting, self.checking = self.leader(fraud=None), self.leader()  # a check takes as long as a payment
         self.check.decision = FraudDecision.HOLD
         self.payments = 0
-        self.vouchers = VoucherPayer(self.node, self.node.store, self.trusting.view, self.trusting.pipeline)
         self.key_holders = KeyHolders(self, self.trusting)
         self._feed = FeedReader(self.node.store, self.trusting.view)
         self._casts: list[Cast] = []  # the same people again and again, as rich as before

@@ -164,9 +164,12 @@ class Paying(Bookkeeping):
             return ""
         (self.people[act.who],) = self.country.parties([AccountKind.CUSTOMER], phone=self.phones[act.who])
         self.purses[act.who] = Purse()
-        await self.country.vouchers.look()
-        for voucher in self.payments:
-            if voucher.payee == act.who and not voucher.is_done and self._end(voucher) == layout.POSTED:
+        for voucher in [one for one in self.payments if one.payee == act.who and one.secret and not one.is_done]:
+            request = {
+                "kind": int(K.REDEEM_VOUCHER), "payee": "", "amount_minor": 0, "secret": voucher.secret,
+                "original_payment_id": raw(voucher.number), **signed_by(self.people[act.who]),
+            }  # fmt: skip
+            if (await self._ask(next(self.country.ids), request)).status_name == "ok":
                 self._done(voucher, handed=True)
         return "registered"
 

@@ -85,7 +85,9 @@ async def _balance(holder: Holder, ids: StepIds, ask: AskBalance) -> Answer:
         available_minor=found.available_minor,
         tries_left=found.pin_tries_left,
         recent=tuple(map(_recent, found.recent)),
-        vouchers=tuple(Voucher(one.payee_msisdn, one.amount_minor, one.secret) for one in found.vouchers),
+        vouchers=tuple(
+            Voucher(one.payee_msisdn, one.amount_minor, one.secret, one.is_locked) for one in found.vouchers
+        ),
     )
 
 

@@ -58,6 +58,7 @@ def _answer_of(outcome: payments_pb2.Outcome, promise: Promise | None) -> Answer
         tries_left=outcome.pin_tries_left,
         receipt=outcome.receipt,
         amount_minor=outcome.amount_minor,
+        hides_balance=outcome.balance_is_withheld,
         secret=outcome.voucher_secret,
         gets_minor=outcome.payee_amount_minor,
         currency=outcome.payee_currency,

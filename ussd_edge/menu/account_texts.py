@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import Answer, Recent
+from ussd_edge.menu.answers import Answer, Recent, Voucher
 from ussd_edge.menu.orders import Kind
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
@@ -29,12 +29,13 @@ def statement(words: Words, answer: Answer) -> str:
 def vouchers(words: Words, answer: Answer) -> str:
     if not answer.vouchers:
         return words(N_("No voucher of yours is waiting."))
-    line = N_("{amount} for {name}: secret {secret}")
-    lines = (
-        words.say(line, amount=words.currency.plain(one.amount_minor), name=words.number(one.number), secret=one.secret)
-        for one in answer.vouchers
-    )
-    return "\n".join([words(N_("Tell only the receiver.")), *lines])
+    return "\n".join([words(N_("Tell only the receiver.")), *(_voucher_line(words, one) for one in answer.vouchers)])
+
+
+def _voucher_line(words: Words, one: Voucher) -> str:
+    line = N_("{amount} for {name}: locked") if one.is_locked else N_("{amount} for {name}: secret {secret}")
+    amount = words.currency.plain(one.amount_minor)
+    return words.say(line, amount=amount, name=words.number(one.number), secret=one.secret)
 
 
 def _line(words: Words, recent: Recent) -> str:

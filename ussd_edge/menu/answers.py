@@ -45,6 +45,7 @@ class Voucher:
     number: str
     amount_minor: int
     secret: str
+    is_locked: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,6 +170,7 @@ class Answer(Struct, gc=False):
     offer: Offer | None = None
     turn: Turn | None = None
     digest: str = ""
+    hides_balance: bool = False  # a retry came without the right PIN
 
 
 NEW_QUOTE = frozenset(

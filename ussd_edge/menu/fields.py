@@ -54,6 +54,7 @@ YES = Field(N_("1 Yes"), _matches("1"), texts.NOT_A_CHOICE)
 NUMBER = Field(texts.NUMBER, _is_phone, texts.NOT_A_NUMBER)
 PAYEE = replace(NUMBER)  # with the last ones above it
 NEW_NUMBER = replace(NUMBER, prompt=N_("Enter the customer's phone number"))
+RECEIVER_NUMBER = replace(NUMBER, prompt=N_("Enter the receiver's phone number"))
 LOST_NUMBER = replace(NUMBER, prompt=N_("Enter YOUR lost number, to lock its account"))
 NUMBER_ABROAD = Field(
     N_("Enter number abroad with its country code: +256, +255, +234, +27, +263 or +1"),

@@ -81,8 +81,9 @@ def _request(given: Sequence[str], _: Caller) -> Order:
     return Order(Kind.PAY_REQUEST, "", 0, request=int(given[0]))
 
 
-def _redemption(given: Sequence[str], _: Caller) -> Order:
-    return Order(Kind.REDEEM_VOUCHER, "", 0, original=given[0].upper(), secret=given[1])
+def _redemption(given: Sequence[str], who: Caller) -> Order:
+    receiver = payee_of(given[2], who.currency) if given[2:] else ""
+    return Order(Kind.REDEEM_VOUCHER, receiver, 0, original=given[0].upper(), secret=given[1])
 
 
 def _refund(given: Sequence[str], who: Caller) -> Order:
@@ -114,6 +115,7 @@ LOCK = Journey(N_("Phone stolen? Lock"), (fields.LOST_NUMBER,), last=fields.LOST
 STOP_A_PAYMENT = Journey(N_("Stop a payment"), last=fields.STOP)
 PIN_FORGOTTEN = Journey(N_("PIN forgotten"), last=fields.OWN_ID_NUMBER)
 VOUCHER_SECRET = Journey(N_("Voucher secret"))
+COLLECT_VOUCHER = Journey(N_("Collect a voucher"), (fields.RECEIPT,), last=fields.SECRET)
 FORGET_BILLER = Journey(N_("Remove a saved bill"), (fields.SAVED_BILLER,), last=fields.YES)
 ALLOW_A_BUSINESS = Journey(N_("Allow a business"), (fields.CONSENT,))
 END_A_CONSENT = Journey(N_("See or cancel"), (fields.CONSENT,), last=fields.YES)
@@ -131,7 +133,7 @@ AIRTIME = Menu(N_("Buy airtime"), N_("Airtime for"), (Journey(N_("My number"), (
 CONSENTS = Menu(N_("Permissions"), N_("Permissions"), (ALLOW_A_BUSINESS, END_A_CONSENT))
 ACCOUNT = Menu(N_("My account"), N_("My account"), (
     STATEMENT, RETURN_A_PAYMENT, PAY_A_REQUEST, REFUSE_A_REQUEST, CHANGE_PIN, LOCK, STOP_A_PAYMENT, PIN_FORGOTTEN,
-    VOUCHER_SECRET, FORGET_BILLER, CONSENTS,
+    VOUCHER_SECRET, FORGET_BILLER, CONSENTS, COLLECT_VOUCHER,
 ))  # fmt: skip
 AGENT = Menu(N_("Agent"), N_("Agent services"), (DEPOSIT, SEND_FLOAT, PAY_OUT_VOUCHER, REGISTER))
 BUSINESS = Menu(N_("Business"), N_("Business services"), (PAY_A_CUSTOMER, REFUND, ASK_FOR_PAYMENT))
@@ -180,6 +182,10 @@ class Place(Struct, frozen=True, gc=False):
     @property
     def form(self) -> tuple[Field, ...]:
         return self.node.fields if isinstance(self.node, Journey) else ()
+
+    def field_at(self, index: int) -> Field:
+        """Behind its own fields, a voucher's pay-out has one that only some ledgers ask for."""
+        return (*self.form, fields.RECEIVER_NUMBER)[index]
 
     @property
     def is_agreed(self) -> bool:

@@ -102,7 +102,7 @@ def _choose(at: Walk, order: Order, accepted: tuple[str, ...]) -> None:
 
 def _correct(at: Walk, index: int, text: str) -> None:
     """The other fields stay as they were typed."""
-    expected, place = at.place.form[index], len(at.accepted) - len(at.place.given) + index
+    expected, place = at.place.field_at(index), len(at.accepted) - len(at.place.given) + index
     if expected is fields.AMOUNT and fields.PIN.accepts(text, at.words.currency) and int(text) % _ROUND_UNITS:
         at.reject(texts.MAY_BE_THE_PIN)
     elif expected.accepts(text, at.words.currency):

@@ -65,6 +65,8 @@ _ASKED_BACK = N_("{name} must agree to give {amount} back, and cannot spend it n
 _SEND_AGAIN = N_("You sent {amount} to {name} at {time}. Send again?")
 _SAME_AGAIN = N_("You did the same at {time}. Again?")
 _VOUCHER_MADE = N_("The voucher of {amount} for {name} is made. Its secret is under My account.")
+_TAKE_BACK = N_("Take back the voucher of {amount} for {name}?")
+_TAKEN_BACK = N_("You took back the voucher of {amount} for {name}.")
 _SPEAK_FOR_THEMSELVES = (
     "held_for_review",
     "request_already_paid",
@@ -87,7 +89,7 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
     asks_again = quote.earlier_ns and not is_agreed
     if asks_again and order.kind is Kind.SEND_MONEY:
         return f"{about(words, _SEND_AGAIN, order, quote, name=name, time=words.time(quote.earlier_ns))} {fee}"
-    question = f"{about(words, _CONFIRM[_shown_kind(order, quote)], order, quote, name=name)} {fee}"
+    question = f"{about(words, _template(_CONFIRM, _TAKE_BACK, order, quote), order, quote, name=name)} {fee}"
     if quote.requester_number:
         requester = words.name_and_number(quote.requester_name, quote.requester_number, NAME_SEPTETS_MAX)
         question = f"{words.say(_REQUESTED_BY, name=requester)}\n{question}"
@@ -99,12 +101,15 @@ def is_done(order: Order, answer: Answer) -> bool:
 
 
 def done(words: Words, order: Order, answer: Answer) -> str:
-    plain, parts = words.currency.plain, [about(words, _DONE[_shown_kind(order, answer)], order, answer)]
+    if answer.status == "voucher_waits" and not answer.secret:
+        return f"{about(words, _VOUCHER_MADE, order, answer)} {answer.receipt}"
+    plain, parts = words.currency.plain, [about(words, _template(_DONE, _TAKEN_BACK, order, answer), order, answer)]
     if answer.fee_minor:
         parts.append(words.say(_FEE, fee=plain(answer.fee_minor)))
     if answer.commission_minor and order.kind in (Kind.CASH_IN, Kind.REDEEM_VOUCHER):  # the phone is the agent's
         parts.append(words.say(N_("You earned {amount}."), amount=plain(answer.commission_minor)))
-    parts.append(words.say(texts.BALANCE_AFTER, balance=plain(answer.balance_minor)))
+    if not answer.hides_balance:
+        parts.append(words.say(texts.BALANCE_AFTER, balance=plain(answer.balance_minor)))
     return " ".join([*parts, answer.receipt]).rstrip()
 
 
@@ -128,7 +133,8 @@ def recap_of(words: Words, order: Order, answer: Answer) -> str:
             return reason
         return f"{about(words, NOT_PAID_TO, order, answer)} {reason}".replace(f" {words(texts.NOT_PAID)}", "")
     when = words.say(N_("It was at {time}."), time=words.time(answer.time_ns))
-    return f"{about(words, _DONE_BEFORE[_shown_kind(order, answer)], order, answer)} {when} {answer.receipt}".rstrip()
+    what = about(words, _template(_DONE_BEFORE, _TAKEN_BACK, order, answer), order, answer)
+    return f"{what} {when} {answer.receipt}".rstrip()
 
 
 def waits(words: Words, order: Order, answer: Answer) -> str:
@@ -155,6 +161,11 @@ def about(words: Words, template: str, order: Order, answer: Answer, **more: obj
         values["gets"] = currency_of(order.to_currency).text(answer.gets_minor)
         values["rate"], values["until"] = shortened(answer.rate, RATE_SEPTETS_MAX), words.time(answer.until_ns)
     return words.say(template, **(values | more))
+
+
+def _template(by_kind: dict[Kind, str], of_taking_back: str, order: Order, answer: Answer) -> str:
+    takes_voucher_back = order.kind is Kind.REVERSAL and answer.request_kind == Kind.SEND_TO_UNREGISTERED
+    return of_taking_back if takes_voucher_back else by_kind[_shown_kind(order, answer)]
 
 
 def _shown_kind(order: Order, answer: Answer) -> Kind:

@@ -85,7 +85,7 @@ def _correcting(at: Walk, offer: Offer) -> View:
         return at.view(offer.text, at.words(N_("Or enter another number")), outcome=offer.refusal)
     is_rejected = at.screen < len(at.path) and at.notice
     above = f"{offer.text}\n{at.notice}" if is_rejected else offer.text  # a hasty thumb has not read the reason yet
-    return at.asking(at.place.form[offer.field_index], above, offer.refusal)
+    return at.asking(at.place.field_at(offer.field_index), above, offer.refusal)
 
 
 def to_pay(at: Walk, order: Order, quote: Answer, question: View | None = None) -> Asking[Offer | None]:
@@ -115,6 +115,8 @@ def to_correct(at: Walk, order: Order, quote: Answer) -> Asking[Offer | None]:
     status, form = quote.status, at.place.form
     if status not in OF_AMOUNT and status not in _OF_FIRST_FIELD:
         return None
+    if status == "payee_not_found" and order.kind is Kind.REDEEM_VOUCHER and not order.payee:
+        return Offer(refusal=status, field_index=len(form))
     offer = Offer(refused(at.words, quote, order), refusal=status)
     if status in OF_AMOUNT and fields.AMOUNT in form:
         return replace(offer, field_index=form.index(fields.AMOUNT))

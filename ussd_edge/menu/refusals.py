@@ -69,7 +69,7 @@ REFUSED = {
     "payee_is_registered": N_("This number has an account. Send money to it."),
     "voucher_not_found": N_("There is no such voucher."),
     "voucher_secret_wrong": N_("The secret is wrong. Do not pay it out."),
-    "voucher_locked": N_("Too many wrong secrets. This voucher is locked. {care}"),
+    "voucher_locked": N_("Too many wrong secrets. It cannot be paid out here. {care}"),
     "voucher_already_redeemed": N_("This voucher was paid out before."),
     "voucher_expired": N_("This voucher has ended. Its money went back to the sender."),
     "request_not_found": N_("There is no such request."),

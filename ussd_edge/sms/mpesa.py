@@ -34,6 +34,7 @@ _RECEIPTS = {
     sentences.GOT_BACK: _RECEIVED,
     sentences.FLOAT: _SENT,
     sentences.COLLECTED: _SENT.replace("{name}", "VOUCHER"),  # some programs want a name before the number
+    sentences.VOUCHER_CREDITED: _RECEIVED.replace("{name} {number}", "VOUCHER"),
     sentences.SENT_ABROAD: _SENT,
     sentences.BILL_RECEIVED: _RECEIVED,
 }

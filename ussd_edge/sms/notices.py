@@ -37,6 +37,12 @@ _CHANGES = {
     feed_pb2.ACCOUNT_CHANGE_PIN_LOCKED: N_(
         "Your {brand} PIN was locked on {date} at {time} after three wrong tries. Need a new PIN? {help}"
     ),
+    feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG: N_(
+        "Wrong secrets were entered for a voucher that you sent. Is its number right? {help}"
+    ),
+    feed_pb2.ACCOUNT_CHANGE_VOUCHER_LOCKED: N_(
+        "A voucher that you sent is locked after wrong secrets. Its money comes back when it ends. {help}"
+    ),
     # Without a name: the agent may have mistyped the number.
     feed_pb2.ACCOUNT_CHANGE_REGISTERED: N_(
         "An agent registered you with {brand}. Before {day} {time} dial {menu}, give your ID number and choose a PIN. "

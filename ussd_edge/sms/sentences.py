@@ -20,6 +20,7 @@ DEPOSITED = N_("{receipt} Confirmed. on {date} at {time} Give {amount} cash to {
 AGENT_PAYS = N_("{receipt} Confirmed. on {date} at {time} Pay out {amount} to {name} {number}.")
 AGENT_TAKES = N_("{receipt} Confirmed. on {date} at {time} Take {amount} from {name} {number}.")
 VOUCHER_PAID = N_("{receipt} Confirmed. on {date} at {time} Pay out {amount} in cash for the voucher.")
+VOUCHER_CREDITED = N_("{receipt} Confirmed. You have received {amount} from a voucher on {date} at {time}.")
 FLOAT = N_("{receipt} Confirmed. Float of {amount} sent to {number} - {name} on {date} at {time}.")
 RETURNED = N_("{receipt} Confirmed. {amount} was returned to {name} {number} on {date} at {time}.")
 GOT_BACK = N_("{receipt} Confirmed. {amount} was returned to you by {name} {number} on {date} at {time}.")

@@ -21,7 +21,7 @@ SENTENCES: Mapping[int, tuple[str, str]] = {
     8: (sentences.WITHDRAWN, sentences.AGENT_PAYS),  # cash out
     9: (sentences.FLOAT, sentences.RECEIVED),
     10: (sentences.SENT, sentences.RECEIVED),  # a merchant pays out
-    11: ("", sentences.RECEIVED),  # a voucher is redeemed
+    11: ("", sentences.VOUCHER_CREDITED),  # a voucher is redeemed
     12: (sentences.RETURNED, sentences.GOT_BACK),  # reversal
     13: (sentences.RETURNED, sentences.GOT_BACK),  # refund
     14: (sentences.SENT_ABROAD, sentences.RECEIVED),

@@ -20,6 +20,7 @@ SAME = {  # fields of NodeConfig -> what an operator looks for
     "fraud_rules": "fraud.rules",
     "scored_codes": "fraud.scored_codes",
     "edge_limits": "edge_limits",
+    "voucher_needs_number": "vouchers.needs_number",
 }
 
 

@@ -46,6 +46,7 @@ class Signing(Struct, frozen=True, gc=False):
     """What depends on the signer's PIN."""
 
     refusal: PaymentStatus = OK  # revealed only when the PIN is right
+    with_refusal: Callable[[], Sequence[raft_pb2.Command]] | None = None  # logged when `refusal` is revealed
     if_right: raft_pb2.Command | None = None  # logged with the payment
     if_wrong: raft_pb2.Command | None = None  # logged instead of counting the try against the account
     alone_on: int = 0  # while this order is being decided, no other with the same number is
@@ -88,6 +89,7 @@ class Order(Struct, frozen=True, gc=False):
     refuses_repeat: bool = False  # also without a rule of the payer's (repeats.py)
     known_until_ns: int = 0  # the payer knows of the same payments up to then, and wants this one too
     whole_reference: str = ""  # where `reference` may hold only its beginning
+    shown_as: int = 0  # the PaymentKind of the original, where screens must speak of that: a voucher that is taken back
 
     def refused(self, status: PaymentStatus) -> Order:
         return replace(self, refusal=first_broken(self.refusal, status))

@@ -16,6 +16,7 @@ from node.ledger import layout
 from node.ledger.records import Records, TransferFlag, asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.ledger.usage import TIER, TIER_MASK
+from node.payments.kinds import Signer
 from node.payments.limits import available_minor
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
@@ -66,7 +67,7 @@ def reference_as_id(reference: Any) -> bytes:
 
 
 def registered_id(voucher_id: int, refused: int) -> int:
-    """Of the payment of a voucher to the account that its number has got; refused: how often that was refused."""
+    """The ID under which releases up to 0.2.0 paid a voucher to a new account, after so many refusals."""
     return derived_id(voucher_id, "registered", refused)
 
 
@@ -108,6 +109,10 @@ class PaymentPast:
                 if self.moved(out):
                     return out
                 number += 1
+            end = self._ending(stored)
+            out = self.payment_of(end) if end is not None else None
+            if out is not None and int(out.record["signer"]) == Signer.NOBODY:  # else an agent paid it out in cash
+                return out
         return stored
 
     def paid_by(self, stored: StoredPayment) -> StoredPayment:
@@ -181,10 +186,14 @@ class PaymentPast:
 
     def end_narrative(self, stored: StoredPayment) -> bytes:
         """Returns the narrative that `ending_legs` gave the end of a reservation; empty if it did not end that way."""
+        end = self._ending(stored)
+        return bytes(end.record["narrative"]).rstrip(b"\0") if end is not None else b""
+
+    def _ending(self, stored: StoredPayment) -> StoredTransfer | None:
+        """Returns the first of the `ending_legs` that ended this payment's reservation, if any did."""
         payment_id = id_of(stored)
         tries = self.tries(lambda number: derived_id(payment_id, "end", LEGS_MAX * number))
-        end = self._store.lookup_transfer(derived_id(payment_id, "end", LEGS_MAX * tries))
-        return bytes(end.record["narrative"]).rstrip(b"\0") if end is not None else b""
+        return self._store.lookup_transfer(derived_id(payment_id, "end", LEGS_MAX * tries))
 
     def pack_end(self, stored: StoredPayment, narrative: bytes, end: TransferFlag, code: TransferCode) -> bytes:
         return pack_chain(id_of(stored), self.ending_legs(stored, narrative, end, code))

@@ -61,6 +61,8 @@ class Proposal:
         if clearance.refusal is _NOW_LOCKED:
             number = derived_id(order.payment_id, "pin-locked")
             commands.append(notice_command(number, ACCOUNT_CHANGE_PIN_LOCKED, order.signer_account, order.ledger))
+        if order.signing.with_refusal is not None and chain.status is order.signing.refusal:
+            commands += order.signing.with_refusal()
         if not chain.transfers and (noting := order.signing.if_refused) is not None:
             commands += filter(None, [noting(chain.status)])
         if order.posting.command is not None and chain.transfers:

@@ -45,6 +45,7 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         payee_fee_minor=fee.payee_fee_minor,
         amount_minor=order.amount_minor,
         stop_s=price.stop_s,
+        request_kind=payments_pb2.PaymentKind.ValueType(order.shown_as),
         asked_name=payer_name if order.terms is REVERSAL_BY_PAYER else "",
         asked_number=view.parties.shown(order.payer_account)[1] if order.terms is REVERSAL_BY_PAYER else "",
         payee_number=_payee_number(view, order, payment),

@@ -59,7 +59,7 @@ class Retry:
             self.listener.put(index, result)
         else:  # what was paid is paid: an error here would have it paid once more
             self.first.payer_balance_minor = self.first.payer_available_minor = 0
-            self.first.voucher_secret = ""
+            self.first.voucher_secret, self.first.balance_is_withheld = "", True
             self.first.ClearField("payer_has_minor")
             if judged is not None and judged.position:  # a malformed PIN is no try
                 self.first.pin_tries_left = judged.pin_tries_left

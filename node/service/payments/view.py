@@ -21,12 +21,14 @@ class LedgerView:
     def __init__(
         self, store: LedgerStore, tariffs: Tariffs, pin_key: KeySource | bytes,
         time_ns: Callable[[], int] = time.time_ns, *, airtime_waits: bool = False,
+        voucher_needs_number: bool = False,
     ) -> None:  # fmt: skip
         self.store = store
         self.tariffs = tariffs
         self.key_ring = KeyRing(store, pin_key)
         self.time_ns = time_ns
         self.airtime_waits = airtime_waits
+        self.voucher_needs_number = voucher_needs_number  # an agent must give the receiver's number
         self.parties = PaymentParties(store, tariffs)
         self.past = PaymentPast(store)
         self.name_lookups = NameLookups(store, tariffs, self.parties, time_ns)

@@ -254,7 +254,7 @@ class ReviewQueue:
             reversal.sent_back_is_unknown = True
         else:
             reversal.sent_back_minor = found.amount_minor
-            reversal.sent_back_receipts.extend(map(receipt_text, found.payments))
+            reversal.sent_back_receipts.extend(receipt_text(self._store, one) for one in found.payments)
 
     def _party(self, account: int) -> review_pb2.Party:
         row, profile = self._store.applied_row(account), self._store.profile(account)

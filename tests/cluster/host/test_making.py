@@ -11,7 +11,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from cluster.host.plan import read_plan
 from cluster.host.record import read_record, write_record
+from cluster.host.service_files import configuration
 from cluster.host.services import NODE, SERVICES, under
 from cluster.packages import ensure_packages
 from cluster.setup.config_files import PROMETHEUS_SOURCES
@@ -29,6 +31,16 @@ def test_twice_changes_nothing(tmp_path: Path) -> None:
     assert run("host", "make", plan) == run("host", "make", plan, "--new") == "nothing has changed\n"
     assert state_of(tmp_path) == before
     assert not [path for path in before if path.suffix in (".key", ".tar") and path.stat().st_mode & 0o077]
+
+
+def test_only_a_new_cluster_asks_agents_for_a_voucher_s_number(tmp_path: Path) -> None:
+    plan = made(tmp_path)
+    for is_new in (True, False):
+        run("host", "make", plan)
+        planned = read_plan(plan)
+        files = configuration(planned, planned.hosts_of("node")[0], NODE)
+        assert (b"\nvouchers.needs_number = true" in files[NODE.config_file.name]) == is_new
+        write_record(tmp_path, replace(read_record(tmp_path), has_safe_defaults=False))
 
 
 def test_a_plan_that_was_copied_without_its_folder_gets_no_keys(tmp_path: Path) -> None:

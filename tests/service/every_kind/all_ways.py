@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from kibubu.payments.v1 import payments_pb2
 
-from node.ledger import layout
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus
@@ -14,7 +13,6 @@ from node.service.calls.reads import ReadBarrier
 from node.service.payments.kinds.reversals import propose_reversal
 from node.service.payments.servicer import PaymentsServicer
 from node.service.payments.stages.outcome import refusal
-from node.service.runners.vouchers import VoucherPayer
 from tests.service.business.instruments import CODE, MANDATE
 from tests.service.every_kind.by_key import ByKey
 from tests.service.every_kind.ways import (
@@ -68,20 +66,9 @@ class Redemption(Way):
             (case.payee,) = case.town.parties([CUSTOMER], case.ledger, shillings=OPENING, phone=case.phone)
 
     async def pay(self, case: Case, number: int, pin: str = PIN) -> Outcome:
-        if self.to_account:
-            return await self._look(case)
         request = {"kind": int(self.kind), "payee": "", "amount_minor": 0, "original_payment_id": raw(case.original)}
         request |= signed_by(case.payee) if case.payee.kind is AGENT else {"payer_msisdn": case.payee.phone}
         return await case.pay(number, pin, secret=self.secret, **request)
-
-    async def _look(self, case: Case) -> Outcome:
-        """As the leader does after each change of profiles."""
-        leader, node = case.leader, case.town.node
-        await VoucherPayer(node, node.store, leader.view, leader.pipeline).look()
-        voucher = leader.view.past.payment(case.original)
-        assert voucher is not None
-        is_paid = leader.view.past.end(voucher) == layout.POSTED
-        return refusal(PaymentStatus.OK if is_paid else PaymentStatus.VOUCHER_WAITS)
 
 
 class Return(Way):

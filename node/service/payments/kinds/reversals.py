@@ -35,7 +35,7 @@ from node.payments.reversal_fees import FeeReturn
 from node.service.calls.errors import InvalidRequestError
 from node.service.payments.kinds import returned_fees
 from node.service.payments.order import OK, Order, Posting, Request
-from node.service.payments.past import REVERSALS_OF_A_PAYMENT_MAX, id_as_reference, id_of
+from node.service.payments.past import REVERSALS_OF_A_PAYMENT_MAX, id_as_reference, id_of, reference_text
 from node.service.payments.sent_back import sent_back
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
@@ -282,7 +282,8 @@ def _cancel(
     view: LedgerView, payment_id: int, terms: KindTerms, voucher: StoredPayment, amount_minor: int, content: int
 ) -> Order:
     """A voucher that nobody has redeemed goes back to its sender as a whole, the fee as well."""
-    order = _whole(payment_id, terms, voucher, content)
+    order = _whole(payment_id, terms, voucher, content, payee_name=reference_text(voucher))
+    order = replace(order, shown_as=PaymentKind.SEND_TO_UNREGISTERED)
     if amount_minor not in (0, order.amount_minor):
         order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
     if view.past.end(voucher) != layout.ACTIVE:

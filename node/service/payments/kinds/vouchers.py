@@ -1,40 +1,48 @@
 """Money for somebody without an account: it waits with the operator, reserved and with its fee, for a week.
 
 The receipt of the payment names the voucher; its secret, six digits that the sender passes on by another way, follows
-from the payment's id under the PIN key, so it is stored nowhere. An agent pays it out in cash against both; or it goes
-to the number's account as soon as there is one; or the sender takes it back; or the week ends, and everything goes
-back, the fee as well. Wrong secrets are counted in the replicated state, and while one is being decided no other is
-compared.
+from the payment's id under the PIN key, so it is stored nowhere. An agent pays it out in cash against both; or the
+number's holder opens an account and collects it there, also against both; or the sender takes it back; or the week
+ends, and everything goes back, the fee as well. Wrong secrets are counted in the replicated state, and while one is
+being decided no other is compared.
 """
 
 from __future__ import annotations
 
 import hmac
-from itertools import count
+from functools import partial
 
+from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
+from kibubu_client.phones import normalised
 from node.ledger import layout
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import TransferFlag
-from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.ledger.statuses import PaymentStatus, TransferCode
 from node.ledger.tiers import NS
 from node.payments.kinds import VOUCHER_TO_ACCOUNT, KindTerms
 from node.payments.plan import Leg, content_hash, derived_id
+from node.service.customers.notices import notice_command
 from node.service.documents.key_ring import ON_ITS_WAY_S
 from node.service.limits import VOUCHERS_SHOWN_MAX
+from node.service.payments import wrong_secrets
 from node.service.payments.habits.numbers import is_abroad
 from node.service.payments.kinds import plain
 from node.service.payments.order import OK, Order, Posting, Promise, Request, Signing
-from node.service.payments.past import id_as_reference, id_of, receipt_text, reference_text, registered_id
+from node.service.payments.past import id_as_reference, id_of, receipt_text, reference_text
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
 VOUCHER_S = 7 * 24 * 3_600
 SECRET_DIGITS = 6
 SECRET_TRIES_MAX = 5
+_NOTICES = {  # that the sender gets, by the number of wrong secrets
+    wrong_secrets.FOR_A_VOUCHER_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG,
+    SECRET_TRIES_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_LOCKED,
+}
 _ENDED = {layout.POSTED: PaymentStatus.VOUCHER_ALREADY_REDEEMED, layout.VOIDED: PaymentStatus.VOUCHER_EXPIRED,
           layout.EXPIRED: PaymentStatus.VOUCHER_EXPIRED}  # fmt: skip
 
@@ -78,6 +86,7 @@ def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
             amount_minor=int(stored.record["amount_minor"]),
             secret=_secrets(view, id_of(stored))[0],
             expire_time_ns=stored.timestamp_ns + VOUCHER_S * NS,
+            is_locked=_tries(view, id_of(stored)) >= SECRET_TRIES_MAX,
         )
         for stored in payments
         if stored is not None and _is_voucher(stored)
@@ -85,33 +94,33 @@ def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
 
 
 def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
-    """By an agent, who enters the PIN and hands out the cash."""
+    """By an agent, who enters the PIN and hands out the cash; or by the voucher's number, into its own account."""
     payment_id, terms, payment = request.payment_id, request.terms, request.payment
+    named, account = view.parties.caller(view.tariffs.ledger_of(payment.currency), ("agent",), payment)
+    is_agent = view.parties.kind_of(account) in terms.payer_kinds
+    # A retry gets its first outcome, even if the setting was switched on in between.
+    needs_number = view.voucher_needs_number and is_agent and (request.is_quote or not view.past.payment(payment_id))
+    if needs_number and not payment.payee:
+        return PaymentStatus.PAYEE_NOT_FOUND
     voucher = view.past.named(payment.original_payment_id)
     if voucher is None or not _is_voucher(voucher):
         return PaymentStatus.VOUCHER_NOT_FOUND
-    ledger = int(voucher.record["ledger"])
-    if ledger != view.tariffs.ledger_of(payment.currency):
+    if needs_number and normalised(payment.payee, payment.currency) != reference_text(voucher):
+        return PaymentStatus.VOUCHER_NOT_FOUND
+    if int(voucher.record["ledger"]) != view.tariffs.ledger_of(payment.currency):
         return PaymentStatus.CURRENCY_DIFFERS
-    named, agent = view.parties.caller(ledger, ("agent",), payment)
-    if not agent:
+    if not account:
         return PaymentStatus.PAYER_NOT_FOUND
-    voucher_id = f"{id_of(voucher):032x}"
-    content = content_hash(terms.kind, named, voucher_id, payment.amount_minor, payment.currency, "")
-    order = _order(view, payment_id, terms, voucher, agent, content)
-    if view.parties.kind_of(agent) not in terms.payer_kinds:
+    is_own = not is_agent and not payment.payer and named == reference_text(voucher)
+    content = content_hash(terms.kind, named, f"{id_of(voucher):032x}", payment.amount_minor, payment.currency, "")
+    order = _order(view, payment_id, VOUCHER_TO_ACCOUNT if is_own else terms, voucher, account, content)
+    if not is_agent and not is_own:
         order = order.refused(terms.not_of_payer_kind)
     if payment.amount_minor not in (0, order.amount_minor):
         order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
-    return _with_secret(view, order, id_of(voucher), request.secret)
-
-
-def to_account(view: LedgerView, voucher: StoredPayment, account: int) -> Order:
-    """The number has an account now. The id follows from the voucher and from how often this was refused."""
-    ids = (registered_id(id_of(voucher), refused) for refused in count())
-    payment_id = next(one for one in ids if view.past.payment(one) is None)
-    content = content_hash(PaymentKind.REDEEM_VOUCHER, "", f"{id_of(voucher):032x}", 0, "", str(account))
-    return _order(view, payment_id, VOUCHER_TO_ACCOUNT, voucher, account, content)
+    # The secret and the phone stand for the PIN where the money can only go to that phone's account.
+    order = replace(order, signing=replace(order.signing, is_authorised=is_own))
+    return _with_secret(view, order, voucher, request.secret)
 
 
 def _is_voucher(stored: StoredPayment) -> bool:
@@ -144,16 +153,35 @@ def _order(
     return order.refused(_ENDED.get(view.past.end(voucher), OK))
 
 
-def _with_secret(view: LedgerView, order: Order, voucher_id: int, secret: str) -> Order:
-    """A wrong secret counts, and is revealed, only when the agent's PIN is right."""
-    tries = _tries(view, voucher_id)
-    if tries >= SECRET_TRIES_MAX:
-        return order.refused(PaymentStatus.VOUCHER_LOCKED)
-    if any(hmac.compare_digest(one.encode(), secret.encode()) for one in _secrets(view, voucher_id)):
-        return order
+def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret: str) -> Order:
+    """At an agent, a wrong secret counts, and is revealed, only when the agent's PIN is right."""
+    voucher_id, tries = id_of(voucher), _tries(view, id_of(voucher))
+
+    def lock() -> PaymentStatus:
+        is_barred = wrong_secrets.is_barred(view.store, order.signer_account, voucher_id, view.time_ns())
+        return PaymentStatus.VOUCHER_LOCKED if is_barred or tries >= SECRET_TRIES_MAX else OK
+
+    if order.refusal:
+        return order.refused(lock())
+    signing = replace(order.signing, last_look=lock)  # the account's other tries may be counted while this one waits
+    if not any(hmac.compare_digest(one.encode(), secret.encode()) for one in _secrets(view, voucher_id)):
+        counting = partial(_counting, view, voucher, order.signer_account, tries)
+        signing = replace(signing, refusal=PaymentStatus.VOUCHER_SECRET_WRONG, with_refusal=counting)
+    return replace(order, signing=signing).refused(lock())
+
+
+def _counting(view: LedgerView, voucher: StoredPayment, account: int, tries: int) -> list[raft_pb2.Command]:
+    """Return the commands that count one more wrong secret, for the voucher and for the account that entered it."""
+    voucher_id, record = id_of(voucher), voucher.record
     note = raft_pb2.NoteWrongSecret(payment_id=voucher_id.to_bytes(16, "big"), number=tries)
-    command = raft_pb2.Command(request_id=_try_id(voucher_id, tries), note_wrong_secret=note)
-    return replace(order, signing=replace(order.signing, refusal=PaymentStatus.VOUCHER_SECRET_WRONG, if_right=command))
+    commands = [
+        raft_pb2.Command(request_id=_try_id(voucher_id, tries), note_wrong_secret=note),
+        wrong_secrets.command(view.store, account, voucher_id, tries, view.time_ns()),
+    ]
+    if change := _NOTICES.get(tries + 1):
+        number = derived_id(voucher_id, "wrong-secret-notice", tries)
+        commands.append(notice_command(number, change, int(record["payer_account"]), int(record["ledger"])))
+    return commands
 
 
 def _tries(view: LedgerView, voucher_id: int) -> int:

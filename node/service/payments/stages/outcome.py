@@ -122,6 +122,8 @@ def add_receipt(outcome: payments_pb2.Outcome, receipts: Receipts, offset: int, 
 
 def add_details(outcome: payments_pb2.Outcome, order: Order) -> None:
     """What only some kinds have. A payment that was refused has none of it but the kind."""
+    if order.shown_as:
+        outcome.request_kind, outcome.payee_name = payments_pb2.PaymentKind.ValueType(order.shown_as), order.payee_name
     if order.posting.first_id:
         add_request_kind(outcome, order)
     waits_s, quote, secret = order.posting.waits_s, order.promise.quote, order.promise.voucher_secret

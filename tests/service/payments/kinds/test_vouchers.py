@@ -8,19 +8,19 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import numpy as np
 import pytest
+from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.columns import AccountFlag
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import PaymentStatus
 from node.service.calls.errors import QueueFullError
-from node.service.payments.kinds.vouchers import SECRET_TRIES_MAX, VOUCHER_S, secret_of
+from node.service.feed.notices import notices_in
+from node.service.payments.kinds.vouchers import SECRET_TRIES_MAX, VOUCHER_S, secret_of, waiting
 from node.service.payments.stored import StoredPayments
-from node.service.runners.vouchers import FILED_IN_LOOK_MAX, VoucherPayer
+from node.storage.books.batch_codec import open_batch
 from tests.service.leader import Leader, available_minor
-from tests.service.many import copied, entry_of
 from tests.service.one_node import PIN, PIN_KEY, OneNode, raw
 
 SEND, REDEEM, REVERSAL = (
@@ -49,6 +49,16 @@ class Office:
         fields = {"kind": REDEEM, "payer_msisdn": "", "payer": "20001", "payee": "", "amount_minor": 0}
         fields |= {"original_payment_id": raw(voucher), "secret": secret}
         return await self.leader.pay(number, **(fields | changes))
+
+    async def collect(self, number: int, voucher: int, secret: str) -> payments_pb2.Outcome:
+        return await self.redeem(number, voucher, secret, payer="", payer_msisdn=STRANGER, pin="")
+
+    def notices(self) -> list[int]:
+        """The changes that the feed reports to the sender."""
+        store = self.node.store
+        batches = store.export(1, store.applied_position, 1 << 30)
+        found = [one for batch in batches for one in notices_in(open_batch(batch), store, self.leader.view)]
+        return [one.change for one in found if one.account_number == self.people["wanjiku"]]
 
     def later(self, seconds: int) -> None:
         self.leader.now_ns += seconds * 1_000_000_000
@@ -91,12 +101,15 @@ async def test_wrong_secrets_are_counted_wherever_the_leader_is(office: Office) 
     wrong = "000000" if sent.voucher_secret != "000000" else "111111"
     for number in range(SECRET_TRIES_MAX):
         leader = office.leader = Leader(office.node)  # another one each time
-        told = await office.redeem(10 + number, 1, wrong)
+        agent = ("20001", "20002")[number % 2]
+        told = await office.redeem(10 + number, 1, wrong, payer=agent)
         assert (told.status_name, told.gsma_category) == ("voucher_secret_wrong", "authorisation")
-        assert (await office.redeem(10 + number, 1, sent.voucher_secret)).duplicate  # an id keeps its outcome
+        assert (await office.redeem(10 + number, 1, sent.voucher_secret, payer=agent)).duplicate
         office.node.store.checkpoint(wait=True)
         assert leader is office.leader
-    assert (await office.redeem(20, 1, sent.voucher_secret)).status_name == "voucher_locked"
+    assert (await office.redeem(20, 1, sent.voucher_secret, payer="20002")).status_name == "voucher_locked"
+    assert office.notices() == [feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG, feed_pb2.ACCOUNT_CHANGE_VOUCHER_LOCKED]
+    assert [one.is_locked for one in waiting(office.leader.view, office.people["wanjiku"])] == [True]
     assert office.has("agent", "vouchers") == [5_000_000, 0]
     office.later(VOUCHER_S + 1)
     assert office.has("wanjiku") == [1_000_000]
@@ -150,32 +163,71 @@ async def test_the_sender_takes_it_back_with_the_fee(office: Office) -> None:
     assert again.status_name == "original_is_not_reversible"
 
 
-async def test_it_goes_to_the_number_as_soon_as_it_registers(office: Office) -> None:
-    await office.send(1)
-    await office.send(2, payee="0712000078")
-    payer = VoucherPayer(office.node, office.node.store, office.leader.view, office.leader.pipeline)
-    assert await payer.look() == 0
+async def test_the_number_s_account_gets_it_only_with_the_secret(office: Office) -> None:
+    sent, other = await office.send(1), await office.send(2, payee="0712000078")
     account = office.node.account("msisdn", STRANGER, pin=PIN)
-    office.node.is_leader = False
-    assert await payer.look() == 0
-    office.node.is_leader = True
-    assert await payer.look() == 1
-    assert available_minor(office.node, account) == 300_000
-    assert await payer.look() == 0
-    another = VoucherPayer(office.node, office.node.store, office.leader.view, office.leader.pipeline)
-    assert await another.look() == 0  # a new leader finds nothing left
-    assert office.has("vouchers", "fees") == [0, 9_130]
+    assert (await office.collect(3, 1, "")).status_name == "voucher_secret_wrong"
+    assert (await office.collect(4, 2, other.voucher_secret)).status_name == "payer_is_no_agent"
+    assert available_minor(office.node, account) == 0
+    told = await office.collect(5, 1, sent.voucher_secret)
+    assert (told.status_name, told.commission_minor, told.payer_available_minor) == ("ok", 0, 0)
+    assert (await office.collect(5, 1, sent.voucher_secret)).receipt == told.receipt
+    assert (await office.collect(6, 1, sent.voucher_secret)).status_name == "voucher_already_redeemed"
+    assert (available_minor(office.node, account), *office.has("vouchers", "fees")) == (300_000, 0, 9_130)
+
+
+async def test_the_number_s_holder_cannot_guess_the_secret(office: Office) -> None:
+    sent = await office.send(1)
+    office.node.account("msisdn", STRANGER, pin=PIN)
+    told = [(await office.collect(10 + number, 1, "x")).status_name for number in range(4)]
+    assert told == ["voucher_secret_wrong"] * 3 + ["voucher_locked"]
+    assert (await office.collect(20, 1, sent.voucher_secret)).status_name == "voucher_locked"
+    assert office.notices() == [feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG]
+    assert (await office.redeem(21, 1, sent.voucher_secret)).status_name == "ok"
+
+
+async def test_one_agent_cannot_lock_a_voucher(office: Office) -> None:
+    sent = await office.send(1)
+    told = [(await office.redeem(10 + number, 1, "x")).status_name for number in range(SECRET_TRIES_MAX)]
+    assert told == ["voucher_secret_wrong"] * 3 + ["voucher_locked"] * 2
+    office.later(2 * 86_400)
+    assert (await office.redeem(20, 1, "x")).status_name == "voucher_locked"
+    assert [one.is_locked for one in waiting(office.leader.view, office.people["wanjiku"])] == [False]
+    assert (await office.redeem(21, 1, sent.voucher_secret, payer="20002")).status_name == "ok"
+
+
+async def test_an_agent_has_ten_wrong_secrets_a_day_even_when_they_arrive_together(office: Office) -> None:
+    sent = [await office.send(number, amount_minor=20_000 + number) for number in range(1, 13)]
+    told = []
+    for first in (1, 5, 9):
+        told += await asyncio.gather(*(office.redeem(20 + one, one, "x") for one in range(first, first + 4)))
+    assert [one.status_name for one in told] == ["voucher_secret_wrong"] * 10 + ["voucher_locked"] * 2
+    assert (await office.redeem(40, 1, sent[0].voucher_secret)).status_name == "voucher_locked"
+    office.later(86_401)
+    assert (await office.redeem(41, 1, sent[0].voucher_secret)).status_name == "ok"
+
+
+async def test_where_the_number_is_needed_a_receipt_alone_reveals_nothing(office: Office) -> None:
+    sent, earlier = await office.send(1), await office.send(2, amount_minor=20_000)
+    assert (await office.redeem(3, 2, earlier.voucher_secret)).status_name == "ok"
+    office.leader.view.voucher_needs_number = True
+    assert (await office.redeem(3, 2, earlier.voucher_secret)).status_name == "ok"
+    for voucher in (1, 9):
+        for payee, status in (("", "payee_not_found"), ("0712000078", "voucher_not_found")):
+            told = await office.redeem(4, voucher, sent.voucher_secret, payee=payee)
+            assert (told.status_name, told.amount_minor) == (status, 0)
+    assert (await office.redeem(4, 1, sent.voucher_secret, payee="0712000077")).status_name == "ok"
 
 
 async def meanwhile(office: Office, asked: Any, happens: Callable[[], object]) -> Any:
     """`asked`, which the ledger decides after something else that its leader did not know of."""
     office.node.immediate = False
-    waiting = asyncio.ensure_future(asked)
+    decided = asyncio.ensure_future(asked)
     await office.node.until_waiting()
     happens()
     office.node.apply_next()
     office.node.immediate = True
-    return await waiting
+    return await decided
 
 
 async def refused_redemption(office: Office, number: int, secret: str) -> str:
@@ -242,24 +294,6 @@ async def test_who_comes_after_the_sender_hears_that_it_went_back(office: Office
     assert ((await first).status_name, (await second).status_name) == ("ok", "voucher_expired")
 
 
-async def test_a_frozen_account_gets_its_voucher_once_it_is_thawed(office: Office) -> None:
-    await office.send(1)
-    payer = VoucherPayer(
-        office.node, office.node.store, office.leader.view, office.leader.pipeline, lambda: office.leader.now_ns
-    )
-    account = office.node.account("msisdn", STRANGER, pin=PIN, flags=int(AccountFlag.FROZEN) | 1)
-    position = office.node.store.applied_position
-    assert [await payer.look() for _ in range(5)] == [0] * 5
-    assert office.node.store.applied_position == position  # it is not logged again and again
-    office.node.set_flags(account, AccountFlag(1))
-    freeze = partial(office.node.set_flags, account, AccountFlag.FROZEN | 1)
-    assert await meanwhile(office, payer.look(), freeze) == 0  # the ledger knew it, the leader did not
-    assert await payer.look() == 0
-    office.node.set_flags(account, AccountFlag(1))
-    assert [await payer.look() for _ in range(3)] == [1, 0, 0]
-    assert available_minor(office.node, account) == 300_000
-
-
 REFUSALS: list[tuple[PaymentStatus, dict[str, Any]]] = [
     (PaymentStatus.VOUCHER_NOT_FOUND, {"original_payment_id": raw(9)}),
     (PaymentStatus.VOUCHER_NOT_FOUND, {"original_payment_id": b"short"}),
@@ -307,46 +341,3 @@ def test_secrets_follow_from_id_and_key() -> None:
     assert len(secrets) > 190
     assert all(len(secret) == 6 and secret.isdecimal() for secret in secrets)
     assert secret_of(PIN_KEY, 1) == secret_of(PIN_KEY, 1) != secret_of(b"z" * 32, 1)
-
-
-async def test_an_unrelated_registration_looks_at_no_voucher(office: Office, monkeypatch: pytest.MonkeyPatch) -> None:
-    entry = await entry_of(office.node, office.send(1))
-    phones = [str(254713000000 + number) for number in range(500)]
-    office.node.fund(office.people["wanjiku"], 10**12, office.people["issuance"])
-    office.node.write(copied(entry, len(phones), np.random.default_rng(1), references=phones))
-    store = office.node.store
-    payer = VoucherPayer(office.node, store, office.leader.view, office.leader.pipeline)
-    for _ in range(1 + 501 // FILED_IN_LOOK_MAX):
-        assert await payer.look() == 0
-
-    def looked(*_: object, **__: object) -> None:
-        raise AssertionError("a voucher was looked at")
-
-    with monkeypatch.context() as patch:
-        for reader in ("waiting_references", "transfer_at", "lookup_payment"):
-            patch.setattr(store, reader, looked)
-        office.node.account("msisdn", "254790000001", pin=PIN)
-        assert await payer.look() == 0
-    account = office.node.account("msisdn", phones[77], pin=PIN)
-    assert [await payer.look() for _ in range(2)] == [1, 0]
-    assert available_minor(office.node, account) == 300_000
-
-
-async def test_numbers_whose_vouchers_have_ended_are_forgotten(office: Office, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.service.runners.vouchers.TIDIED_MIN", 2)
-    payer = VoucherPayer(office.node, office.node.store, office.leader.view, office.leader.pipeline)
-    sent = await office.send(1)
-    await office.send(2, payee="0712000078")
-    assert (await office.redeem(3, 1, sent.voucher_secret)).status_name == "ok"
-    await payer.look()
-    assert list(payer._by_phone) == [254712000078]
-
-
-async def test_a_number_that_registers_in_another_currency_first_gets_its_voucher_later(office: Office) -> None:
-    payer = VoucherPayer(office.node, office.node.store, office.leader.view, office.leader.pipeline)
-    await office.send(1)
-    await payer.look()
-    office.node.account("msisdn", STRANGER, ledger=800, pin=PIN)
-    assert [await payer.look() for _ in range(2)] == [0, 0]
-    office.node.account("msisdn", STRANGER, pin=PIN)
-    assert await payer.look() == 1

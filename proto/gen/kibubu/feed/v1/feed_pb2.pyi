@@ -45,6 +45,10 @@ class _AccountChangeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Account
     """another phone tried to block it with a wrong PIN; at most once a day"""
     ACCOUNT_CHANGE_PIN_LOCKED: _AccountChange.ValueType  # 15
     """by the third wrong PIN"""
+    ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG: _AccountChange.ValueType  # 20
+    """three wrong secrets were entered for a voucher that it sent"""
+    ACCOUNT_CHANGE_VOUCHER_LOCKED: _AccountChange.ValueType  # 21
+    """by the fifth wrong secret"""
 
 class AccountChange(_AccountChange, metaclass=_AccountChangeEnumTypeWrapper): ...
 
@@ -65,6 +69,10 @@ ACCOUNT_CHANGE_BLOCK_TRIED: AccountChange.ValueType  # 14
 """another phone tried to block it with a wrong PIN; at most once a day"""
 ACCOUNT_CHANGE_PIN_LOCKED: AccountChange.ValueType  # 15
 """by the third wrong PIN"""
+ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG: AccountChange.ValueType  # 20
+"""three wrong secrets were entered for a voucher that it sent"""
+ACCOUNT_CHANGE_VOUCHER_LOCKED: AccountChange.ValueType  # 21
+"""by the fifth wrong secret"""
 Global___AccountChange: _TypeAlias = AccountChange  # noqa: Y015
 
 class _PaymentState:

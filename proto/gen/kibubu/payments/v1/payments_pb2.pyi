@@ -42,7 +42,9 @@ class _PaymentKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PaymentKi
     PAYMENT_KIND_MERCHANT_PAYOUT: _PaymentKind.ValueType  # 10
     """payer: a till or paybill; payee: a customer's number"""
     PAYMENT_KIND_REDEEM_VOUCHER: _PaymentKind.ValueType  # 11
-    """payer: the agent who hands out the cash and enters the PIN; original: the voucher"""
+    """payer: the agent who hands out the cash and enters the PIN; original: the voucher; payee: the receiver's number, if
+    the nodes ask for it. Where payer_msisdn is the voucher's own number, it goes to that account and needs no PIN.
+    """
     PAYMENT_KIND_REVERSAL: _PaymentKind.ValueType  # 12
     """payer: who asks. The original's payer has what the receiver still has reserved, within a day; the original's payee
     gives back at once; and whose money a reversal (named as original) has reserved agrees to it.
@@ -74,7 +76,9 @@ PAYMENT_KIND_AGENT_FLOAT: PaymentKind.ValueType  # 9
 PAYMENT_KIND_MERCHANT_PAYOUT: PaymentKind.ValueType  # 10
 """payer: a till or paybill; payee: a customer's number"""
 PAYMENT_KIND_REDEEM_VOUCHER: PaymentKind.ValueType  # 11
-"""payer: the agent who hands out the cash and enters the PIN; original: the voucher"""
+"""payer: the agent who hands out the cash and enters the PIN; original: the voucher; payee: the receiver's number, if
+the nodes ask for it. Where payer_msisdn is the voucher's own number, it goes to that account and needs no PIN.
+"""
 PAYMENT_KIND_REVERSAL: PaymentKind.ValueType  # 12
 """payer: who asks. The original's payer has what the receiver still has reserved, within a day; the original's payee
 gives back at once; and whose money a reversal (named as original) has reserved agrees to it.
@@ -341,8 +345,9 @@ class Outcome(_message.Message):
     PAYER_LIMIT_MINOR_FIELD_NUMBER: _builtins.int
     EARLIER_FIELD_NUMBER: _builtins.int
     PAYER_HAS_MINOR_FIELD_NUMBER: _builtins.int
-    REQUEST_KIND_FIELD_NUMBER: _builtins.int
     REQUEST_REFERENCE_FIELD_NUMBER: _builtins.int
+    REQUEST_KIND_FIELD_NUMBER: _builtins.int
+    BALANCE_IS_WITHHELD_FIELD_NUMBER: _builtins.int
     status: _builtins.int
     """PaymentStatus"""
     status_name: _builtins.str
@@ -392,10 +397,12 @@ class Outcome(_message.Message):
     payer_limit_minor: _builtins.int
     payer_has_minor: _builtins.int
     """Status insufficient_funds, with the right PIN: what can be spent now. It would cost amount_minor + fee_minor."""
-    request_kind: Global___PaymentKind.ValueType
-    """set where a request to pay is for a withdrawal or a transfer"""
     request_reference: _builtins.str
     """of a request to pay a till or paybill: the account or order that is paid"""
+    request_kind: Global___PaymentKind.ValueType
+    """Set where a request to pay is for a withdrawal or a transfer, and where a reversal takes a voucher back."""
+    balance_is_withheld: _builtins.bool
+    """a retry without the right PIN gets neither the balance nor a voucher's secret"""
     @_builtins.property
     def earlier(self) -> Global___EarlierPayment:
         """status same_payment_was_just_made"""
@@ -436,12 +443,13 @@ class Outcome(_message.Message):
         payer_limit_minor: _builtins.int | None = ...,
         earlier: Global___EarlierPayment | None = ...,
         payer_has_minor: _builtins.int | None = ...,
-        request_kind: Global___PaymentKind.ValueType = ...,
         request_reference: _builtins.str = ...,
+        request_kind: Global___PaymentKind.ValueType = ...,
+        balance_is_withheld: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "earlier", b"earlier", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor", "_payer_left_today_minor", b"_payer_left_today_minor", "_payer_limit_minor", b"_payer_limit_minor", "amount_minor", b"amount_minor", "answer_by_time_ns", b"answer_by_time_ns", "balance_is_withheld", b"balance_is_withheld", "commission_minor", b"commission_minor", "decision", b"decision", "duplicate", b"duplicate", "earlier", b"earlier", "excise_minor", b"excise_minor", "expire_time_ns", b"expire_time_ns", "fee_minor", b"fee_minor", "gsma_category", b"gsma_category", "gsma_code", b"gsma_code", "model_version", b"model_version", "payee_amount_minor", b"payee_amount_minor", "payee_currency", b"payee_currency", "payee_fee_minor", b"payee_fee_minor", "payee_name", b"payee_name", "payer_available_minor", b"payer_available_minor", "payer_balance_minor", b"payer_balance_minor", "payer_has_minor", b"payer_has_minor", "payer_left_today_minor", b"payer_left_today_minor", "payer_limit_minor", b"payer_limit_minor", "pin_tries_left", b"pin_tries_left", "position", b"position", "question", b"question", "receipt", b"receipt", "request_kind", b"request_kind", "request_reference", b"request_reference", "score_ppm", b"score_ppm", "status", b"status", "status_name", b"status_name", "stop_until_ns", b"stop_until_ns", "timestamp_ns", b"timestamp_ns", "transfer_status", b"transfer_status", "transfer_status_name", b"transfer_status_name", "voucher_secret", b"voucher_secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__payer_has_minor: _TypeAlias = _typing.Literal["payer_has_minor"]  # noqa: Y015
     _WhichOneofArgType__payer_has_minor: _TypeAlias = _typing.Literal["_payer_has_minor", b"_payer_has_minor"]  # noqa: Y015
@@ -1223,11 +1231,14 @@ class WaitingVoucher(_message.Message):
     AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
     SECRET_FIELD_NUMBER: _builtins.int
     EXPIRE_TIME_NS_FIELD_NUMBER: _builtins.int
+    IS_LOCKED_FIELD_NUMBER: _builtins.int
     receipt: _builtins.str
     payee_msisdn: _builtins.str
     amount_minor: _builtins.int
     secret: _builtins.str
     expire_time_ns: _builtins.int
+    is_locked: _builtins.bool
+    """by wrong secrets"""
     def __init__(
         self,
         *,
@@ -1236,10 +1247,11 @@ class WaitingVoucher(_message.Message):
         amount_minor: _builtins.int = ...,
         secret: _builtins.str = ...,
         expire_time_ns: _builtins.int = ...,
+        is_locked: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "expire_time_ns", b"expire_time_ns", "payee_msisdn", b"payee_msisdn", "receipt", b"receipt", "secret", b"secret"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "expire_time_ns", b"expire_time_ns", "is_locked", b"is_locked", "payee_msisdn", b"payee_msisdn", "receipt", b"receipt", "secret", b"secret"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,45 @@
+"""Counts wrong voucher secrets for each account that enters them.
+
+A voucher locks after five wrong secrets (kinds/vouchers.py). One account may use only three of them, so that no single
+agent can lock a voucher, and only ten a day for all vouchers together.
+"""
+
+from __future__ import annotations
+
+import msgspec
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.tiers import NS
+from node.payments.plan import derived_id
+from node.storage.books.ledger_store import LedgerStore
+
+KIND = "wrong_secrets"  # of the document, whose key is the account's number
+FOR_A_VOUCHER_MAX, IN_A_DAY_MAX = 3, 10
+_DAY_NS = 86_400 * NS
+_KEPT_NS = 7 * _DAY_NS  # as long as a voucher lasts
+
+
+class WrongSecret(msgspec.Struct, frozen=True):
+    voucher: str  # the payment's ID, in hex
+    time_ns: int
+
+
+def is_barred(store: LedgerStore, account: int, voucher_id: int, now_ns: int) -> bool:
+    """Whether this account may try no secret for this voucher now."""
+    tries = _recent(store, account, now_ns)
+    for_voucher = sum(int(one.voucher, 16) == voucher_id for one in tries)
+    return for_voucher >= FOR_A_VOUCHER_MAX or sum(one.time_ns > now_ns - _DAY_NS for one in tries) >= IN_A_DAY_MAX
+
+
+def command(store: LedgerStore, account: int, voucher_id: int, number: int, now_ns: int) -> raft_pb2.Command:
+    """Return the command that counts the voucher's wrong secret of this `number`. The caller must hold the account's
+    turn until it is applied."""
+    tries = [*_recent(store, account, now_ns), WrongSecret(f"{voucher_id:032x}", now_ns)]
+    put = raft_pb2.PutDocument(kind=KIND, key=str(account), body=msgspec.json.encode(tries), author="kibubu")
+    return raft_pb2.Command(request_id=derived_id(voucher_id, KIND, number).to_bytes(16, "big"), put_document=put)
+
+
+def _recent(store: LedgerStore, account: int, now_ns: int) -> list[WrongSecret]:
+    document = store.document(KIND, str(account))
+    tries = msgspec.json.decode(document.body, type=list[WrongSecret]) if document is not None else []
+    return [one for one in tries if one.time_ns > now_ns - _KEPT_NS]

@@ -1,0 +1,30 @@
+"""Collecting a voucher into the account of the number that it was sent to."""
+
+from __future__ import annotations
+
+from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.asks import Asking, AskPay
+from ussd_edge.menu.marks import Mark
+from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.texts import N_
+from ussd_edge.menu.walk import Walk
+
+_COLLECTED = N_("The voucher of {amount} is now in your account. {receipt}")
+_FOR_ANOTHER_NUMBER = ("payer_is_no_agent", "payee_not_found", "pin_malformed")  # the ledger took it for a cash pay-out
+_REFUSED = {
+    "voucher_secret_wrong": N_("The secret is wrong. Ask the sender for it."),
+    "payee_balance_limit_exceeded": N_("Your account cannot hold so much. Collect it in cash from an agent."),
+}
+_OF_OWN_ACCOUNT = {"payee_frozen": "payer_frozen", "payer_frozen": "voucher_cannot_be_paid_out"}
+
+
+def collect(at: Walk, secret: str) -> Asking[Mark]:
+    """No PIN is asked, because the money can only go to this phone's own account."""
+    order = Order(Kind.REDEEM_VOUCHER, "", 0, original=at.place.given[0].upper(), secret=secret)
+    answer = yield AskPay(order, "", at.step, at.screen, None)
+    if answer.status == "ok":
+        return at.done(_COLLECTED, amount=at.words.currency.text(answer.amount_minor), receipt=answer.receipt)
+    if answer.status in _REFUSED:
+        return at.end(_REFUSED[answer.status], answer.status)
+    status = "voucher_not_found" if answer.status in _FOR_ANOTHER_NUMBER else answer.status
+    return at.failed(Answer(_OF_OWN_ACCOUNT.get(status, status)))
