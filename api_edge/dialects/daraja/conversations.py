@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 import uuid
 from collections.abc import Awaitable
+from functools import partial
 from typing import Any
 
 from kibubu.business.v1 import common_pb2 as common
@@ -155,7 +156,7 @@ async def _move(
 
     if key := given_key(request, fields):
         return _accepted((await submit(key)).operation)
-    return _accepted(await submit_once(request, content, submit, is_retry_of_payment))
+    return _accepted(await submit_once(request, content, submit, partial(is_retry_of_payment, time.time_ns())))
 
 
 async def _report(request: Request, fields: Fields, order: Order, parameters: dict[str, str | int]) -> Response:

@@ -73,7 +73,8 @@ async def is_retry_of_push(request: Request, earlier: Operation) -> bool:
     return True
 
 
-async def is_retry_of_payment(request: Request, earlier: Operation) -> bool:
+async def is_retry_of_payment(arrival_ns: int, request: Request, earlier: Operation) -> bool:
+    """`arrival_ns` is when the request reached this edge. A result that was sent later cannot have prompted it."""
     repeats = request.key.repeats
     accepts_retries = repeats not in (REPEATS_REFUSE, REPEATS_PAY)  # a node of release 0.2.0 reports no setting
     if earlier.state == STATE_PENDING:
@@ -85,7 +86,11 @@ async def is_retry_of_payment(request: Request, earlier: Operation) -> bool:
         return False
     if repeats == REPEATS_PAY or (accepts_retries and age_s <= RETRY_S):
         delivery = await _attempted_delivery(request, earlier)
-        is_acknowledged = delivery is not None and delivery.state == DELIVERY_STATE_DELIVERED
+        is_acknowledged = (
+            delivery is not None
+            and delivery.state == DELIVERY_STATE_DELIVERED
+            and delivery.last_attempt.send_time_ns < arrival_ns
+        )
         if is_acknowledged and repeats == REPEATS_PAY:
             return False
         if delivery is not None and not is_acknowledged and accepts_retries:

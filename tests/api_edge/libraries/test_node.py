@@ -45,6 +45,7 @@ async def test_mpesa_node(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("api_edge.dialects.daraja.repeats.time_ns", lambda: shop.town.now_ns)
     await shop.push()
     receipt = (await shop.push_result())["CallbackMetadata"]["Item"][1]["Value"]
+    shop.receiver.status = 503  # the program's second pay-out is only a retry while no result is acknowledged
     assert await run(shop, dialect="daraja", receipt=receipt) == "0"
     received = {one.path[1:]: json.loads(one.body) for one in [await shop.receiver.next() for _ in range(8)]}
     assert {received[name]["Result"]["ResultCode"] for name in ("b2c", "b2b", "balance", "status", "reversal")} == {0}

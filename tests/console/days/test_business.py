@@ -2,14 +2,19 @@
 
 import re
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from urllib.parse import quote
 
 import httpx
 import pyotp
 import pytest
+from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, Key
+from kibubu.business.v1.operations_pb2 import SubmitOperationsRequest
+from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 from selenium.webdriver.common.virtual_authenticator import VirtualAuthenticatorOptions
 
+from cluster.operations.api_keys import all_keys, new_secret, put_key
 from console.app import DOORS
 from console.web.navigation import EVERYBODY
 
@@ -150,3 +155,18 @@ def test_each_role_has_its_own_pages_and_no_rubbish_breaks_them(town, at_desk, r
             client.get(path, **typed) if door.method == "GET" else client.post(path, **typed)
             status = client.last.status_code
             assert status in ((200, 400, 404) if role in door.roles else (403,)), (door.path, word, client.last.text)
+
+
+def test_a_batch_that_awaits_approval_shows_its_payer_and_start(town, at_desk):
+    person = next(key for key in all_keys(town.caller) if key.holder == "business")
+    account = person.accounts[0]
+    maker = Key(key_id="payroll-key", business=person.business, holder="Payroll", accounts=[account])
+    maker.rights.append(RIGHT_PAY_OUT)
+    put_key(town.caller, maker, secret := new_secret())
+    row = {"payee": {"kind": "msisdn", "number": town.customer("Kibet")}, "amount_minor": 5_000, "currency": "KES"}
+    order = {"submit_batch": {"rows": [row], "start_time_ns": time.time_ns() + 10 * 86_400 * 10**9}}
+    request = SubmitOperationsRequest(
+        submissions=[{"credential": {"secret": secret}, "idempotency_key": "1", "order": order}]
+    )
+    town.caller.leader(lambda channel: OperationsServiceStub(channel).SubmitOperations, request)
+    assert re.search(rf"From {account.kind} {account.number} · Rows 1 · \S", at_desk("business").get("/business/pay"))

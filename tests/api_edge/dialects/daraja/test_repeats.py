@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import time
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from kibubu.business.v1.operations_pb2 import Answer, Submission
 
-from api_edge.dialects.daraja import repeats
+from api_edge.dialects.daraja import conversations, repeats
 from kibubu_client import Client
 from tests.api_edge.running import auth_of
 from tests.api_edge.shop import OPENING_MINOR, Shop
@@ -63,6 +65,18 @@ async def test_an_equal_pay_out_names_the_first_while_that_is_pending(shop: Shop
     use_key(shop, setting, approval_above_minor=0)
     first, second = [await shop.converse() for _ in range(2)]
     assert (second.status_code, first.json()["ConversationID"] in second.text) == (status, True)
+
+
+@pytest.mark.parametrize(("setting", "status"), [("REPEATS_RETRY", 200), ("REPEATS_PAY", 409)])
+async def test_a_retry_that_the_first_result_overtakes_is_still_a_retry(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, setting: str, status: int
+) -> None:
+    use_key(shop, setting)
+    arrival_ns, first = time.time_ns(), (await shop.converse()).json()
+    await shop.result()
+    monkeypatch.setattr(conversations, "time", SimpleNamespace(time_ns=lambda: arrival_ns))
+    second = await shop.converse()
+    assert (second.status_code, first["ConversationID"] in second.text, shop.gained_minor) == (status, True, 5_000)
 
 
 async def test_a_call_that_the_edge_repeats_is_not_taken_for_a_second_request(
