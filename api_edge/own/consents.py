@@ -27,7 +27,7 @@ async def list_consents(request: Request) -> Response:
     page = await request.client.business_consents(
         ListBusinessConsentsRequest(
             credential=request.credential,
-            kind=_KINDS.get(query.choice("kind", _KINDS, "")),
+            kind=_KINDS.get(query.choice("kind", _KINDS, ""), ConsentKind.CONSENT_KIND_UNSPECIFIED),
             states=[_STATES[state]] if state else [],
             page_token=query.text("page_token", ""),
         )

@@ -15,7 +15,8 @@ number; flags are changed one by one."""
 RELATIONS = 3
 """An account's row keeps the history of its relations (relations.py) and the fraud check's doubts (doubts.py)."""
 SAFEGUARDS = 4
-"""The rules of release 0.3.0. Each payment has a tick of the ledger's time to itself (entry.timestamp_of)."""
+"""The rules of release 0.3.0. Each payment has a tick of the ledger's time to itself (entry.timestamp_of).
+Leaders give new API operations keyed IDs (node/service/business/operation_ids.py)."""
 NEWEST = SAFEGUARDS
 
 

@@ -36,8 +36,8 @@ class Waiting:
     other_number: str = ""
     receipt: str = ""
     until_ns: int = 0  # when the operator decides about it
-    reference: str = ""  # of a request to pay
     is_received: bool = False  # it was paid to this phone, which can give it back
+    reference: str = ""  # of a request to pay
 
 
 @dataclass(frozen=True, slots=True)
