@@ -217,3 +217,19 @@ async def test_a_receiver_gives_a_payment_back_from_the_list_without_a_fee(stree
         await phone.type(edge, "1")
         assert (await phone.type(edge, PIN)).text.startswith("KES 2,000.00 went back to Wanjiku.")
     assert streets.balance("otieno") == before
+
+
+@some_wires
+async def test_cash_with_cents_is_asked_for_again(wire: Any, streets: Streets) -> None:
+    async with streets.edge() as edge:
+        phone = wire()
+        assert (await phone.journey(edge, "7", "20001", "50.55")).text.startswith("Cash is paid in whole amounts.")
+        await phone.type(edge, "50")
+        assert (await phone.type(edge, PIN)).text.startswith("Take KES 50.00 in cash")
+
+
+async def test_cash_with_cents_is_not_paid_without_its_screens(streets: Streets) -> None:
+    before = streets.balance("agent")
+    async with streets.edge() as edge:
+        assert (await AfricasTalking().journey(edge, f"7*20001*50.55*{PIN}")).ends
+    assert streets.balance("agent") == before

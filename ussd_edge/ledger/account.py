@@ -114,7 +114,7 @@ def _recent(one: payments_pb2.RecentPayment) -> Recent:
 def _returnable(one: payments_pb2.Returnable) -> Waiting:
     return Waiting(
         one.number, one.other_name, one.amount_minor, one.is_asked, one.pay_time_ns, one.other_number, one.receipt,
-        one.expire_time_ns, one.is_received,
+        one.expire_time_ns, is_received=one.is_received,
     )  # fmt: skip
 
 

@@ -94,6 +94,7 @@ def _profile_of(found: payments_pb2.Profile) -> Profile:
         paid_lately_ns=paid_ns if found.as_of_ns - paid_ns < RESUME_S_MAX * 1_000_000_000 else 0,
         is_first_pin_due=standing.pin_state == customers_pb2.PIN_STATE_FIRST_DUE,
         is_pin_locked=found.pin_state == payments_pb2.PIN_STATE_LOCKED,
+        is_blocked=standing.pin_state == customers_pb2.PIN_STATE_BLOCKED,
         may_register=standing.may_register,
         id_kinds=tuple(standing.id_kinds) if standing.may_register else (),
         resets_by_id=standing.resets_by_id,

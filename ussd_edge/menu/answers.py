@@ -96,6 +96,7 @@ class Profile(Struct, frozen=True, gc=False):
     paid_lately_ns: int = 0  # when it last paid, if a dropped session may be as old
     is_first_pin_due: bool = False
     is_pin_locked: bool = False
+    is_blocked: bool = False  # reported as stolen
     may_register: bool = False
     id_kinds: tuple[str, ...] = ()
     resets_by_id: bool = False
@@ -177,6 +178,7 @@ NEW_QUOTE = frozenset(
     {"quote_has_expired", "quote_malformed", "price_has_changed"}
 )  # nothing was paid: another is shown
 UNKNOWN, NOT_APPLIED = "unknown", "not_applied"
+NO_CASH = "amount_has_cents"  # the menu's own refusal of a withdrawal or deposit
 NOT_MADE = "not_made"
 STOPPABLE = "may_still_be_stopped"  # the money is reserved, and nobody else has it yet
 WAS_STOPPED = "was_stopped"

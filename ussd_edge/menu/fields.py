@@ -65,7 +65,7 @@ TILL = Field(N_("Enter till number"), _or_phone("[0-9]{5,7}"), N_("A till has 5 
 PAYBILL = Field(N_("Enter business number"), _or_phone("[0-9]{5,7}"), N_("A business number has 5 to 7 digits."))
 AGENT = Field(N_("Enter agent number"), _or_phone("[0-9]{4,7}"), N_("An agent number has 4 to 7 digits."))
 REFERENCE = Field(
-    N_("Enter account number"),
+    N_("Enter account number (without *)"),  # gateways that send whole paths take * for the end of an input
     _matches("[0-9A-Za-z #/._-]{1,20}"),
     N_("An account number has 1 to 20 letters or digits."),
 )

@@ -15,7 +15,9 @@ from ussd_edge.menu.texts import N_
 from ussd_edge.menu.walk import BACK, Walk, last_view
 from ussd_edge.menu.words import Words
 
+BLOCKED = "pin_locked"  # the outcome of a session on a phone that is locked as stolen
 Items = tuple[Menu | Journey, ...]
+_PINS = (fields.PIN, fields.OLD_PIN, fields.LOST_PIN)
 _EVERYDAY: dict[str, Items] = {
     "classic": (j.SEND, j.PAY_TILL, j.PAY_BILL, j.AIRTIME, j.BALANCE, j.WITHDRAW, j.ACCOUNT, j.LANGUAGE),
     "withdraw_second": (j.SEND, j.WITHDRAW, j.AIRTIME, j.PAY_TILL, j.PAY_BILL, j.BALANCE, j.ACCOUNT, j.LANGUAGE),
@@ -32,6 +34,8 @@ def view(at: Walk, menu: Menu) -> Asking[View]:
 
 def home(at: Walk) -> Asking[View]:
     words, profile = at.words, (yield AskProfile()).profile
+    if profile.is_blocked:
+        return last_view(words.say(texts.LOCKED), BLOCKED)
     if profile.is_first_pin_due:
         welcome = words(N_("Welcome to Kibubu. To choose your PIN:"))
         lines = (welcome, words(fields.OWN_ID_NUMBER.prompt), *_lines(words, (j.LANGUAGE, j.NOT_ME)))
@@ -42,6 +46,25 @@ def home(at: Walk) -> Asking[View]:
     else:
         lines = (*_of_pin(words, profile), texts.BRAND, *_lines(words, _items(profile, words.numbering)))
     return View((at.notice, *lines), (f"{BACK} {words(texts.EXIT)}",))
+
+
+def locked(at: Walk) -> Asking[View | None]:
+    """Returns the screen that replaces this one if the phone is locked as stolen, or needs a PIN that is locked."""
+    node, profile = at.place.node, (yield AskProfile()).profile
+    if not profile.is_pin_locked or node is j.LOCK or at.is_stoppable:
+        return None
+    if profile.is_blocked:
+        return last_view(at.words.say(texts.LOCKED), BLOCKED)
+    # Disputing a reversal needs no PIN, and is in the same journey as agreeing to it.
+    may_dispute = node is j.RETURN_A_PAYMENT and not at.place.is_agreed
+    if isinstance(node, Journey) and node.last in (fields.PIN, fields.OLD_PIN) and not may_dispute:
+        return last_view(" ".join(filter(None, _of_locked_pin(at.words, profile))), "pin_locked")
+    return None
+
+
+def acts_without_pin(at: Walk) -> bool:
+    """Returns whether the next input can change something without a PIN."""
+    return at.place.is_last and (at.place.field not in _PINS or at.place.node is j.RETURN_A_PAYMENT)
 
 
 def barred(at: Walk) -> Asking[View | None]:
@@ -56,7 +79,7 @@ def barred(at: Walk) -> Asking[View | None]:
         return last_view(at.words(text), "payer_not_found")
     status = _refusal(node, profile)
     if not status:
-        return None
+        return (yield from locked(at))
     text = refused(at.words, Answer(status))
     return at.view(text, outcome=status) if isinstance(node, Menu) else last_view(text, status)
 
@@ -81,8 +104,10 @@ def _of_pin(words: Words, profile: Profile) -> tuple[str, ...]:
     if profile.reset_ready_ns:
         ready = words(N_("Choose it now: My account, PIN forgotten.")) if profile.is_reset_ready else ""
         return words(N_("A new PIN was asked for.")), ready, *_lines(words, (j.NOT_ME,))
-    if not profile.is_pin_locked:
-        return ()
+    return _of_locked_pin(words, profile) if profile.is_pin_locked else ()
+
+
+def _of_locked_pin(words: Words, profile: Profile) -> tuple[str, ...]:
     by_id = words(N_("Or: My account, PIN forgotten.")) if profile.resets_by_id else ""
     return refused(words, Answer("pin_locked")), by_id
 

@@ -9,6 +9,7 @@ from ussd_edge.menu.answers import (
     CHALLENGED,
     MAY_BE_STOPPED,
     NEW_QUOTE,
+    NO_CASH,
     NOT_APPLIED,
     SESSION_LOST,
     STOPPABLE,
@@ -123,6 +124,8 @@ def _take_after_pin(at: Walk, order: Order, text: str) -> Asking[None]:
 
 
 def _pay(at: Walk, order: Order, pin: str) -> Asking[Mark]:
+    if quoting.has_cents_in_cash(at, order):
+        return _ending(at, order, Answer(NO_CASH))
     answer = yield AskPay(order, pin, at.step, at.screen, at.offer)
     if answer.status == CHALLENGED:
         return Challenged(min(answer.question, 9))

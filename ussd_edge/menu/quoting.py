@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ussd_edge.menu import fields, journeys, payment_texts, texts
-from ussd_edge.menu.answers import Answer, Offer
+from ussd_edge.menu import fields, journeys, menus, payment_texts, texts
+from ussd_edge.menu.answers import NO_CASH, Answer, Offer
 from ussd_edge.menu.asks import AskIdentity, Asking, AskOffer, AskQuote, AskReturnable
 from ussd_edge.menu.journeys import Journey, path_to, place_of
 from ussd_edge.menu.orders import Kind, Order
@@ -19,7 +19,7 @@ INSTEAD, DISPUTE = "1", "2"
 OF_AMOUNT = frozenset({
     "amount_outside_tariff", "amount_under_tier_minimum", "amount_over_tier_maximum", "amount_too_small_to_convert",
     "day_limit_exceeded", "week_limit_exceeded", "month_limit_exceeded", "payee_balance_limit_exceeded",
-    "agent_has_not_enough_float", "reversals_exceed_original", "insufficient_funds",
+    "agent_has_not_enough_float", "reversals_exceed_original", "insufficient_funds", NO_CASH,
 })  # fmt: skip
 _OF_FIRST_FIELD = frozenset({
     "payee_not_found", "payee_is_no_customer", "payer_is_payee", "payee_closed", "payee_frozen", "payee_is_registered",
@@ -51,10 +51,17 @@ def may_go_abroad(at: Walk, status: str) -> bool:
     return is_unknown and fields.NUMBER_ABROAD.accepts(at.place.given[0], at.words.currency)
 
 
+def has_cents_in_cash(at: Walk, order: Order) -> bool:
+    """An agent cannot count out cents, so the customer or the agent would lose them."""
+    return order.kind in (Kind.CASH_OUT, Kind.CASH_IN) and order.amount_minor % 10**at.words.currency.exponent > 0
+
+
 def view(at: Walk, order: Order) -> Asking[View]:
     if at.offer is not None and at.offer.refusal:
         return _correcting(at, at.offer)
-    quote = yield AskQuote(order, at.screen)
+    quote = Answer(NO_CASH) if has_cents_in_cash(at, order) else (yield AskQuote(order, at.screen))
+    if quote.hides_name and (locked := (yield from menus.locked(at))) is not None:
+        return locked
     # A dormant account is woken by a new PIN, which is asked for behind the old one.
     is_payable = quote.status == "ok" or (quote.status == "payer_dormant" and not order.to_currency)
     question = _question(at, order, quote) if is_payable else None

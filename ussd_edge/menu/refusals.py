@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, Answer
+from ussd_edge.menu.answers import NO_CASH, NOT_APPLIED, SESSION_LOST, Answer
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
@@ -27,6 +27,7 @@ _NOBODY = {
 REFUSED = {
     NOT_APPLIED: texts.BUSY,
     SESSION_LOST: texts.LOST,
+    NO_CASH: N_("Cash is paid in whole amounts. Enter the amount without cents."),
     "payer_not_found": N_("This number has no Kibubu account."),
     "payer_is_payee": N_("You cannot pay yourself."),
     "payer_closed": N_("Your account is closed."),

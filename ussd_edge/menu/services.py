@@ -23,7 +23,7 @@ from ussd_edge.menu.fields import payee_of
 from ussd_edge.menu.marks import Mark, Turn, WrongPin
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
-from ussd_edge.menu.texts import LANGUAGES, N_
+from ussd_edge.menu.texts import LANGUAGES, LOCKED, N_
 from ussd_edge.menu.walk import Walk
 from ussd_edge.menu.words import Words
 from ussd_edge.septets import to_gsm
@@ -97,7 +97,7 @@ def _refuse(at: Walk, _: str) -> Asking[Mark]:
 
 def _lock(at: Walk, pin: str) -> Asking[Mark]:
     ask = AskBlock(payee_of(at.place.given[0], at.words.currency), pin, at.step)
-    return _done(at, ask, N_("The account is locked. Nothing can be paid from it. {care}"))
+    return _done(at, ask, LOCKED)
 
 
 def _ask_for_payment(at: Walk, pin: str) -> Asking[Mark]:

@@ -34,7 +34,7 @@ from ussd_edge.menu import (
     texts,
 )
 from ussd_edge.menu.answers import Offer
-from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskWaiting
+from ussd_edge.menu.asks import AskDigest, Asking, AskOffer, AskProfile, AskWaiting
 from ussd_edge.menu.journeys import Menu, place_of
 from ussd_edge.menu.marks import Input, Turn, WrongPin, text_of
 from ussd_edge.menu.orders import Order
@@ -163,6 +163,8 @@ def _read(at: Walk, raw: Input) -> Asking[None]:
     if not isinstance(raw, str):
         if isinstance(raw, Turn) or at.place.field.is_secret:
             at.follow(raw)
+    elif menus.acts_without_pin(at) and (yield AskProfile()).profile.is_blocked:
+        at.follow(at.end(texts.LOCKED, menus.BLOCKED))
     elif text == HOME:
         at.has_turned = False
         at.go(())
@@ -256,6 +258,9 @@ def _view(at: Walk) -> Asking[View]:
         return last_view(at.ending.text, at.ending.outcome)
     if at.permit:
         return pins.view_new(at)
+    # A send reads no profile for this. It is checked only if it gets no list of payees, or a quote without a name.
+    if place.node is not journeys.SEND and (locked := (yield from menus.locked(at))) is not None:
+        return locked
     if isinstance(place.node, Menu):
         return (yield from menus.view(at, place.node))
     if (order := at.order()) is not None:

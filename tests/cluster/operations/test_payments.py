@@ -38,3 +38,18 @@ def test_who_decides_reads_the_receivers_word_and_the_fee() -> None:
     assert 'UK55F7AQHX: the receiver says "No, it is mine"' in shown
     assert "the fee of KES 7.00 goes back too" in shown
     assert "[/b]" in shown
+
+
+def test_who_decides_reads_earlier_verdicts_and_what_was_sent_back() -> None:
+    earlier = review_pb2.EarlierReversal(
+        receipt="UK11111111", amount_minor=70_000, state=review_pb2.REVIEW_STATE_REFUSED, approver="baraka",
+        dispute_time_ns=1,
+    )  # fmt: skip
+    one = review_pb2.Reversal(currency="KES", earlier=[earlier], sent_back_minor=500, sent_back_receipts=["UK22222222"])
+    caller = ScriptedCaller(
+        ListReversals=review_pb2.ListReversalsResponse(reversals=[one]),
+        LookupPayment=pb.LookupPaymentResponse(outcome=pb.Outcome(receipt="UK55F7AQHX")),
+    )
+    shown = " ".join(drawn(payments.reversals(caller)).split())
+    assert "the receiver has already sent back KES 5.00 (UK22222222)" in shown
+    assert 'UK11111111 of KES 700.00: refused by baraka, after the receiver said "No, it is mine"' in shown

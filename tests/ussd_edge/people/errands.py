@@ -38,7 +38,8 @@ _ID = {
 _SEND = Errand(("Send money",), _SENT, {ASKS_NUMBER: OTIENO}, OTIENO, habit=("1", OTIENO, AMOUNT))
 _BILL = Errand(
     ("Pay bill",), ("Paid {amount} to {name} for {reference}.",),
-    {"Enter business number": PAYBILL, "Enter till number": PAYBILL, "Enter account number": "ACC9"}, PAYBILL,
+    {"Enter business number": PAYBILL, "Enter till number": PAYBILL, "Enter account number (without *)": "ACC9"},
+    PAYBILL,
 )  # fmt: skip
 _AIRTIME = ("Airtime {amount} for {name}.",)
 _VOUCHER = Errand(

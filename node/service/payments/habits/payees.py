@@ -15,6 +15,7 @@ from node.ledger.records import TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind
 from node.ledger.tiers import NS
 from node.payments.kinds import KINDS
+from node.service.customers import blocks
 from node.service.limits import LAST_PAYEES_MAX, RECENT_WALK_MAX
 from node.service.payments.habits import billers
 from node.service.payments.habits.profiles import moment_ns
@@ -45,6 +46,8 @@ class Payees:
         return 0
 
     def habits(self, only: int = 0) -> payments_pb2.Habits:
+        if blocks.is_locked(self._view.store, self._account):  # the phone may be in a thief's hands
+            return payments_pb2.Habits()
         if only == PaymentKind.PAY_BILL:
             return payments_pb2.Habits(billers=self._billers())
         is_all = only not in (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL)
