@@ -30,7 +30,7 @@ from node.service.bulk.documents import KIND, StoredRow, digest_of, part_key, pu
 from node.service.bulk.turns import Turns
 from node.service.limits import BULK_ROWS_REMEMBERED_MAX
 from node.service.payments.kinds import plain
-from node.service.payments.order import Order, Posting, Request
+from node.service.payments.order import Order, Posting, Request, Signing
 from node.service.payments.past import payment_id_of
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
@@ -154,7 +154,7 @@ class Batches:
             return order
         return replace(
             order, terms=TERMS, signer_account=order.payee_account or order.payer_account,
-            posting=Posting(first_id=tries.first_id),
+            posting=Posting(first_id=tries.first_id), signing=Signing(is_authorised=True),
             content_hash=content_hash(TERMS.kind, stored.payer, row.payee, row.amount_minor, currency, row.reference),
         )  # fmt: skip
 

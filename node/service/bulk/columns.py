@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_process.trail import TRAIL
 from node.ledger.records import split_id
-from node.payments.by_column import NO_FEE_MAX, ROW
+from node.payments.by_column import NO_FEE_MAX, PAYEE, PAYER, ROW
 from node.payments.plan import content_hash
 from node.service.bulk.batches import TERMS, Batches, Stored
 from node.service.bulk.turns import Turns
@@ -45,6 +45,8 @@ class PlainRows:
             return None
         taken, ids, packed, names = zip(*read, strict=True)
         cleared, kept = self._pipeline.reader.clear(packed, tables, names, [_NO_REQUEST] * len(read))
+        if stopped := self._pipeline.rounds.stopped_by_lists():
+            kept = [at for at in kept if stopped.isdisjoint(cleared.rows[at, PAYER : PAYEE + 1].tolist())]
         return Plain(cleared, taken, self._bulk.unused({at: ids[at] for at in kept}))
 
     def _read(self, stored: Stored, numbers: Sequence[int]) -> Iterator[tuple[int, int, bytes, str]]:

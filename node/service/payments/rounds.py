@@ -74,6 +74,8 @@ class Rounds:
             return await self._propose([], Columns.unscored(turn.cleared), len(turn), term)
         view, now_ns = self._view, self._view.time_ns()
         orders = [without_second_guess(view, one, now_ns) if one.signing.answer else one for one in turn.orders]
+        if any(one.terms.only_in_batch for one in orders) and (stopped_accounts := self.stopped_by_lists()):
+            orders = [_unless_listed(one, stopped_accounts) for one in orders]
         clearances = clear_all(view, orders, price_all(view, orders, now_ns), turn.pins, now_ns)
         staged = [
             Staged(place, one)
@@ -103,6 +105,10 @@ class Rounds:
             SCORED_STEPS.set(())  # tasks that this one starts would inherit them
             self._in_flight.remove(flight)
             self._scored_rounds -= bool(len(payments))
+
+    def stopped_by_lists(self) -> set[int]:
+        """See `RiskCheck.stopped_by_lists`."""
+        return self._risk.stopped_by_lists(self._view.time_ns())
 
     def _steps_by_place(self, scored: Sequence[Staged], columns: Columns | None) -> list[Step]:
         """The sidecar hears the id of each row, for its log may have lines where this node's has none."""
@@ -226,3 +232,9 @@ class Rounds:
         self.pin_was_right |= PinVerdict.RIGHT in verdicts
         if wrong := verdicts.count(PinVerdict.WRONG):
             self._metrics.pin_wrong.inc(wrong)
+
+
+def _unless_listed(order: Order, stopped_accounts: set[int]) -> Order:
+    if order.terms.only_in_batch and not stopped_accounts.isdisjoint((order.payer_account, order.payee_account)):
+        return order.refused(PaymentStatus.REFUSED_BY_FRAUD_CHECK)
+    return order

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import random
 from collections import Counter
 
@@ -10,12 +11,14 @@ import pytest
 from kibubu.bulk.v1 import bulk_pb2
 
 from node.ledger.columns import AccountFlag, AccountKind
+from node.ledger.statuses import PaymentKind
 from node.service.bulk.batches import Batches, row_id
 from node.service.bulk.columns import PlainRows
 from node.service.bulk.documents import header_of, lines_of, part_commands, parts_of, put, rows_in
 from node.service.bulk.paying import Paying
 from node.service.bulk.showing import Showing
 from node.service.bulk.turns import Turns
+from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.limits import BULK_COLUMN_ROWS_MAX, BULK_PAY_ROWS_MAX
 from node.service.payments.columns.cleared import Cleared
 from tests.service.payments.columns.twins import TIERS, PickyPayee
@@ -151,3 +154,50 @@ async def test_rows_that_were_new_in_another_term_are_not_proposed(tmp_path, mon
         assert not any(one.decided for one in await firm.pay())
     assert {firm.town.balance(one.account) for one in staff} == {0}
     assert [one.outcome.status_name for one in await firm.pay()] == ["ok"] * 5
+
+
+@pytest.mark.parametrize("by_column", [False, True])
+async def test_the_fraud_lists_stop_rows_until_their_entries_are_removed(tmp_path, by_column: bool) -> None:
+    firm = Firm(tmp_path, by_column=by_column)
+    refused, held, cleared, expired, _ = firm.hire(5)
+    future_ns = firm.town.now_ns + 1
+    lists = [
+        Listed(refused.phone, Rule.REFUSE_LIST, future_ns), Listed(held.phone, Rule.HOLD_LIST, future_ns),
+        Listed(cleared.phone, Rule.HOLD_LIST, future_ns), Listed(cleared.phone, Rule.ALLOW_LIST, future_ns),
+        Listed(expired.phone, Rule.REFUSE_LIST, firm.town.now_ns),
+        Listed(firm.payer.phone, Rule.REFUSE_LIST, future_ns),
+    ]  # fmt: skip
+    rounds = firm.leader.pipeline.rounds
+    rounds._risk = dataclasses.replace(rounds._risk, rules=lambda: FraudRules(lists=tuple(lists)))
+
+    async def statuses() -> list[str]:
+        return [one.outcome.status_name for one in await firm.pay()]
+
+    if by_column:  # only rows that were never tried go by column, so these must stay untried
+        plain = await firm.paying._plain.among(firm.stored, firm.numbers)
+        assert plain.ids == {}
+    else:
+        assert await statuses() == ["refused_by_fraud_check"] * 5
+    lists.pop()
+    assert await statuses() == ["refused_by_fraud_check"] * 2 + ["ok"] * 3
+    assert (firm.town.balance(refused.account), firm.town.balance(held.account)) == (0, 0)
+    lists.clear()
+    assert await statuses() == ["ok"] * 5
+
+
+@pytest.mark.parametrize("by_column", [False, True])
+async def test_a_blocked_business_pays_no_row_but_a_cashiers_wrong_pins_stop_none(tmp_path, by_column: bool) -> None:
+    firm = Firm(tmp_path, by_column=by_column)
+    firm.hire(5)
+    firm.town.set_flags(firm.payer.account, AccountFlag.PIN_LOCKED)
+    assert {one.outcome.status_name for one in await firm.pay()} == {"pin_locked"}
+    firm.town.set_flags(firm.payer.account)
+    payout = {
+        "kind": PaymentKind.MERCHANT_PAYOUT,
+        "payer": firm.payer.number,
+        "payee": firm.bulk.rows(firm.stored)[0].payee,
+    }
+    for number in range(1, 4):
+        outcome = await firm.leader.pay(number, pin="1357", **payout)
+    assert outcome.status_name == "pin_wrong_and_now_locked"
+    assert {one.outcome.status_name for one in await firm.pay()} == {"ok"}

@@ -119,6 +119,18 @@ class RiskCheck:
         self.metrics.stage_score.observe(time.perf_counter() - started_at)
         return Scored(scores, sights)
 
+    def stopped_by_lists(self, now_ns: int) -> set[int]:
+        """Returns the accounts whose payments the rules' lists refuse or hold. Rows of a batch are not scored and
+        cannot be held, so they are refused if their payer or payee is among these."""
+        rules, stopped = self.rules(), set[int]()
+        for account, entries in self.view.parties.listed(rules.lists if self.fraud is not None else ()).items():
+            _, rule = rules.decide(
+                _ALLOW, amount_minor=0, created_ns=0, pin_set_ns=0, listed=(*entries,), now_ns=now_ns
+            )
+            if rule in (Rule.REFUSE_LIST, Rule.HOLD_LIST):
+                stopped.add(account)
+        return stopped
+
     def let_pass(self, scored: Scored | None, payments: Payments, now_ns: int) -> tuple[Passed, Mask]:
         """Of payments that answer no question: those to which neither the model nor a rule has anything to say."""
         if scored is None or scored.scores is None:
