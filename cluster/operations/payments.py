@@ -85,6 +85,8 @@ def quote_line(answer: payments_pb2.QuotePaymentResponse, payment: payments_pb2.
     amount_minor = answer.amount_minor or payment.amount_minor
     text = currency_named(payment.currency).text
     parts = [f"{money(payment.currency, amount_minor)} to {answer.payee_name or payment.payee}"]
+    if reference := answer.request_reference or payment.reference:
+        parts[0] += f" for {reference}"
     parts.append(f"fee {text(answer.fee_minor)}")
     if answer.payee_fee_minor:
         parts.append(f"of the amount {text(answer.payee_fee_minor)} is the business's charge")
