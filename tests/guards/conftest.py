@@ -1,0 +1,35 @@
+"""A real cluster of its own, because the tests replace the fraud rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+
+from cluster.calls import operator_caller
+from cluster.layout import Layout, free_port_base
+from cluster.operations import fraud_mode, lifecycle
+from tests.guards.scene import Cluster, Scene
+
+
+@pytest.fixture(scope="package")
+def guarded_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    layout = Layout(home=tmp_path_factory.mktemp("guards"), port_base=free_port_base())
+    try:
+        lifecycle.up(layout, lambda _: None, with_prometheus=False)
+        with (
+            operator_caller(layout, deadline_s=60) as caller,
+            httpx.Client(base_url=f"http://{layout.api_edge_address}", timeout=60) as api,
+            httpx.HTTPTransport() as console,
+        ):
+            fraud_mode.change(caller, fraud_mode.WATCH, "test")  # only the rules stop payments, whatever the hour
+            yield Cluster(layout, caller, api, console)
+    finally:
+        lifecycle.down(layout, lambda _: None)
+
+
+@pytest.fixture
+def scene(guarded_cluster: Cluster, tmp_path: Path) -> Scene:
+    return Scene(guarded_cluster, tmp_path)
