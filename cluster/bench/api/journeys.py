@@ -145,7 +145,7 @@ class Journeys:
             connection.transport.close()
 
     async def _journey(self, connection: _Connection) -> str:
-        """Returns what went wrong, or an empty string if the shop was told that it was paid."""
+        """Returns what went wrong, or an empty string if the callback reported the payment."""
         number, payer = next(self._numbers), self._payers.take()[0]
         till, headers = self._shops[number % len(self._shops)]
         body = _BODY % (_SHILLINGS_MIN + number % _AMOUNTS, payer.encode(), till)
