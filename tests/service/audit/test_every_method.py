@@ -28,7 +28,7 @@ from tests.service.one_node import PIN
 from tests.service.staff.test_interest import KEY, body_of, packed
 
 READ_PREFIXES = ("Get", "List", "Lookup", "Quote")
-OTHER_READS = {"CheckCredential", "ExportLog", "Follow", "IdentifyNumbers", "PreviewDocument", "Verify"}
+OTHER_READS = {"CheckCredential", "ExportLog", "Follow", "IdentifyNumbers", "PreviewDocument", "Read", "Verify"}
 URL = "https://shop.example/callback"
 
 
