@@ -23,8 +23,10 @@ class Currency:
 
     def plain(self, minor: int) -> str:
         """`1,234.50`."""
-        whole, part = divmod(abs(minor), 10**self.exponent)
-        return f"{'-' if minor < 0 else ''}{whole:,}" + (f".{part:0{self.exponent}}" if self.exponent else "")
+        unit = 10**self.exponent
+        whole, part = divmod(abs(minor), unit)
+        digits = f"{whole:,}.{str(unit + part)[1:]}" if self.exponent else f"{whole:,}"
+        return f"-{digits}" if minor < 0 else digits
 
     def text(self, minor: int) -> str:
         """`KES 1,234.50`."""

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import itertools
 import logging
+import math
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from typing import Any
@@ -20,6 +21,7 @@ from kibubu_client.leader import RELOAD_EVERY_S
 
 NEXT_POSITION_KEY = "kibubu-next-position"
 SILENCE_S_MAX = 8.0  # a node sends a page every two seconds; after this silence the next node is tried
+ON_LEADER_S_MAX = 60.0  # a reader that had to return to the leader tries the followers again after this time
 _REFUSED = frozenset(
     {grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.UNAUTHENTICATED}
 )
@@ -45,7 +47,9 @@ class Feed:
         brief: bool = False,
         shard: feed_pb2.Shard | None = None,
         in_columns: bool = False,
+        spares_leader: bool = False,
     ) -> None:
+        """With `spares_leader`, the feed is read from the leader only while no follower serves it."""
         self._channels = channels
         # Each turn takes a channel that is in force then: a certificate may be replaced meanwhile.
         turns = itertools.count(first_node)
@@ -56,6 +60,7 @@ class Feed:
         self._shard, self._in_columns = shard, in_columns
         self._only_stored = only_stored
         self._reload_at_s = 0.0
+        self._leave_leader_at_s = 0.0 if spares_leader and len(channels) > 1 else math.inf
         self._is_interrupted = False
 
     async def __aiter__(self) -> AsyncIterator[feed_pb2.FollowResponse]:
@@ -68,7 +73,7 @@ class Feed:
                         pause_s = PAUSE_S_MIN
                         self._log_resumption()
                         yield response
-                        if self._was_replaced(first):
+                        if self._was_replaced(first) or (response.is_leader and self._leaves_leader()):
                             break
                     else:
                         return  # a finite feed has reached its end
@@ -97,6 +102,12 @@ class Feed:
         if self._is_interrupted:
             self._is_interrupted = False
             _log.info("the feed has resumed")
+
+    def _leaves_leader(self) -> bool:
+        if time.monotonic() < self._leave_leader_at_s:
+            return False
+        self._leave_leader_at_s = time.monotonic() + ON_LEADER_S_MAX
+        return True
 
     def _was_replaced(self, first: grpc.aio.Channel) -> bool:
         """Whether there are channels of another certificate. Asking reads files, so not every page does."""

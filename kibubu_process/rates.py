@@ -17,7 +17,8 @@ class RateLimit:
         self._full_at_s: OrderedDict[str, float] = OrderedDict()
 
     def allows(self, key: str, now_s: float) -> bool:
-        full_at_s = max(self._full_at_s.get(key, now_s), now_s) + self._step_s
+        before_s = self._full_at_s.get(key, now_s)
+        full_at_s = (before_s if before_s > now_s else now_s) + self._step_s
         if full_at_s - now_s > self._period_s + self._step_s / 2:  # half a step: floats
             return False
         self._keep(key, full_at_s)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from prometheus_client import CollectorRegistry, Counter, Histogram
+from prometheus_client import CollectorRegistry
 
 from kibubu_client import Client
 from kibubu_client.currencies import currency_of
@@ -34,6 +34,7 @@ from ussd_edge.limits import (
 )
 from ussd_edge.menu import texts
 from ussd_edge.menu.paging import Screen
+from ussd_edge.metrics import StepMetrics
 from ussd_edge.readiness import probe
 from ussd_edge.records import Records
 from ussd_edge.sessions import Sealer
@@ -41,8 +42,8 @@ from ussd_edge.steps import Steps
 from ussd_edge.store import SessionStore
 
 PREFIX = "/ussd/"
+_SIGNALS = (Phase.STATUS, Phase.END)
 _NOT_FOUND = Response(404, b"no such path")
-_SECONDS = (0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5)
 _log = logging.getLogger("kibubu.ussd")
 
 
@@ -90,8 +91,6 @@ class UssdApp:
         self._words = self._words_of[settings.default_language]
         phone = BrowserPhone(settings.service_code, settings.gateways, settings.sms_file)
         self._phone = phone if settings.browser_phone else None
-        self._open: tuple[Client, SessionStore, Steps] | None = None
-        self._readiness: Readiness | None = None
         self._gateways = {
             name: replace(
                 GATEWAYS[name], screen_septets_max=one.screen_septets_max or GATEWAYS[name].screen_septets_max
@@ -101,47 +100,42 @@ class UssdApp:
         self._gateway_rates = {
             name: RateLimit(one.steps_per_second_max, 1.0, keys_max=1) for name, one in settings.gateways.items()
         }
+        self._within_s = {
+            name: one.answer_ms_max / 1_000 - (ACTIVITY_DEADLINE_S if GATEWAYS[name].asks_status else 0)
+            for name, one in settings.gateways.items()
+        }
         self._warned: set[tuple[str, Refusal]] = set()
         self._handset_rate = RateLimit(settings.handset_steps_per_minute_max, 60.0, keys_max=HANDSETS_MAX)
-        self._steps = Counter("kibubu_ussd_steps", "USSD steps answered", ["gateway", "outcome"], registry=registry)
-        self._endings = Counter(
-            "kibubu_ussd_sessions_ended", "Sessions that a gateway said are over", ["gateway", "ending"],
-            registry=registry,
-        )  # fmt: skip
-        seconds = Histogram(
-            "kibubu_ussd_step_seconds", "Time to answer a step", ["gateway"], buckets=_SECONDS, registry=registry
-        )
-        self._seconds_of = {name: seconds.labels(name) for name in settings.gateways}  # found once, for each step
-        self._steps_of: dict[tuple[str, str], Counter] = {}  # grows to gateways times outcomes, no further
+        self._metrics = StepMetrics(settings.gateways)
+        registry.register(self._metrics)
 
     def start(self) -> None:
-        """Connect to the nodes and the session store. Needs a running event loop."""
-        settings, client, store = self._settings, self._make_client(), self._make_store()
+        """Connect to the nodes and the session store. Call it in the event loop, before any other method."""
+        settings = self._settings
+        self._client, self._store = client, store = self._make_client(), self._make_store()
         records = Records(store, Sealer(settings.session_key), self._clock_ms)
         languages = LedgerLanguages(client, records, settings.currency, settings.default_language)
-        steps = Steps(client, records, self._words_of, languages, refuses_dialled_pin=settings.refuse_dialled_pin)
-        self._open = client, store, steps
+        self._steps = Steps(client, records, self._words_of, languages, refuses_dialled_pin=settings.refuse_dialled_pin)
         self._readiness = Readiness(partial(probe, client))
         client.screen_reads.start()
 
     async def close(self) -> None:
-        if self._open is not None:
-            await self._open[0].close()
-            await self._open[1].close()
+        await self._client.close()
+        await self._store.close()
 
     async def answer(self, request: Request) -> Response:
-        name, slash, rest = request.path.removeprefix(PREFIX).partition("/")
+        name, slash, rest = request.path[len(PREFIX) :].partition("/")
         gateway = self._gateways.get(name) if request.path.startswith(PREFIX) else None
         if gateway is None:
             return await self._other_path(request)
-        started_at = time.perf_counter()
-        step = self._step_of(gateway, request, slash + rest)
+        started_s = time.monotonic()
+        step = self._step_of(gateway, request, slash + rest, started_s)
         if isinstance(step, Response):
             return step
-        screen, token = await self._answer(gateway, step)
+        is_signal = step.phase in _SIGNALS
+        screen, token = await (self._signal(gateway, step) if is_signal else self._screen(gateway, step, started_s))
         reply = gateway.render(step, Showing(screen.fitted, screen.ends, token))
-        self._count(gateway, screen.outcome)
-        self._seconds_of[name].observe(time.perf_counter() - started_at)
+        self._metrics.answered(name, screen.outcome, time.monotonic() - started_s)
         return Response(200, reply.body, reply.headers, reply.content_type)
 
     async def _other_path(self, request: Request) -> Response:
@@ -150,19 +144,19 @@ class UssdApp:
         if request.path == "/livez":
             return Response(200, b"ok")
         if request.path == "/healthz":
-            reason = await self._readiness.reason() if self._readiness is not None else "starting"
+            reason = await self._readiness.reason()
             return Response(503 if reason else 200, (reason or "ok").encode())
         page = self._phone.answer(request.path, request.query) if self._phone is not None else None
         return _NOT_FOUND if page is None else Response(200, page[0], browser.HEADERS, page[1])
 
-    def _step_of(self, gateway: Gateway, request: Request, path: str) -> Step | Response:
+    def _step_of(self, gateway: Gateway, request: Request, path: str, now_s: float) -> Step | Response:
         """Check the gateway's guards and rate, and parse its request. Return the response if it is refused."""
         settings = self._settings
         if request.method not in gateway.methods:
             allowed = ", ".join(sorted(gateway.methods))
             return Response(405, f"only {allowed}".encode(), ((b"allow", allowed.encode()),))
         if request.body is None:
-            self._count(gateway, "bad_request")
+            self._metrics.steps[gateway.name, "bad_request"] += 1
             return Response(413, f"body: at most {BODY_BYTES_MAX} bytes".encode())
         address = request.address
         if settings.trusted_proxies:
@@ -174,18 +168,18 @@ class UssdApp:
         )  # fmt: skip
         try:
             call = admitted(settings.gateways[gateway.name].access, gateway, call)
-            if not self._gateway_rates[gateway.name].allows("", time.monotonic()):
-                self._count(gateway, "gateway_too_often")
+            if not self._gateway_rates[gateway.name].allows("", now_s):
+                self._metrics.steps[gateway.name, "gateway_too_often"] += 1
                 return Response(429, b"too many requests", ((b"retry-after", b"1"),))
             return gateway.parse(call, settings.service_code)
         except ForbiddenError as error:
-            self._count(gateway, "forbidden")
+            self._metrics.steps[gateway.name, "forbidden"] += 1
             self._warn_once(gateway, error.refusal)
             return Response(403, b"wrong gateway secret, signature or address")
         except NoSuchPathError:
             return _NOT_FOUND
         except BadRequestError as error:
-            self._count(gateway, "bad_request")
+            self._metrics.steps[gateway.name, "bad_request"] += 1
             return Response(400, str(error).encode())
 
     def _warn_once(self, gateway: Gateway, refusal: Refusal) -> None:
@@ -194,36 +188,28 @@ class UssdApp:
             self._warned.add((gateway.name, refusal))
             _log.warning("gateways.%s.%s", gateway.name, refusal.value)
 
-    async def _answer(self, gateway: Gateway, step: Step) -> tuple[Screen, str]:
-        if self._open is None:
-            raise RuntimeError("the application was not started")
-        _, store, steps = self._open
+    async def _signal(self, gateway: Gateway, step: Step) -> tuple[Screen, str]:
+        """Answer a gateway that asks whether a session goes on, or reports its end."""
         if step.phase is Phase.STATUS:
-            return Screen("", ends=not await is_active(store, gateway, step), outcome="status"), ""
-        if step.phase is Phase.END:
-            self._endings.labels(gateway.name, step.ending).inc()
-            screen, token = Screen("", ends=True, outcome="ended"), ""
-        else:
-            screen, token = await self._screen(steps, gateway, step)
+            return Screen("", ends=not await is_active(self._store, gateway, step), outcome="status"), ""
+        self._metrics.endings[gateway.name, step.ending] += 1
         if gateway.asks_status:
-            await note_activity(store, gateway, step, ends=screen.ends)
+            await note_activity(self._store, gateway, step, ends=True)
+        return Screen("", ends=True, outcome="ended"), ""
+
+    async def _screen(self, gateway: Gateway, step: Step, now_s: float) -> tuple[Screen, str]:
+        token = ""
+        if step.tail is None and step.phase is not Phase.INPUT:
+            screen = Screen(self._words(texts.NOT_IN_USE), ends=True, outcome="unknown_service_code")
+        elif not self._handset_rate.allows(step.msisdn, now_s):
+            screen = Screen(self._words(texts.TOO_OFTEN), ends=True, outcome="handset_too_often")
+        else:
+            try:
+                screen, token = await self._steps.take(gateway, step, self._within_s[gateway.name])
+            except Exception as error:
+                # The name of the error only: its text may hold what a person typed.
+                _log.error("a step failed: %s", type(error).__name__)
+                screen = Screen(self._words(texts.BROKEN), ends=True, outcome="error")
+        if gateway.asks_status:
+            await note_activity(self._store, gateway, step, ends=screen.ends)
         return screen, token
-
-    async def _screen(self, steps: Steps, gateway: Gateway, step: Step) -> tuple[Screen, str]:
-        if step.tail is None and step.phase in (Phase.PATH, Phase.BEGIN):
-            return Screen(self._words(texts.NOT_IN_USE), ends=True, outcome="unknown_service_code"), ""
-        if not self._handset_rate.allows(step.msisdn, time.monotonic()):
-            return Screen(self._words(texts.TOO_OFTEN), ends=True, outcome="handset_too_often"), ""
-        try:
-            within_s = self._settings.gateways[gateway.name].answer_ms_max / 1_000
-            return await steps.take(gateway, step, within_s - ACTIVITY_DEADLINE_S if gateway.asks_status else within_s)
-        except Exception as error:
-            # The name of the error only: its text may hold what a person typed.
-            _log.error("a step failed: %s", type(error).__name__)
-            return Screen(self._words(texts.BROKEN), ends=True, outcome="error"), ""
-
-    def _count(self, gateway: Gateway, outcome: str) -> None:
-        counted = self._steps_of.get((gateway.name, outcome))
-        if counted is None:
-            counted = self._steps_of[gateway.name, outcome] = self._steps.labels(gateway.name, outcome)
-        counted.inc()

@@ -36,7 +36,7 @@ class DroppedSessions:
             kept = await self._records.get(("dropped", msisdn), Kept, RESUME_S_MAX)
         except StoreDownError:
             return None
-        if kept is None or kept.origin == origin:
+        if kept is None or kept.origin.has_id_of(origin):
             return None
         return Dropped(
             kept.origin, kept.inputs, kept.at_ms if kept.tried else 0, bool(kept.recap), kept.recap, kept.at_ms

@@ -14,7 +14,6 @@ import os
 import re
 import stat
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -40,16 +39,18 @@ class SessionKeyError(Exception):
     """The key's file cannot be used; the message says why."""
 
 
-@dataclass(frozen=True, slots=True)
-class Origin:
+class Origin(Struct, frozen=True, gc=False):
     """Where payment ids come from: a session that is gone on with keeps those of its first dialling, so that nothing
     is paid twice. `begun_ms`: when that was, which tells it from another one with the same id; EVER_MS = there is no
     other, 0 = this is not known."""
 
     gateway: str
     session_id: str
-    begun_ms: int = field(default=0, compare=False)
-    follows_ms: int = field(default=0, compare=False)  # when an earlier session had the same id; 0 = none is known
+    begun_ms: int = 0
+    follows_ms: int = 0  # when an earlier session had the same id; 0 = none is known
+
+    def has_id_of(self, other: Origin) -> bool:
+        return self.gateway == other.gateway and self.session_id == other.session_id
 
 
 class Dropped(Struct, frozen=True, gc=False):

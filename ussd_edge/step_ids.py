@@ -23,23 +23,27 @@ def step_id(gateway: str, session_id: str, msisdn: str, step: int, what: str) ->
 
 def what_of(order: Order) -> str:
     payee = order.payee or order.original or (f"request {order.request}" if order.request else "")
-    return "\x1f".join((str(int(order.kind)), payee, str(order.amount_minor), order.reference))
+    return f"{int(order.kind)}\x1f{payee}\x1f{order.amount_minor}\x1f{order.reference}"
 
 
 class StepIds:
+    __slots__ = ("_gateway", "_msisdn", "_now_ms", "_origin", "_session_id", "is_number_reused")
+
     def __init__(self, origin: Origin, msisdn: str, now_ms: int) -> None:
         self._gateway, self._session_id, self._msisdn = origin.gateway, origin.session_id, msisdn
-        self._begun = f"{origin.session_id}.{origin.begun_ms}" if origin.begun_ms > EVER_MS else ""
-        since_ms = origin.begun_ms - CLOCKS_APART_MS_MAX if origin.begun_ms else now_ms - PROMISE_S_MAX * 1_000
-        self._since_ns = since_ms * 1_000_000
-        day = (origin.begun_ms or now_ms) // (DAY_S * 1_000)
-        self._of_day = origin.session_id if origin.begun_ms == EVER_MS else f"{origin.session_id}.d{day}"
+        self._origin, self._now_ms = origin, now_ms
         self.is_number_reused = False  # by this phone, within a day
+
+    @property
+    def _begun(self) -> str:
+        return f"{self._session_id}.{self._origin.begun_ms}" if self._origin.begun_ms > EVER_MS else ""
 
     def of(self, step: int, what: str) -> bytes:
         """The id of a request that is no payment. Edges without a common store agree on a session's day but not on its
         start, and under two ids a wrong PIN would count twice."""
-        return step_id(self._gateway, self._begun if self.is_number_reused else self._of_day, self._msisdn, step, what)
+        day = (self._origin.begun_ms or self._now_ms) // (DAY_S * 1_000)
+        of_day = self._session_id if self._origin.begun_ms == EVER_MS else f"{self._session_id}.d{day}"
+        return step_id(self._gateway, self._begun if self.is_number_reused else of_day, self._msisdn, step, what)
 
     def of_quote(self, order: Order, screen: int) -> bytes:
         return step_id(self._gateway, self._session_id, self._msisdn, screen, f"quote {what_of(order)}")
@@ -52,4 +56,6 @@ class StepIds:
         return step_id(self._gateway, self._begun, self._msisdn, step, what_of(order)) if self._begun else b""
 
     def is_of_another_session(self, outcome: payments_pb2.Outcome) -> bool:
-        return 0 < outcome.timestamp_ns < self._since_ns
+        begun_ms = self._origin.begun_ms
+        since_ms = begun_ms - CLOCKS_APART_MS_MAX if begun_ms else self._now_ms - PROMISE_S_MAX * 1_000
+        return 0 < outcome.timestamp_ns < since_ms * 1_000_000

@@ -15,13 +15,14 @@ import asyncio
 import contextlib
 import secrets
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from kibubu_client import Client, KibubuError
 from ussd_edge.catalogues import Languages
+from ussd_edge.deadlines import Deadlines
 from ussd_edge.dropped import DroppedSessions
 from ussd_edge.gateways.seam import Gateway, Phase, Step
 from ussd_edge.lately import Lately
@@ -59,7 +60,7 @@ class _Live(Struct, gc=False):
     phone: Phone
     until_ms: int
     progress: Progress
-    origin: Origin | None = None  # of the progress
+    answers: LedgerAnswers | None = None  # for the origin that the progress belongs to
 
 
 class _Call(Struct, gc=False):
@@ -92,7 +93,8 @@ class Steps:
         self._dropped = DroppedSessions(records)
         self._lately = Lately(records.store, records.clock_ms)
         self._live: OrderedDict[Context, _Live] = OrderedDict()
-        self._loop = asyncio.get_running_loop()
+        self._deadlines = Deadlines()
+        self._loop = self._deadlines.loop
 
     async def take(self, gateway: Gateway, step: Step, within_s: float = ANSWER_MS_MAX / 1_000) -> tuple[Screen, str]:
         """Return the screen, and the token for a gateway that carries one. It returns within `within_s`, even if the
@@ -122,7 +124,10 @@ class Steps:
         if not place.inputs:
             place = await self._offering(step, place, live, call)
         place, call.is_placed = chosen(place), True
-        screen = await self._screen(place, live, call)
+        if place.offered is None:
+            screen = await self._converse(place, live, call)
+        else:
+            screen = await self._first_screen(place, place.offered, live, call)
         if place.is_unknown:
             place = self._begun_now(place) if _begins(screen) else replace(place, is_unknown=False)
         if screen.ends or screen.recap or screen.outcome == MAY_BE_STOPPED:
@@ -211,9 +216,7 @@ class Steps:
         return Place(origin, tail, None if tail else await self._dropped.before(step.msisdn, origin))
 
     def _begun_now(self, place: Place) -> Place:
-        origin = place.origin
-        begun = Origin(origin.gateway, origin.session_id, origin.begun_ms or self._clock_ms(), origin.follows_ms)
-        return replace(place, origin=begun)
+        return replace(place, origin=replace(place.origin, begun_ms=place.origin.begun_ms or self._clock_ms()))
 
     def _is_replay(self, kept: Kept, typed: str) -> bool:
         """A gateway's retry, where neither a token nor a sequence number tells: nobody types the same number, or reads
@@ -244,7 +247,7 @@ class Steps:
         live.holder.use_leader()  # only the leader may say whether money moved
         tried_s = (self._clock_ms() - dropped.tried_ms) / 1_000 if dropped.tried_ms else None
         asking = resuming.look_up(dropped.inputs, tried_s, live.phone, only_looks=dropped.looks)
-        left = await LedgerAnswers(live.holder, self._records, dropped.origin).run(asking, call.until_s)
+        left = await self._answers(live, dropped.origin).run(asking, call.until_s)
         return Dropped(dropped.origin, left.inputs, dropped.tried_ms if left.looks else 0, left.looks, left.recap)
 
     async def _sent_lately(self, place: Place, live: _Live, call: _Call) -> Dropped | None:
@@ -254,22 +257,27 @@ class Steps:
             return None
         if not lost_ms:
             return None
-        answers = LedgerAnswers(live.holder, self._records, place.origin)
+        answers = self._answers(live, place.origin)
         until_s = min(call.until_s, self._loop.time() + LATELY_DEADLINE_S)
         recap = await answers.run(resuming.lately(lost_ms, call.words), until_s)
         return Dropped(place.origin, (), looks=True, recap=recap) if recap else None
 
-    async def _screen(self, place: Place, live: _Live, call: _Call) -> Screen:
-        dropped = place.offered
-        if dropped is None:
-            if live.origin is not place.origin and live.origin != place.origin:
-                live.origin, live.progress = place.origin, Progress()
-            asking = converse(place.inputs, live.phone, is_resumed=place.is_resumed, progress=live.progress)
-        else:
-            if GO_ON in map(text_of, place.inputs):
-                dropped = await self._looked_up(dropped, live, call)
-            asking = resuming.first_screen(dropped.recap, place.inputs, live.phone)
-        return await LedgerAnswers(live.holder, self._records, place.origin).run(asking, call.until_s)
+    def _converse(self, place: Place, live: _Live, call: _Call) -> Awaitable[Screen]:
+        answers = live.answers
+        if answers is None or answers.origin != place.origin:
+            answers, live.progress = self._answers(live, place.origin), Progress()
+            live.answers = answers
+        asking = converse(place.inputs, live.phone, is_resumed=place.is_resumed, progress=live.progress)
+        return answers.run(asking, call.until_s)
+
+    async def _first_screen(self, place: Place, dropped: Dropped, live: _Live, call: _Call) -> Screen:
+        if GO_ON in map(text_of, place.inputs):
+            dropped = await self._looked_up(dropped, live, call)
+        asking = resuming.first_screen(dropped.recap, place.inputs, live.phone)
+        return await self._answers(live, place.origin).run(asking, call.until_s)
+
+    def _answers(self, live: _Live, origin: Origin) -> LedgerAnswers:
+        return LedgerAnswers(live.holder, self._records, origin, self._deadlines)
 
     # --- what is kept -----------------------------------------------------------------------------------------------
 

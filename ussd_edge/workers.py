@@ -89,8 +89,7 @@ class Workers:
         sums: dict[tuple[str, str, tuple[tuple[str, str], ...]], float] = {}
         for metric, name, labels, value in samples:
             key = (metric, name, tuple(labels.items()))
-            is_time = name.endswith("_created")
-            sums[key] = min(sums.get(key, value), value) if is_time else sums.get(key, 0.0) + value
+            sums[key] = sums.get(key, 0.0) + value
         metrics = {one.name: Metric(one.name, one.documentation, one.type) for one in self._own_metrics.collect()}
         for (metric, name, pairs), value in sums.items():
             metrics[metric].add_sample(name, dict(pairs), value)

@@ -20,7 +20,7 @@ from cluster.bench.memory import (
     node_memory,
     settled_memory,
 )
-from cluster.bench.settings import ACCOUNTS, API_ROWS, BULK, CUSTOMERS, PAYMENTS, USSD, Setting
+from cluster.bench.settings import ACCOUNTS, API_ROWS, BULK, CUSTOMERS, PAYMENTS, USSD, USSD_SESSIONS, Setting
 from cluster.bench.town import Town, settle_town
 from cluster.bench.wallets import make_wallets, store_transfers
 from cluster.calls import Caller
@@ -62,7 +62,9 @@ class People:
 def make_people(layout: Layout, caller: Caller, wanted: list[Setting], size: Size, say: Say) -> People:
     """With the accounts of an empty ledger; `grow` makes the others."""
     memory = [footprint(largest(node_memory(layout)), 0, 0)]
-    pays = any(setting.what in (PAYMENTS, USSD, BULK, *API_ROWS) and not setting.of_town for setting in wanted)
+    pays = any(
+        setting.what in (PAYMENTS, USSD, USSD_SESSIONS, BULK, *API_ROWS) and not setting.of_town for setting in wanted
+    )
     payers = Payers(make_customers(caller, size.customers)) if pays else None
     people = People([], payers, IdSource(), memory=memory)
     if any(setting.of_town for setting in wanted):

@@ -25,7 +25,7 @@ from cluster.bench.reference import synced_records_per_second
 from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_once, warm_up
 from cluster.bench.restart import Restart, measure_restart
 from cluster.bench.salaries.row import measure_salaries
-from cluster.bench.settings import API_ROWS, BULK, PAYMENTS, TRANSFERS, UNARY, USSD, Setting
+from cluster.bench.settings import API_ROWS, BULK, PAYMENTS, TRANSFERS, UNARY, USSD, USSD_SESSIONS, Setting
 from cluster.bench.town import TownFeed, town_payment_call
 from cluster.bench.ussd import UssdLoad
 from cluster.calls import Caller, operator_caller
@@ -215,9 +215,11 @@ async def load_of(
         if setting.what == PAYMENTS:
             return CallLoad(town_payment_call(client, town), setting.clients, per_second)
         return CallLoad(transfer_call(client, setting, TownFeed(town, setting.batch)), setting.clients)
-    if setting.what in (PAYMENTS, USSD):
+    if setting.what in (PAYMENTS, USSD, USSD_SESSIONS):
         if people.payers is None:
             raise ValueError(f"{setting.name}: no customers were made")
+        if setting.what == USSD_SESSIONS:
+            return UssdLoad(layout.edge_address, people.payers, setting.clients, counts_sessions=True)
         if setting.what == USSD:
             return UssdLoad(layout.edge_address, people.payers, setting.clients, setting.think_s, per_second)
         return CallLoad(payment_call(client, people.payers, scored=setting.fraud_in_path), setting.clients, per_second)

@@ -25,6 +25,7 @@ BESIDE_PER_SECOND = 1_000  # ordinary payments, by a timetable, while the salari
 TRANSFERS, PAYMENTS, UNARY, USSD, BULK = "transfers", "payments", "unary", "ussd", "bulk"
 API_JOURNEYS, API_CALLBACKS = "api journeys", "api callbacks"
 API_REQUESTS, API_TIMETABLE = "api requests", "api timetable"
+USSD_SESSIONS = "sessions"  # whole USSD sessions that end in a payment
 API_ROWS = API_JOURNEYS, API_CALLBACKS, API_REQUESTS, API_TIMETABLE
 
 
@@ -41,7 +42,7 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    what: str  # transfers | payments | unary (transfers, a call each, from Node.js) | ussd (screens) | bulk | API_ROWS
+    what: str  # sessions | transfers | payments | unary (a call each, from Node.js) | ussd (screens) | bulk | API_ROWS
     batch: int
     clients: int  # calls, or phones, at work at the same time
     fraud_in_path: bool = False
@@ -65,6 +66,7 @@ class Setting:
 
 
 TABLE = (
+    Setting(USSD_SESSIONS, 1, 256, fraud_in_path=True, target=Target(per_second=4_000)),
     Setting(TRANSFERS, 8_000, 4, target=Target(per_second=400_000, cpu_us_each=4.5)),
     Setting(TRANSFERS, 8_000, 4, fraud_in_path=True, target=Target(per_second=200_000, cpu_us_each=8)),
     Setting(TRANSFERS, 1_000, 4, target=Target(per_second=250_000)),

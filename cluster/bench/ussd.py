@@ -18,6 +18,7 @@ from kibubu_process.settings import host_and_port
 
 PATH = "/ussd/africastalking"
 AMOUNT_KES = "150"
+_CODE_AND_NETWORK = urlencode({"serviceCode": SERVICE_CODE, "networkCode": "63902"})
 _HEADER_END = b"\r\n\r\n"
 _LENGTH = b"content-length:"
 # What each answer must hold. The last payment may stand above the menu, the last payees above the number.
@@ -27,21 +28,19 @@ _HELD = b"END Your payment is being checked"  # instead of the last: an analyst 
 
 
 def request(session: str, msisdn: str, text: str) -> bytes:
-    form = urlencode(
-        {"sessionId": session, "serviceCode": SERVICE_CODE, "phoneNumber": f"+{msisdn}", "networkCode": "63902"}
-    )
-    body = f"{form}&{urlencode({'text': text})}".encode()
+    """All arguments are letters, digits and `*`. The load shares its cores with the cluster, so it encodes cheaply."""
+    body = f"sessionId={session}&{_CODE_AND_NETWORK}&phoneNumber=%2B{msisdn}&text={text.replace('*', '%2A')}".encode()
     return (
         f"POST {PATH} HTTP/1.1\r\nHost: edge\r\nContent-Type: application/x-www-form-urlencoded\r\n"
         f"Content-Length: {len(body)}\r\n\r\n"
     ).encode() + body
 
 
-def journey(session: str, payer: str, payee: str, *, again: bool = False) -> list[bytes]:
+def journey(session: str, payer: str, payee: str, amount_kes: str = AMOUNT_KES, *, again: bool = False) -> list[bytes]:
     """Send money, one screen at a time: the menu, its first choice, the number, the amount, the PIN. `again`: with
     the yes that a second payment of the same needs."""
     path, texts = [], [""]
-    for given in ("1", payee, AMOUNT_KES, *("1",) * again, DEMO_PIN):
+    for given in ("1", payee, amount_kes, *("1",) * again, DEMO_PIN):
         path.append(given)
         texts.append("*".join(path))
     return [request(session, payer, text) for text in texts]
@@ -63,9 +62,13 @@ def whole_answer(received: bytes) -> bytes | None:
 class Phone(asyncio.Protocol):
     """One journey after the other, a screen whenever one is due. Before each screen its owner thinks for half of
     `think_s` to one and a half; the first time for up to a whole journey, so that phones that begin together do not
-    stay together."""
+    stay together. With `counts_sessions` the tally counts completed payments instead of screens, and the amounts
+    vary, so that a payer who comes round again does not repeat a payment."""
 
-    def __init__(self, payers: Payers, tally: Tally, timetable: Timetable, think_s: float = 0.0) -> None:
+    def __init__(
+        self, payers: Payers, tally: Tally, timetable: Timetable, think_s: float = 0.0, *, counts_sessions: bool = False
+    ) -> None:
+        self._counts_sessions = counts_sessions
         self._payers = payers
         self._tally = tally
         self._timetable = timetable
@@ -81,7 +84,8 @@ class Phone(asyncio.Protocol):
         self._begin(random.uniform(0, len(_EXPECTED) * self._think_s))
 
     def _begin(self, think_s: float | None = None) -> None:
-        self._journey = partial(journey, secrets.token_hex(8), *self._payers.take())
+        amount_kes = str(random.randrange(101, 150)) if self._counts_sessions else AMOUNT_KES
+        self._journey = partial(journey, secrets.token_hex(8), *self._payers.take(), amount_kes)
         self._requests, self._step = self._journey(), 0
         self._ask(think_s)
 
@@ -125,7 +129,7 @@ class Phone(asyncio.Protocol):
             return
         if is_held:
             self._tally.others["held_for_review (done)"] += 1
-        if self._timetable.counts(self._tally.note_answer(self._due_s)):
+        if self._timetable.counts(self._tally.note_answer(self._due_s)) and (is_last or not self._counts_sessions):
             self._tally.done += 1
         if is_last:
             self._begin()
@@ -150,8 +154,10 @@ class Phone(asyncio.Protocol):
 
 class UssdLoad:
     def __init__(
-        self, address: str, payers: Payers, phones: int, think_s: float = 0.0, per_second: float = 0.0
-    ) -> None:
+        self, address: str, payers: Payers, phones: int, think_s: float = 0.0, per_second: float = 0.0, *,
+        counts_sessions: bool = False,
+    ) -> None:  # fmt: skip
+        self._counts_sessions = counts_sessions
         self._host, self._port = host_and_port(address)
         self._payers = payers
         self._phones = phones
@@ -160,7 +166,8 @@ class UssdLoad:
 
     async def run(self, seconds: float) -> Tally:
         tally, loop = Tally(), asyncio.get_running_loop()
-        make = partial(Phone, self._payers, tally, Timetable(seconds, self._per_second), self._think_s)
+        timetable = Timetable(seconds, self._per_second)
+        make = partial(Phone, self._payers, tally, timetable, self._think_s, counts_sessions=self._counts_sessions)
         opened = await asyncio.gather(
             *(loop.create_connection(make, self._host, self._port) for _ in range(self._phones))
         )

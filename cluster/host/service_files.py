@@ -64,7 +64,10 @@ def _planned(plan: Plan, host: str, service: Service) -> Values:
         case "fraud":
             return {"model_dir": models.place_of(models.in_use(plan.folder))}
         case "edge":
-            return nodes | to_dial | {"currency": file.currency, "sessions.key_file": _SESSION_KEY}
+            has_one_store = len(plan.hosts_of("edge")) == 1 or "sessions.redis_url" in plan.own_settings(host, "edge")
+            is_strict = has_one_store and read_record(plan.folder).has_safe_defaults
+            strict: Values = {"refuse_dialled_pin": True} if is_strict else {}
+            return nodes | to_dial | strict | {"currency": file.currency, "sessions.key_file": _SESSION_KEY}
         case "sms":
             return nodes | to_dial | {"book_file": str(service.data / "outbox.sqlite"), "standby": True}
         case "review":

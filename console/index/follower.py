@@ -62,7 +62,8 @@ class Follower:
             (self._accounts,) = db.execute("SELECT coalesce(max(number), 0) FROM accounts").fetchone()
         self._marks.clear()
         self._looked_s = 0.0
-        pages = aiter(Feed(self._leader.channels, *place, notices=True, first_node=turn, brief=True))
+        feed = Feed(self._leader.channels, *place, notices=True, first_node=turn, brief=True, spares_leader=True)
+        pages = aiter(feed)
         try:
             while not self._index.is_to_begin_anew:
                 await self._take(await anext(pages))

@@ -37,3 +37,36 @@ async def test_each_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> N
     await server.stop(None)
     outage = ["the feed is interrupted (unavailable): trying the nodes in turn", "the feed has resumed"]
     assert (positions, caplog.messages) == ([2, 3], outage * 2)
+
+
+class Node(feed_pb2_grpc.FeedServiceServicer):
+    """Serves one position a page up to position 5, and marks each page with its own number."""
+
+    def __init__(self, number, is_leader, serves):
+        self._number, self._is_leader, self._serves = number, is_leader, serves
+
+    async def Follow(self, request, context):  # noqa: N802
+        if not self._serves:
+            await context.abort(grpc.StatusCode.UNAVAILABLE, "no leader")
+        for position in range(request.from_position + 1, 6):
+            yield feed_pb2.FollowResponse(
+                next_position=position, applied_position=self._number, is_leader=self._is_leader
+            )
+
+
+@pytest.mark.parametrize(
+    ("spares_leader", "follower_serves", "nodes"),
+    [(True, True, [0, 1, 1, 1]), (True, False, [0, 0, 0, 0]), (False, True, [0, 0, 0, 0])],
+)
+async def test_a_reader_leaves_the_leader_only_if_asked_and_if_a_follower_serves(spares_leader, follower_serves, nodes):
+    servers, channels = [grpc.aio.server(), grpc.aio.server()], []
+    for number, server in enumerate(servers):
+        feed_pb2_grpc.add_FeedServiceServicer_to_server(Node(number, not number, follower_serves or not number), server)
+        port = server.add_insecure_port("127.0.0.1:0")
+        channels.append(grpc.aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]))
+        await server.start()
+    pages = [page async for page in Feed(channels, only_stored=True, spares_leader=spares_leader)]
+    for channel, server in zip(channels, servers, strict=True):
+        await channel.close()
+        await server.stop(None)
+    assert [(page.next_position, page.applied_position) for page in pages] == list(enumerate(nodes, 2))

@@ -101,7 +101,7 @@ async def test_an_error_shows_a_screen_and_logs_no_content(
     async def pay(request: payments_pb2.MakePaymentRequest) -> None:
         raise BrokenError(f"cannot use {request.pin} of {request.payment.payer_msisdn}")
 
-    app._open[0].pay = pay  # type: ignore[index,method-assign,assignment]
+    app._client.pay = pay
     with caplog.at_level(logging.DEBUG):
         answer = await gateway.post(URL, data=form(f"1*0712000002*500*{PIN}"))
     assert "check your balance before you pay again" in answer.text

@@ -17,6 +17,7 @@ from tests.service.one_node import PIN
 from tests.ussd_edge.phone import KES
 from tests.ussd_edge.town import Town
 from ussd_edge.catalogues import load_words
+from ussd_edge.deadlines import Deadlines
 from ussd_edge.ledger import LedgerAnswers
 from ussd_edge.ledger.holder import Holder
 from ussd_edge.menu.paging import Screen
@@ -43,7 +44,7 @@ class Lives(Town):
     async def shows(self, who: str, session: int, inputs: list[str], language: str) -> Screen:
         origin = Origin("test", f"{who}.{session}")
         records = Records(self.store, self.sealer, lambda: 1)
-        answers = LedgerAnswers(Holder(self.client, PHONES[who], "KES"), records, origin)
+        answers = LedgerAnswers(Holder(self.client, PHONES[who], "KES"), records, origin, Deadlines())
         conversation = converse(tuple(inputs), Phone(PHONES[who], WORDS_OF, language))
         try:
             ask = next(conversation)

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import asyncio
+from typing import Any, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
+from ussd_edge.deadlines import Deadlines
 from ussd_edge.ledger import account, consents, customers
 from ussd_edge.ledger.holder import Holder
 from ussd_edge.ledger.payments import PaymentAnswers
 from ussd_edge.limits import HINT_DEADLINE_S
 from ussd_edge.menu.answers import NOT_APPLIED, UNKNOWN, Answer
 from ussd_edge.menu.asks import (
-    Ask,
     AskApproveConsent,
     AskBalance,
-    AskFirstQuote,
     AskForPayment,
     AskHabits,
     Asking,
@@ -37,16 +36,18 @@ from ussd_edge.sessions import Origin
 from ussd_edge.step_ids import StepIds
 
 _HABITS_OF_SEND = AskHabits(Kind.SEND_MONEY)
-_ONLY_READS = (AskQuote, AskFirstQuote, AskOfHint, AskOfList)
+# Sets of classes, because isinstance() with a union tries each member in turn.
+_OF_MEMORY, _OF_PAYMENT, _HINTS = (frozenset(get_args(one)) for one in (AskOfMemory, AskOfPayment, AskOfHint))
+_READS = frozenset({AskQuote, *_HINTS, *get_args(AskOfList)})  # without an answer, certainly nothing has happened
 
 
 class LedgerAnswers:
-    """Answers the menu in one step of a session."""
+    """Answers the menu's requests in one session."""
 
-    __slots__ = ("_holder", "_origin", "_promises", "_records")
+    __slots__ = ("_deadlines", "_holder", "_promises", "_records", "origin")
 
-    def __init__(self, holder: Holder, records: Records, origin: Origin) -> None:
-        self._holder, self._records, self._origin = holder, records, origin
+    def __init__(self, holder: Holder, records: Records, origin: Origin, deadlines: Deadlines) -> None:
+        self._holder, self._records, self.origin, self._deadlines = holder, records, origin, deadlines
         self._promises = Promises(records, origin, holder.msisdn)
 
     async def run(self, asking: Asking[Result], until_s: float) -> Result:
@@ -68,25 +69,30 @@ class LedgerAnswers:
             result: Result = stop.value
             return result
 
-    async def answer(self, ask: Ask, until_s: float) -> Answer:
-        if isinstance(ask, AskOfMemory):
+    async def answer(self, ask: Any, until_s: float) -> Answer:
+        kind = type(ask)
+        if kind in _OF_MEMORY:
             return await self._promises.answer(ask)
-        if isinstance(ask, AskOfHint):
-            until_s = min(until_s, asyncio.get_running_loop().time() + HINT_DEADLINE_S)
-        elif not isinstance(ask, _ONLY_READS):
+        if kind in _HINTS:
+            until_s = min(until_s, self._deadlines.loop.time() + HINT_DEADLINE_S)
+        elif kind not in _READS:
             self._holder.use_leader()
+        call = self._payments().answer(ask) if kind in _OF_PAYMENT else self._dispatch(ask)
         try:
-            async with asyncio.timeout_at(until_s):
-                return await self._dispatch(ask)
+            return await self._deadlines.wait(call, until_s)
         except (UnknownOutcomeError, TimeoutError):
-            return Answer(NOT_APPLIED if isinstance(ask, AskQuote | AskOfList | AskOfHint) else UNKNOWN)
+            return Answer(NOT_APPLIED if kind in _READS else UNKNOWN)
         except (NotAppliedError, InvalidRequestError):
             return Answer(NOT_APPLIED)
 
-    async def _dispatch(self, ask: AskProfile | AskOfPayment | AskOfAccount | AskOfCustomer | AskOfConsent) -> Answer:
-        holder, ids = self._holder, StepIds(self._origin, self._holder.msisdn, self._records.clock_ms())
-        if isinstance(ask, AskOfPayment):
-            return await PaymentAnswers(holder, ids, self._promises).answer(ask)
+    def _ids(self) -> StepIds:
+        return StepIds(self.origin, self._holder.msisdn, self._records.clock_ms())
+
+    def _payments(self) -> PaymentAnswers:
+        return PaymentAnswers(self._holder, self._ids(), self._promises)
+
+    async def _dispatch(self, ask: AskProfile | AskOfAccount | AskOfCustomer | AskOfConsent) -> Answer:
+        holder, ids = self._holder, self._ids()
         if isinstance(ask, AskProfile):
             return Answer("ok", profile=await holder.read_profile())
         if isinstance(ask, AskBalance | AskForPayment | AskOfCustomer | AskApproveConsent):

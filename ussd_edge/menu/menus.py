@@ -12,7 +12,7 @@ from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import BACK, Walk, last_view
+from ussd_edge.menu.walk import Walk, last_view
 from ussd_edge.menu.words import Words
 
 BLOCKED = "pin_locked"  # the outcome of a session on a phone that is locked as stolen
@@ -44,8 +44,12 @@ def home(at: Walk) -> Asking[View]:
         agent = " ".join((*j.path_to(j.HELP), words(N_("Find an agent"))))
         lines = (words(texts.NO_ACCOUNT), *own, agent, *_lines(words, (j.LANGUAGE, j.LOCK)))
     else:
-        lines = (*_of_pin(words, profile), texts.BRAND, *_lines(words, _items(profile, words.numbering)))
-    return View((at.notice, *lines), (f"{BACK} {words(texts.EXIT)}",))
+        lines = (
+            *_of_pin(words, profile),
+            texts.BRAND,
+            *_main_lines(words, profile.is_agent, profile.is_business, profile.has_paid, profile.is_known),
+        )
+    return View((at.notice, *lines), words.exit)
 
 
 def locked(at: Walk) -> Asking[View | None]:
@@ -94,10 +98,11 @@ def _refusal(node: Menu | Journey, profile: Profile) -> str:
     return ""
 
 
-def _items(profile: Profile, numbering: str) -> Items:
-    work = (j.AGENT,) * profile.is_agent + (j.BUSINESS,) * profile.is_business
-    own = (*_EVERYDAY[numbering], *(j.PAY_AGAIN,) * profile.has_paid, j.SEND_VOUCHER, j.SEND_ABROAD, j.LOCK, j.HELP)
-    return work + own if profile.is_known else own + work
+@lru_cache(maxsize=256)  # languages times kinds of phones
+def _main_lines(words: Words, is_agent: bool, is_business: bool, has_paid: bool, is_known: bool) -> tuple[str, ...]:
+    work = (j.AGENT,) * is_agent + (j.BUSINESS,) * is_business
+    own = (*_EVERYDAY[words.numbering], *(j.PAY_AGAIN,) * has_paid, j.SEND_VOUCHER, j.SEND_ABROAD, j.LOCK, j.HELP)
+    return _lines(words, work + own if is_known else own + work)
 
 
 def _of_pin(words: Words, profile: Profile) -> tuple[str, ...]:

@@ -149,18 +149,19 @@ def stopped(words: Words, answer: Answer) -> str:
     return words.say(N_("Stopped. {amount} for {name} is yours again."), amount=amount, name=name)
 
 
-def about(words: Words, template: str, order: Order, answer: Answer, **more: object) -> str:
-    values: dict[str, object] = {
-        "amount": words.currency.text(order.amount_minor or answer.amount_minor),
-        "name": words.name(answer.payee_name, order.payee or answer.payee_number, _name_septets_max(order)),
-        "reference": to_gsm(order.reference) or abridged(answer.request_reference, REQUEST_REFERENCE_SEPTETS_MAX),
-        "original": order.original,
-        "secret": answer.secret,
-    }
+def about(words: Words, template: str, order: Order, answer: Answer, **values: object) -> str:
+    """Fill in a sentence about a payment. `values` take the place of those that the order and the answer give."""
+    values["amount"] = words.currency.text(order.amount_minor or answer.amount_minor)
+    values["original"], values["secret"] = order.original, answer.secret
+    if "name" not in values:
+        values["name"] = words.name(answer.payee_name, order.payee or answer.payee_number, _name_septets_max(order))
+    if "{reference}" in template:
+        reference = to_gsm(order.reference) or abridged(answer.request_reference, REQUEST_REFERENCE_SEPTETS_MAX)
+        values["reference"] = reference
     if order.to_currency:
         values["gets"] = currency_of(order.to_currency).text(answer.gets_minor)
         values["rate"], values["until"] = shortened(answer.rate, RATE_SEPTETS_MAX), words.time(answer.until_ns)
-    return words.say(template, **(values | more))
+    return words.say(template, **values)
 
 
 def _template(by_kind: dict[Kind, str], of_taking_back: str, order: Order, answer: Answer) -> str:

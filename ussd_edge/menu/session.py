@@ -105,12 +105,14 @@ def fold(
     inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False, progress: Progress | None = None
 ) -> Asking[Walk]:
     progress = progress or Progress()
-    if len(inputs) > INPUTS_MAX or any([type(one) is str and len(one) > INPUT_CHARACTERS_MAX for one in inputs]):  # noqa: C419
-        at = Walk(phone, phone.language, inputs, may_be_resumed=is_resumed)
-        at.ending = at.end(texts.TOO_LONG, "too_long")
-    else:
-        at = progress.resume(inputs, phone, is_resumed=is_resumed)
-    for raw in inputs[len(at.path) :]:
+    at = progress.resume(inputs, phone, is_resumed=is_resumed)
+    unread = inputs[len(at.path) :]
+    for raw in unread:
+        if len(inputs) > INPUTS_MAX or (type(raw) is str and len(raw) > INPUT_CHARACTERS_MAX):
+            at, unread = Walk(phone, phone.language, inputs), inputs
+            at.ending = at.end(texts.TOO_LONG, "too_long")
+            break
+    for raw in unread:
         if at.ending is None:
             was_provisional = at.is_provisional
             at.path.append(raw)
@@ -133,15 +135,10 @@ def screen_of(at: Walk, view: View) -> Screen:
         pages = at.pages(replace(view, lines=(at.words.complaint(at.place.field.complaint), *view.lines)))
         page -= 1
     page %= len(pages)
-    return Screen(
-        pages[page],
-        ends=view.ends and page == len(pages) - 1,
-        outcome="continue" if view.ends and page else view.outcome,
-        path=tuple(at.path),
-        language=at.language,
-        depth=0 if view.ends else _depth(at),
-        recap=_recap(at),
-    )
+    if view.ends:
+        outcome, recap = "continue" if page else view.outcome, _recap(at)
+        return Screen(pages[page], page == len(pages) - 1, outcome, tuple(at.path), at.language, 0, recap)
+    return Screen(pages[page], False, view.outcome, tuple(at.path), at.language, _depth(at), _recap(at))
 
 
 def _recap(at: Walk) -> str:
@@ -213,7 +210,7 @@ def _take(at: Walk, text: str) -> Asking[None]:
         yield from _take_other(at, text)
     elif place.field is fields.LANGUAGE:
         chosen = list(LANGUAGES)[int(read) - 1]
-        at.language = chosen if chosen in at.phone.words_of else at.language
+        at.speak(chosen if chosen in at.phone.words_of else at.language)
         at.go(())
     elif place.is_last:
         yield from at.settle(read, services.do(at, read))

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import cast
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from ussd_edge.menu import texts
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer, Offer
@@ -57,15 +57,21 @@ class Walk(Struct, gc=False):
     permit: str = ""  # as in Turn
     digest: str = ""
     ending: Turn | None = None
+    words: Words = cast("Words", None)  # of the language
     is_provisional: bool = False  # an input was read by what follows it, so a longer path may read it differently
     _order: tuple[Place, Order | None] | None = None  # the order of that place
 
-    def fork(self) -> Walk:
-        return replace(self, path=self.path.copy())
+    def __post_init__(self) -> None:
+        if self.words is None:
+            self.speak(self.language)
 
-    @property
-    def words(self) -> Words:
-        return self.phone.words_of[self.language]
+    def fork(self) -> Walk:
+        forked = self.__copy__()
+        forked.path = self.path.copy()
+        return forked
+
+    def speak(self, language: str) -> None:
+        self.language, self.words = language, self.phone.words_of[language]
 
     @property
     def step(self) -> int:
@@ -181,7 +187,7 @@ class Walk(Struct, gc=False):
         return View((above, self.words.say(expected.prompt)), self.words.back, outcome=outcome, takes_next=takes_next)
 
     def pages(self, view: View) -> Sequence[str]:
-        return pages(view, self.words(texts.MORE), self.phone.septets_max)
+        return pages(view, self.words.more, self.phone.septets_max)
 
 
 def last_view(text: str, outcome: str) -> View:

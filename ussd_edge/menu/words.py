@@ -25,6 +25,7 @@ class Words(Sentences):
         super().__init__(sentences.translate, sentences.plural)
         self.currency, self.customer_care, self.numbering = currency, customer_care, numbering
         self.back = (f"0 {self(texts.BACK)}", f"00 {self(texts.HOME)}")
+        self.more, self.exit = self(texts.MORE), (f"0 {self(texts.EXIT)}",)
         self._prepared: dict[str, str] = {}  # grows to the catalogue's sentences, no further
         self._clock = clock_of(currency.letters)
         # Who is told to call and not which number asks around, and swindlers answer.

@@ -22,10 +22,10 @@ class Source:
         self._in_columns = style.grammar == SHORT  # the other tells what can still be sent today
 
     def pages(self, place: Place) -> contextlib.AbstractAsyncContextManager[AsyncIterator[FollowResponse]]:
-        """Each shard begins at another node, so that the nodes share the work too."""
+        """Each shard begins at another node, so that the followers share the work too."""
         feed = self._client.pages(
             *place, transfers=False, notices=True, shard=Shard(index=self.share.index, count=self.share.count),
-            in_columns=self._in_columns, first_node=self.share.index,
+            in_columns=self._in_columns, first_node=self.share.index, spares_leader=True,
         )  # fmt: skip
         return contextlib.aclosing(aiter(feed))  # type: ignore[type-var]
 

@@ -41,6 +41,7 @@ class Phone(Struct, frozen=True, gc=False):
 class Standings:
     def __init__(self, view: LedgerView) -> None:
         self.view, self.store = view, view.store
+        self.rows_at_hand: dict[int, list[int]] = {}  # by account; whoever has read many rows at once puts them here
         self._settings = {
             letters: InForce(view.store, KIND, letters, lambda one: settings_from(one.body), _NOTHING_OFFERED)
             for letters in CURRENCIES
@@ -56,8 +57,11 @@ class Standings:
         return Phone(currency, digits, self.view.parties.account(CURRENCIES[currency].number, "msisdn", digits))
 
     def of(self, currency: str, msisdn: str) -> customers_pb2.Standing:
+        return self.of_phone(self.phone(currency, msisdn))
+
+    def of_phone(self, phone: Phone) -> customers_pb2.Standing:
         """Asked at every dial."""
-        phone, settings = self.phone(currency, msisdn), self.settings(currency)
+        settings = self.settings(phone.currency)
         standing = customers_pb2.Standing(pin_state=self._pin_state(phone))
         kind = self.column(phone.account, Column.KIND)
         is_agent = kind == AccountKind.AGENT
@@ -148,6 +152,8 @@ class Standings:
 
     def column(self, account: int, column: Column) -> int:
         """0 where there is no account."""
+        if row := self.rows_at_hand.get(account):
+            return row[column]
         return int(self.store.columns.item(account, column)) if account else 0
 
     def is_dormant(self, account: int) -> bool:

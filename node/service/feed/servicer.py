@@ -132,4 +132,5 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
             next_offset=page.offset,
             applied_position=self._store.applied_position,
             applied_timestamp_ns=self._store.last_timestamp_ns,
+            is_leader=self._consensus.status().role == "leader",
         )

@@ -22,7 +22,7 @@ from node.service.payments.view import LedgerView
 from node.storage.books.payments_made import PaymentMade
 
 _SEND = int(PaymentKind.SEND_MONEY)
-_COLUMNS = [int(Column.LAST_REFERENCE), LAST_OUT, int(Column.LEDGER)]
+_LAST_REFERENCE, _LEDGER = int(Column.LAST_REFERENCE), int(Column.LEDGER)
 _UNDONE = (layout.VOIDED, layout.EXPIRED)
 
 
@@ -36,15 +36,17 @@ class Dials:
     def answer(self, phones: Sequence[payments_pb2.Phone], response: screens_pb2.ReadResponse) -> None:
         if not phones:
             return
-        view, as_of_ns = self._view, moment_ns(self._view)
-        accounts = [view.parties.customer(one.currency, one.msisdn) for one in phones]
-        rows = view.store.applied_table(accounts)[:, _COLUMNS].tolist()
-        heads = [reference if paid_ns else 0 for reference, paid_ns, _ in rows]
-        sends = list(map(_last_sends, view.store.payments_made(accounts, heads, DIAL_WALK_MAX)))
+        store, standings, as_of_ns = self._view.store, self._standings, moment_ns(self._view)
+        found = [standings.phone(one.currency, one.msisdn) for one in phones]
+        accounts = [one.account for one in found]
+        rows = store.applied_table(accounts).tolist()
+        standings.rows_at_hand = dict(zip(accounts, rows, strict=True))
+        heads = [row[_LAST_REFERENCE] if row[LAST_OUT] else 0 for row in rows]
+        sends = list(map(_last_sends, store.payments_made(accounts, heads, DIAL_WALK_MAX)))
         asked_back = self._asked_back([one.payment_id for some in sends for one in some or ()])
-        for phone, some, (_, _, ledger) in zip(phones, sends, rows, strict=True):
-            dial = response.dials.add(profile=profile_of(self._standings, phone, as_of_ns))
-            dial.has_payees = some is not None and all(self._add(dial, one, ledger, asked_back) for one in some)
+        for phone, some, row in zip(found, sends, rows, strict=True):
+            dial = response.dials.add(profile=profile_of(standings, phone, as_of_ns))
+            dial.has_payees = some is not None and all(self._add(dial, one, row[_LEDGER], asked_back) for one in some)
             if not dial.has_payees:
                 dial.ClearField("payees")
 

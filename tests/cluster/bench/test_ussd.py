@@ -31,7 +31,7 @@ def good(text: str) -> bytes:
 
 
 async def load_of(
-    answer: Answer, seconds: float = 0.2, *, cut: int = 0, think_s: float = 0.0, per_second: float = 0.0
+    answer: Answer, seconds: float = 0.2, *, cut: int = 0, think_s: float = 0.0, per_second: float = 0.0, **more
 ) -> tuple[Tally, list[str]]:
     """The load's tally and the inputs that the edge saw; `cut` splits each answer into two writes."""
     texts: list[str] = []
@@ -58,7 +58,7 @@ async def load_of(
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     async with server:
         port = server.sockets[0].getsockname()[1]
-        tally = await UssdLoad(f"127.0.0.1:{port}", Payers(MSISDNS), 2, think_s, per_second).run(seconds)
+        tally = await UssdLoad(f"127.0.0.1:{port}", Payers(MSISDNS), 2, think_s, per_second, **more).run(seconds)
     assert len(set(sessions)) == len(sessions), "each journey has a session of its own"
     return tally, texts
 
@@ -153,3 +153,13 @@ def test_no_payer_is_asked_twice_at_once() -> None:
     taken = [payers.take() for _ in MSISDNS]
     assert [payer for payer, _ in taken] == MSISDNS
     assert all(payer != payee for payer, payee in taken)
+
+
+async def test_the_row_of_sessions_counts_only_journeys_that_end_in_a_payment() -> None:
+    tally, texts = await load_of(good, counts_sessions=True)
+    pins = [text for text in texts if text.count("*") == 3]
+    assert len(pins) >= tally.done >= max(len(pins) - 2, 1)
+    refused, _ = await load_of(
+        lambda text: http("END Busy") if text.count("*") == 3 else good(text), counts_sessions=True
+    )
+    assert refused.done == 0

@@ -7,7 +7,7 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.usage import LAST_OUT
 from node.payments import pin as pin_rules
-from node.service.customers.standing import Standings
+from node.service.customers.standing import Phone, Standings
 from node.service.payments.view import LedgerView
 
 _LOCKED, _TEMPORARY = int(AccountFlag.PIN_LOCKED), int(AccountFlag.PIN_TEMPORARY)
@@ -19,14 +19,13 @@ def moment_ns(view: LedgerView) -> int:
     return max(view.time_ns() - 1, view.store.last_timestamp_ns)
 
 
-def profile_of(standings: Standings, phone: payments_pb2.Phone, as_of_ns: int) -> payments_pb2.Profile:
-    view, standing = standings.view, standings.of(phone.currency, phone.msisdn)
-    account = view.parties.customer(phone.currency, phone.msisdn)
+def profile_of(standings: Standings, phone: Phone, as_of_ns: int) -> payments_pb2.Profile:
+    view, standing, account = standings.view, standings.of_phone(phone), phone.account
     if not account:
-        waiting = standings.registration(standings.phone(phone.currency, phone.msisdn))
+        waiting = standings.registration(phone)
         language = waiting.customer.language if waiting is not None else ""
         return payments_pb2.Profile(as_of_ns=as_of_ns, standing=standing, language=language)
-    row = view.store.columns[account, : LAST_OUT + 1].tolist()
+    row = standings.rows_at_hand.get(account) or view.store.columns[account].tolist()
     kind = row[Column.KIND]
     return payments_pb2.Profile(
         has_account=True,

@@ -60,7 +60,8 @@ class HabitsServicer:
         async with self._guard.call("GetProfiles", context, leader_only=True):
             check_count("phones", len(request.phones))
             as_of_ns = moment_ns(self._view)
-            profiles = [profile_of(self._standings, one, as_of_ns) for one in request.phones]
+            phones = [self._standings.phone(one.currency, one.msisdn) for one in request.phones]
+            profiles = [profile_of(self._standings, one, as_of_ns) for one in phones]
             return p.GetProfilesResponse(profiles=profiles)
 
     async def IdentifyNumbers(  # noqa: N802

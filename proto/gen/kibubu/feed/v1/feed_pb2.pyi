@@ -361,6 +361,7 @@ class FollowResponse(_message.Message):
     APPLIED_POSITION_FIELD_NUMBER: _builtins.int
     APPLIED_TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
     PLAIN_FIELD_NUMBER: _builtins.int
+    IS_LEADER_FIELD_NUMBER: _builtins.int
     next_position: _builtins.int
     """with all events before this taken in, go on here ..."""
     next_offset: _builtins.int
@@ -368,6 +369,8 @@ class FollowResponse(_message.Message):
     applied_position: _builtins.int
     """how far this node is"""
     applied_timestamp_ns: _builtins.int
+    is_leader: _builtins.bool
+    """a reader of the whole feed should move to another node, and leave this one to the payments"""
     @_builtins.property
     def events(self) -> _containers.RepeatedCompositeFieldContainer[Global___Event]:
         """may be empty: the node is there and nothing has happened"""
@@ -385,10 +388,11 @@ class FollowResponse(_message.Message):
         applied_position: _builtins.int = ...,
         applied_timestamp_ns: _builtins.int = ...,
         plain: Global___PlainPayments | None = ...,
+        is_leader: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["plain", b"plain"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_position", b"applied_position", "applied_timestamp_ns", b"applied_timestamp_ns", "events", b"events", "next_offset", b"next_offset", "next_position", b"next_position", "plain", b"plain"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_position", b"applied_position", "applied_timestamp_ns", b"applied_timestamp_ns", "events", b"events", "is_leader", b"is_leader", "next_offset", b"next_offset", "next_position", b"next_position", "plain", b"plain"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
