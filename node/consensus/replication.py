@@ -24,7 +24,7 @@ from node.consensus.seams import ConsensusConfig, FatalRaftError, RaftLog, Room
 IN_FLIGHT_MAX = 256
 ROUND_TRIP_WEIGHT = 0.25  # of the newest one in the average
 SPARE_HOLD_S = 0.04
-OVERDUE_S = 0.01  # the longest that a stalled follower delays a commit which the spare one could have made
+OVERDUE_S, OVERDUE_ROUND_TRIPS = 0.01, 3  # an acknowledgement is overdue once it has taken longer than both
 ROUND_ENTRIES_MAX = 8_192  # to one peer, from memory
 DISK_ENTRIES_MAX, DISK_BYTES_MAX = 128, 1 << 20  # to one peer in a round, from the disk: some three milliseconds
 _NEXT_INDEX = attrgetter("next_index")
@@ -115,7 +115,8 @@ class Replicator:
             if missing and progress.next_index > last_index and progress.voter and progress.room is Room.OK:
                 missing -= 1
                 if progress.in_flight:
-                    overdue_at = min(overdue_at, progress.in_flight[0][2] + OVERDUE_S)
+                    patience_s = max(OVERDUE_S, OVERDUE_ROUND_TRIPS * progress.round_trip_s)
+                    overdue_at = min(overdue_at, progress.in_flight[0][2] + patience_s)
 
     def catch_up(self, view: LeaderView) -> None:
         """At the end of a round: the next of what is no longer in memory, to whoever lacks it."""

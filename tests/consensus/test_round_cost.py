@@ -59,6 +59,15 @@ def test_an_entry_costs_messages_and_syncs_on_a_majority_only(ids: str) -> None:
     assert sum(disk.syncs for disk in cluster.disks.values()) - syncs_before <= 1.1 * ENTRIES * majority
 
 
+def test_a_slow_network_does_not_make_every_acknowledgement_overdue() -> None:
+    cluster, leader = busy_cluster()
+    cluster.delay_s = (0.6 * OVERDUE_S, 0.6 * OVERDUE_S)
+    commit_in_turn(cluster, leader, 50)
+    syncs_before = sum(disk.syncs for disk in cluster.disks.values())
+    commit_in_turn(cluster, leader, 100)
+    assert sum(disk.syncs for disk in cluster.disks.values()) - syncs_before <= 2.5 * 100
+
+
 def test_followers_apply_entries_in_groups(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, leader = busy_cluster()
     state, groups = cluster.states[furthest_follower(cluster, leader)], []
