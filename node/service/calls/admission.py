@@ -304,9 +304,6 @@ class Admission:
             thresholds_version=thresholds,
         )
         proposed_at, proposed_s = time.perf_counter(), self._loop.time()
-        for item in items:
-            self._metrics.stage_admit.observe(proposed_at - item.admitted_at)
-        self._metrics.batch_transfers.observe(len(transfers) // TRANSFER.itemsize)
         self._in_flight += 1
         self._callers_in_flight += len(items)
         self._proposed[id(items)] = items
@@ -323,8 +320,6 @@ class Admission:
         del self._proposed[id(items)]
         self._audit.settled(items, is_applied=outcome.status is ProposalStatus.APPLIED)
         self._round_s += (self._loop.time() - proposed_s - self._round_s) * _ROUND_WEIGHT
-        now = time.perf_counter()
-        self._metrics.stage_replicate.observe(now - proposed_at)
         if outcome.status is ProposalStatus.APPLIED:
             self._hand_out(items, outcome.result)  # type: ignore[arg-type]
             self.on_applied()
@@ -333,9 +328,17 @@ class Admission:
             for item in items:
                 if not item.future.done():
                     item.future.set_exception(error())
-        for item in items:
-            self._metrics.stage_total.observe(now - item.admitted_at)
         self._wake()
+        self._loop.call_soon(self._observe, items, proposed_at, time.perf_counter())
+
+    def _observe(self, items: list[_Item], proposed_at: float, settled_at: float) -> None:
+        """Runs after the callers have resumed, so that no response waits for the histograms."""
+        metrics = self._metrics
+        metrics.batch_transfers.observe(sum([item.transfer_count for item in items]))
+        metrics.stage_replicate.observe(settled_at - proposed_at)
+        for item in items:
+            metrics.stage_admit.observe(proposed_at - item.admitted_at)
+            metrics.stage_total.observe(settled_at - item.admitted_at)
 
     def not_leader(self) -> NotAppliedError:
         return NotAppliedError("this node is not the leader; nothing was applied", self._leader_address())
