@@ -89,7 +89,8 @@ class SafeRaft:
         check_disks(log, state_machine)
         check_members(config, log)
         parts, self._clock = self.parts, clock
-        self._short_until, self._was_short = 0.0, False
+        self._short_until = 0.0
+        self._was_short = self._is_unfinished = False  # of the last round
         self.raft = raft = parts.raft(config, log, clock, randomness, state_machine.applied_position)
         self.disk = parts.disk()
         self.promises = parts.promises(log, clock, send, self.disk)
@@ -126,9 +127,18 @@ class SafeRaft:
         )
 
     def step(
-        self, messages: Sequence[tuple[str, Message]], proposals: list[Proposal], reads: list[ReadCallback]
+        self,
+        messages: Sequence[tuple[str, Message]],
+        proposals: list[Proposal],
+        reads: list[ReadCallback],
+        *,
+        is_receiver: bool = False,
     ) -> bool:
-        """Runs one round. Returns False if it was a short one, which changes neither role nor applied position."""
+        """Runs one round. Returns False if it ended after the sync.
+
+        `is_receiver`: the calling thread is the one that receives frames. A follower never applies entries on it:
+        applying can wait for a checkpoint, and the leader's heartbeats must arrive meanwhile, or an election begins.
+        """
         raft, leader = self.raft, self.leader
         raft.bind_thread()
         only_appends = not reads and self._only_appends(messages, proposals)
@@ -142,7 +152,8 @@ class SafeRaft:
             leader.replicate()
         self.promises.flush(raft.term())
         self._was_short = only_appends and self._clock.monotonic() < self._short_until
-        if self._was_short:
+        self._is_unfinished = is_receiver and not self._was_short and not raft.is_leader()
+        if self._was_short or self._is_unfinished:
             return False
         raft.tick(may_stand=self.elections.campaign())  # elects, commits, and calls the hooks
         term = raft.term()
@@ -174,7 +185,7 @@ class SafeRaft:
     def next_deadline(self) -> float:
         """When the next round is due if nothing arrives."""
         raft = self.raft
-        if not self._was_short and self.applier.backlog() > 0:
+        if self._is_unfinished or (not self._was_short and self.applier.backlog() > 0):
             return 0.0
         if raft.is_leader():
             due = min(self.replicator.next_send_at(), raft.heartbeat_deadline())

@@ -260,7 +260,7 @@ class RaftEngine:
             self._wakeup.set()
             return
         try:
-            if self._step_or_stop() + self._clock.monotonic() < self._wakes_at - TIMER_SLACK_S:
+            if self._step_or_stop(is_receiver=True) + self._clock.monotonic() < self._wakes_at - TIMER_SLACK_S:
                 self._wakeup.set()
         finally:
             self._stepping.release()
@@ -287,7 +287,7 @@ class RaftEngine:
         with self._stepping:
             self._finish()
 
-    def step(self) -> None:
+    def step(self, *, is_receiver: bool = False) -> None:
         """One round. Errors are the caller's; a started engine makes them fatal."""
         events, proposals, reads = self._take()
         messages: list[tuple[str, Message]] = []
@@ -301,7 +301,7 @@ class RaftEngine:
                 self.malformed_frames += 1  # dropping a frame is always safe
         if self._refused:
             self._answer_refused()
-        if self.core.step(messages, proposals, reads):
+        if self.core.step(messages, proposals, reads, is_receiver=is_receiver):
             self._tick_if_due()
             self._status = self._make_status()
         self._round_at = self._clock.monotonic()
@@ -326,12 +326,12 @@ class RaftEngine:
                 self._wakes_at = self._clock.monotonic() + wait_s
             self._wakeup.wait(wait_s)
 
-    def _step_or_stop(self) -> float:
+    def _step_or_stop(self, *, is_receiver: bool = False) -> float:
         """Runs a round unless the engine has stopped, and returns wait_s(). The caller holds `_stepping`."""
         if self._stopping or self._stopped:
             return 0.0
         try:
-            self.step()
+            self.step(is_receiver=is_receiver)
             return self.wait_s()
         except InstallSnapshotNow:
             with self._lock:

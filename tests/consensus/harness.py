@@ -298,6 +298,7 @@ class Cluster:
         self.transports: dict[str, SimTransport] = {}
         self.cut_links: set[tuple[str, str]] = set()
         self.drop, self.duplicate, self.delay_s = 0.0, 0.0, (0.0005, 0.003)
+        self.receivers_step = False  # rounds with frames run as they do on the receiving thread
         self.violations: list[str] = []
         self.acknowledged: dict[bytes, int] = {}
         self.discarded: set[bytes] = set()
@@ -462,7 +463,7 @@ class Cluster:
 
     def _step(self, node: str, engine: RaftEngine) -> None:
         try:
-            engine.step()
+            engine.step(is_receiver=self.receivers_step and bool(engine._inbox))
         except PowerCutError:
             self.crash(node)
             return

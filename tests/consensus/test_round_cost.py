@@ -139,6 +139,26 @@ def test_a_small_frame_is_acknowledged_by_the_thread_that_received_it() -> None:
     assert node.disk.stored[0] == ((1, b"x"),)
 
 
+def test_a_follower_leaves_applying_to_the_engines_thread() -> None:
+    node = Started()
+    node.receive()
+    node.engine.received("b", encode(Append(1, 0, 1, 1, 1, 0, [])))
+    node.engine.handle_received()
+    assert (node.state.applied_position, node.engine.wait_s()) == (0, 0.0)
+    node.engine.step()
+    assert (node.state.applied_position, node.engine.status().leader_id) == (1, "b")
+
+
+def test_a_leader_answers_its_caller_on_the_thread_that_received_the_acknowledgement() -> None:
+    node = Started()
+    term = node.lead()
+    node.tell("b", AppendReply(term, 0, 0, True, 1))
+    answers = node.propose(b"paid")
+    node.engine.received("b", encode(AppendReply(term, 0, 1, True, 2)))
+    node.engine.handle_received()
+    assert [answer.status for answer in answers] == [ProposalStatus.APPLIED]
+
+
 def test_a_large_frame_is_left_to_the_engines_thread() -> None:
     assert Started().receive(bytes(INLINE_BYTES_MAX)) == 0
 

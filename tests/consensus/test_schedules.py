@@ -41,6 +41,7 @@ def run_schedule(seed: int, core_class: type[SafeRaft] = SafeRaft, log_class: ty
     cluster = Cluster(seed=seed, core_class=core_class, log_class=log_class, config=short_log)
     cluster.drop, cluster.duplicate = chance.choice([0.0, 0.05]), chance.choice([0.0, 0.05])
     cluster.delay_s = (0.0005, chance.choice([0.002, 0.03]))
+    cluster.receivers_step = seed % 2 == 1
     cluster.run(chance.choice([0.5, 1.0]))
     for number in range(ACTIONS):
         _act(cluster, chance, seed, number)
