@@ -17,6 +17,7 @@ from cluster.progress import Say
 
 _NOT_BEGUN = "no node has a vote: a new cluster begins with `kibubu host begin`, a lost one is restored from a backup"
 _POLL_S = 0.05
+_USUAL_LAG_S = 0.1  # the healthy followers of a busy leader apply an entry within this time (docs/consensus.md)
 _REPORT_AFTER_S, _REPORT_EVERY_S = 3.0, 10.0  # an ordinary restart takes a second or two, and is not reported
 
 
@@ -50,6 +51,9 @@ def ailments(layout: Layout, caller: Caller) -> list[Ailment]:
     committed when the question began."""
     committed = max((status.commit_position for status in _statuses(layout, caller).values() if status), default=0)
     found = _statuses(layout, caller)
+    if behind := [node_id for node_id, status in found.items() if status and status.applied_position < committed]:
+        time.sleep(_USUAL_LAG_S)
+        found |= {node_id: node_status(caller, layout.api_address(node_id)) for node_id in behind}
     if has_not_begun(found):
         return [Ailment(_NOT_BEGUN, passes=False)]
     of_nodes = [_of_node(layout, node_id, status, committed) for node_id, status in found.items()]

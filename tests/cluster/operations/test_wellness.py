@@ -84,6 +84,18 @@ def test_a_node_that_is_not_well_is_told_with_its_reason(layout: Layout, changes
     assert list(map(str, ailments(layout, nodes))) == [told]
 
 
+def test_a_follower_that_trails_a_busy_leader_is_well(layout: Layout, monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes: Any = Nodes(layout)
+    nodes.say("n2", commit_position=1_990, applied_position=1_990)
+
+    def move_on(seconds: float) -> None:
+        nodes.say("n1", commit_position=2_050, applied_position=2_050)
+        nodes.say("n2", commit_position=2_030, applied_position=2_030)
+
+    monkeypatch.setattr(wellness.time, "sleep", move_on)
+    assert ailments(layout, nodes) == []
+
+
 def test_a_silent_node_is_told_by_its_process(layout: Layout) -> None:
     nodes: Any = Nodes(layout)
     nodes.said["n2"] = None
