@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextvars import ContextVar
 from typing import Any, TypeVar
+from weakref import ref
 
 import numpy as np
 from msgspec import Struct
@@ -40,18 +41,24 @@ class Share(Struct, frozen=True, gc=False):
     transfers: range = _NOTHING
 
 
-Divide = Callable[[bytes | bytearray], Sequence[Share]]  # takes the submission's packed payments
-_CURRENT: ContextVar[tuple[asyncio.Task[Any] | None, Actor | Divide] | None] = ContextVar("actor", default=None)
+Authors = Actor | Sequence[Share] | None  # one actor stands for the whole submission
+Divide = Callable[[bytes | bytearray], Authors]  # takes the submission's packed payments
+# The task's context holds this value, so a strong reference to the task would be a cycle for each call.
+_CURRENT: ContextVar[tuple[ref[asyncio.Task[Any]], Actor | Divide] | None] = ContextVar("actor", default=None)
 
 
 def write_for(who: Actor | Divide | None) -> None:
     """Attributes what this task submits from now on. None means that no person asked for it."""
-    _CURRENT.set(None if who is None else (asyncio.current_task(), who))
+    if who != _current():
+        task = asyncio.current_task()
+        _CURRENT.set(None if who is None or task is None else (ref(task), who))
 
 
 def _current() -> Actor | Divide | None:
     found = _CURRENT.get()
-    return found[1] if found is not None and found[0] is asyncio.current_task() else None
+    if found is None or (task := found[0]()) is None:
+        return None
+    return found[1] if asyncio.current_task(task.get_loop()) is task else None  # without a loop it makes a system call
 
 
 def current_actor() -> Actor | None:
@@ -71,16 +78,17 @@ def for_same_actor(work: Awaitable[T]) -> Coroutine[Any, Any, T]:
     return run()
 
 
-def shares_of(commands: int, payments: bytes | bytearray, transfers: int) -> Sequence[Share]:
-    """Returns who asked for a submission that the current task makes."""
+def authors_of(payments: bytes | bytearray) -> Authors:
+    """Returns who asked for the submission, with these payments, that the current task makes."""
     who = _current()
-    if isinstance(who, Actor):
-        return (Share(who, range(commands), range(len(payments) // PAYMENT.itemsize), range(transfers)),)
-    return () if who is None else who(payments)
+    return who if who is None or isinstance(who, Actor) else who(payments)
 
 
-def by_transfers(calls: Iterable[tuple[Actor | None, int]]) -> Divide:
+def by_transfers(calls: Sequence[tuple[Actor | None, int]]) -> Actor | Divide | None:
     """For a round that joins the transfers of several calls, given each call's actor and number of transfers."""
+    actors = [actor for actor, _ in calls]
+    if actors.count(actors[0]) == len(actors):
+        return actors[0]
     shares, first = list[Share](), 0
     for actor, count in calls:
         if actor is not None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 from typing import Protocol
 
 import numpy as np
@@ -19,7 +20,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.entry import PAYMENT_TICK_NS
 from node.ledger.records import TRANSFER
-from node.service.audit.actors import Actor, Share
+from node.service.audit.actors import Actor, Authors, Share
 
 INDEX_KIND, INDEX_KEY = "audit_index", "all"
 WINDOW_MS = 1_000
@@ -38,7 +39,7 @@ _Spans = tuple[list[int], list[int], list[int]]  # of commands, payments and tra
 
 class Submission(Protocol):
     @property
-    def shares(self) -> Sequence[Share]: ...
+    def authors(self) -> Authors: ...
     @property
     def commands(self) -> Sequence[raft_pb2.Command]: ...
     @property
@@ -49,10 +50,16 @@ class Submission(Protocol):
     def transfer_count(self) -> int: ...
 
 
-def bytes_max(shares: Sequence[Share]) -> int:
-    """The most that these shares add to the command section of an entry."""
-    texts = (one.role + one.person + one.method + one.reason for one in {share.actor for share in shares})
-    return _INDEX_BYTES + _RECORD_BYTES * len(shares) + len("".join(texts).encode())
+def bytes_max(authors: Actor | Sequence[Share]) -> int:
+    """The most that a submission's records add to the command section of an entry."""
+    if isinstance(authors, Actor):
+        return _INDEX_BYTES + _RECORD_BYTES + _text_bytes(authors)
+    return _INDEX_BYTES + _RECORD_BYTES * len(authors) + sum(map(_text_bytes, {share.actor for share in authors}))
+
+
+@lru_cache(maxsize=256)
+def _text_bytes(actor: Actor) -> int:
+    return len((actor.role + actor.person + actor.method + actor.reason).encode())
 
 
 class AuditWriter:
@@ -70,23 +77,17 @@ class AuditWriter:
         A receipt is made of a tick of the ledger's time. Applying an entry reserves ticks only for its payments, so an
         entry with manual debits is stamped late enough to have ticks for them too.
         """
-        spans, ticks = _spans_by_actor(items)
-        if any(actor.method in MANUAL_METHODS for actor in spans) and (manual := _manual_count(items)):
+        records, has_manual, ticks = _records_of(items)
+        if has_manual and (manual := _manual_count(items)):
             stamp_ns = max(stamp_ns + _MANUAL_LEAD_NS, self._latest_ns) + (ticks + manual) * PAYMENT_TICK_NS
         now_ns = self._latest_ns = max(stamp_ns, self._latest_ns + ticks * PAYMENT_TICK_NS)
-        if not spans:
+        if not records:
             return commands, stamp_ns
-        added = raft_pb2.Commands()
-        for actor, (of_commands, of_payments, of_transfers) in spans.items():
-            added.audit.add(
-                role=actor.role, person=actor.person, method=actor.method, reason=actor.reason,
-                commands=of_commands, payments=of_payments, transfers=of_transfers,
-            )  # fmt: skip
         term = self._ready_term()
         if now_ns >= self._open_until_ns or term != self._open_term:
-            added.commands.append(self._index_command(id(items), now_ns, term))
+            commands += raft_pb2.Commands(commands=[self._index_command(id(items), now_ns, term)]).SerializeToString()
         self._last_ns = now_ns
-        section = commands + added.SerializeToString()  # protobuf joins the repeated fields of both
+        section = commands + records  # protobuf joins the fields of concatenated messages
         return section + _PADDINGS[len(section) % _WORD_BYTES], stamp_ns
 
     def _index_command(self, entry: int, now_ns: int, term: int) -> raft_pb2.Command:
@@ -106,32 +107,63 @@ class AuditWriter:
 
 
 def _manual_count(items: Iterable[Submission]) -> int:
-    codes = (np.frombuffer(item.transfers, TRANSFER)["code"] for item in items if item.shares)
+    codes = (np.frombuffer(item.transfers, TRANSFER)["code"] for item in items if item.authors)
     return sum(int(np.count_nonzero(one == MANUAL_CODE)) for one in codes)
 
 
-def _spans_by_actor(items: Iterable[Submission]) -> tuple[dict[Actor, _Spans], int]:
-    """Also returns the number of the entry's payments."""
-    spans: dict[Actor, _Spans] = {}
-    commands = payments = transfers = 0
+def _records_of(items: Sequence[Submission]) -> tuple[bytes, bool, int]:
+    """Returns the serialized records, whether their methods can make manual debits, and the number of payments."""
+    only, commands, payments, transfers = items[0].authors, 0, 0, 0
     for item in items:
-        for share in item.shares:
-            of_commands, of_payments, of_transfers = spans.get(share.actor) or spans.setdefault(
-                share.actor, ([], [], [])
-            )
-            if share.commands:
-                _extend(of_commands, commands, share.commands)
-            if share.payments:
-                _extend(of_payments, payments, share.payments)
-            if share.transfers:
-                _extend(of_transfers, transfers, share.transfers)
+        if item.authors != only:
+            only = ()
         commands += len(item.commands)
         payments += item.payment_count
         transfers += item.transfer_count
-    return spans, payments
+    if only is None:
+        return b"", False, payments
+    if isinstance(only, Actor):  # a program that sends a stream of calls, such as a benchmark
+        return _record_of_all(only, commands, payments, transfers), only.method in MANUAL_METHODS, payments
+    spans = _spans_by_actor(items)
+    records = b"".join([_record(actor, one) for actor, one in spans.items()])
+    return records, any(actor.method in MANUAL_METHODS for actor in spans), payments
+
+
+@lru_cache(maxsize=1_024)
+def _record_of_all(actor: Actor, *counts: int) -> bytes:
+    commands, payments, transfers = ([0, count] if count else [] for count in counts)
+    return _record(actor, (commands, payments, transfers))
+
+
+def _record(actor: Actor, spans: _Spans) -> bytes:
+    record = raft_pb2.AuditRecord(
+        role=actor.role, person=actor.person, method=actor.method, reason=actor.reason,
+        commands=spans[0], payments=spans[1], transfers=spans[2],
+    )  # fmt: skip
+    return raft_pb2.Commands(audit=[record]).SerializeToString()
+
+
+def _spans_by_actor(items: Iterable[Submission]) -> dict[Actor, _Spans]:
+    spans: dict[Actor, _Spans] = {}
+    commands = payments = transfers = 0
+    for item in items:
+        shares = item.authors or ()
+        if isinstance(shares, Actor):
+            shares = [Share(shares, range(len(item.commands)), range(item.payment_count), range(item.transfer_count))]
+        for share in shares:
+            of_commands, of_payments, of_transfers = spans.setdefault(share.actor, ([], [], []))
+            _extend(of_commands, commands, share.commands)
+            _extend(of_payments, payments, share.payments)
+            _extend(of_transfers, transfers, share.transfers)
+        commands += len(item.commands)
+        payments += item.payment_count
+        transfers += item.transfer_count
+    return spans
 
 
 def _extend(bounds: list[int], base: int, offsets: range) -> None:
+    if not offsets:
+        return
     if bounds and bounds[-1] == base + offsets.start:
         bounds[-1] = base + offsets.stop
     else:

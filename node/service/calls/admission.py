@@ -22,7 +22,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.consensus.contract import Consensus, ProposalOutcome, ProposalStatus
 from node.ledger.entry import BATCH_PAYMENTS_MAX, COMMANDS_BYTES_MAX, encode_entry
 from node.ledger.records import BATCH_TRANSFERS_MAX, PAYMENT, TRANSFER, Records, TransferFlag
-from node.service.audit.actors import Share, shares_of
+from node.service.audit.actors import Authors, authors_of
 from node.service.audit.writing import AuditWriter, bytes_max
 from node.service.calls.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from node.service.calls.revocations import Revocations
@@ -100,7 +100,7 @@ class _Item:
     model_version: int
     thresholds_version: int
     term: int | None
-    shares: Sequence[Share]  # the persons who asked for it
+    authors: Authors  # the persons who asked for it
     revokes: bool = False  # see revocations.py
 
     @property
@@ -197,15 +197,15 @@ class Admission:
         future: asyncio.Future[Applied] = self._loop.create_future()
         written = [command.SerializeToString() for command in commands]
         command_bytes = sum(map(len, written)) + 8 * len(written)
-        if shares := shares_of(len(commands), payments, len(transfers) // TRANSFER.itemsize):
-            command_bytes += bytes_max(shares)
+        if authors := authors_of(payments):
+            command_bytes += bytes_max(authors)
         if command_bytes > COMMANDS_BYTES_MAX:
             raise InvalidRequestError(f"commands: at most {COMMANDS_BYTES_MAX} bytes in one call, is {command_bytes}")
         n_commands, n_transfers = len(commands), len(transfers) // TRANSFER.itemsize
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(
             commands, written, command_bytes, payments, transfers, future, time.perf_counter(), n_payments, n_transfers,
-            scored, model_version, thresholds_version, term, shares,
+            scored, model_version, thresholds_version, term, authors,
         )  # fmt: skip
         if self._queued_transfers + n_transfers > QUEUED_TRANSFERS_MAX:
             raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")

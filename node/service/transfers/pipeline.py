@@ -224,7 +224,7 @@ class TransferPipeline:
         before = self._in_flight.rows()
         flight = self._in_flight.add(payments)
         is_scoring = True
-        write_for(by_transfers((call.actor, len(call.payments)) for call in calls))
+        write_for(by_transfers([(call.actor, len(call.payments)) for call in calls]))
         try:
             decided = await self._decide(before, payments)
             words = words_of(packed)
