@@ -33,7 +33,7 @@ KIND, KEY = "receipt_key", "key"  # of the document, which only the leader write
 DATE_LASTS_NS = (86_400 + form.DAY_LEAD_S) * 1_000_000_000  # from its start in the first country to its end in the last
 _HALF = math.isqrt(CODES)
 _ROUNDS = 8
-_AS_ARRAYS_FROM = 24  # receipts; for fewer, numpy's calls cost more than a loop
+_AS_ARRAYS_FROM = 10  # receipts; for fewer, numpy's calls cost more than a loop
 _ASCII, _PLACES = np.frombuffer(LETTERS.encode(), np.uint8), len(LETTERS) ** np.arange(6, -1, -1)
 
 

@@ -1,4 +1,5 @@
-"""Reports commands that take away the right to pay from an account: a block, a new PIN, a SIM swap or a removed number.
+"""Reports commands that take away the right to pay from an account: a block, a new PIN, a SIM swap, a removed number,
+or a change of an API key.
 
 Only the leader checks these, before a payment is scored. The ledger's kernel does not. So a round of payments watches
 for such commands until it proposes, and is decided again if one of them would stand before it in the log.
@@ -12,7 +13,9 @@ from weakref import WeakSet
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag
+from node.service.keys.records import StoredKey
 
+ANY_KEY = -1  # stands for every account that pays by API key, whichever key has changed
 _LOCKED = int(AccountFlag.PIN_LOCKED)
 _ALWAYS = frozenset({"block_account", "set_pin_verifier", "set_sim_swap_time", "remove_handle"})
 
@@ -21,9 +24,10 @@ def accounts_revoked_by(commands: Iterable[raft_pb2.Command]) -> set[int]:
     accounts = set()
     for command in commands:
         action = command.WhichOneof("action")
-        if action is None or action == "put_document":  # businesses write thousands a second
-            continue
-        if action in _ALWAYS or (command.change_flags.add | command.set_flags.flags) & _LOCKED:
+        if action == "put_document":
+            if command.put_document.kind == StoredKey.KIND and command.put_document.replaces_version:
+                accounts.add(ANY_KEY)
+        elif action and (action in _ALWAYS or (command.change_flags.add | command.set_flags.flags) & _LOCKED):
             accounts.add(getattr(command, action).account_number)
     return accounts
 

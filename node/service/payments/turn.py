@@ -12,6 +12,7 @@ from node.ledger.history import Int64s
 from node.ledger.overlay import Payments
 from node.ledger.statuses import FraudDecision
 from node.payments.by_column import PAYER
+from node.service.calls.revocations import ANY_KEY
 from node.service.payments.columns.cleared import Cleared
 from node.service.payments.order import Order
 from node.service.payments.proposal import Staged
@@ -31,6 +32,8 @@ class Turn:
 
     def involves(self, accounts: Set[int]) -> bool:
         """Whether one of these accounts pays or signs."""
+        if ANY_KEY in accounts and any(one.signing.is_authorised for one in self.orders):
+            return True
         if any(one.payer_account in accounts or one.signer_account in accounts for one in self.orders):
             return True
         return self.cleared is not None and not accounts.isdisjoint(self.cleared.rows[:, PAYER].tolist())

@@ -10,9 +10,12 @@ from typing import Any
 import pytest
 from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag
 from node.payments.pin import verifier
+from node.service.customers.records import decoded, encoded
+from node.service.keys.records import StoredKey
 from node.service.payments.calls import response_of
 from node.service.payments.repeats import RULE
 from tests.service.business.shop import Shop, ending, pay
@@ -124,6 +127,18 @@ async def test_block_of_a_business_stops_its_payment_by_key(shop: Shop) -> None:
     scoring, paying = Scoring(shop), asyncio.ensure_future(shop.run(pay(shop.till, shop.customer)))
     await scoring.was_asked.wait()
     await shop.leader.admission.submit(commands=[command("block_account", shop.till.account)])
+    scoring.may_answer.set()
+    assert ending(await paying) != "completed"
+    assert shop.gained(shop.customer) == 0
+
+
+async def test_revoked_key_stops_its_payment_in_flight(shop: Shop) -> None:
+    scoring, paying = Scoring(shop), asyncio.ensure_future(shop.run(pay(shop.till, shop.customer)))
+    await scoring.was_asked.wait()
+    key = shop.store.document(StoredKey.KIND, shop.credential.key_id)
+    body = encoded(replace(decoded(key.body, StoredKey), withdrawn=True))
+    put = raft_pb2.PutDocument(kind=key.kind, key=key.key, body=body, author="a", replaces_version=key.version)
+    await shop.leader.admission.submit(commands=[raft_pb2.Command(request_id=raw(1 << 90), put_document=put)])
     scoring.may_answer.set()
     assert ending(await paying) != "completed"
     assert shop.gained(shop.customer) == 0
