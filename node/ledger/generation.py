@@ -2,9 +2,9 @@
 and programs were told of it. So nothing that follows from a place in the log may be given again: receipts, places in
 the change feed, ids of texts.
 
-A restored log therefore goes on where none of this cluster's logs can have been: at the seconds since 1970, times
-POSITIONS_PER_S, or later if a known log has got that far (node/storage/backup.py). What stands there is the only entry
-that leaves positions out, and begins the generation: a document, whose versions are the history of restores.
+A restored log therefore goes on where none of this cluster's logs can have been: at a position that grows with the
+clock by POSITIONS_PER_S, or later if a known log has got that far (node/storage/backup.py). What stands there is the
+only entry that leaves positions out, and begins the generation: a document, whose versions are the history of restores.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ from node.ledger.entry import decode_entry, encode_entry
 KIND = KEY = "generation"  # of the document
 AUTHOR = "kibubu"
 FORM = 2  # of new generations; releases up to 0.2.0 know only form 1, and refuse this one
-POSITIONS_PER_S_BY_FORM = {1: 442, 2: 16_384}
-POSITIONS_PER_S = POSITIONS_PER_S_BY_FORM[FORM]  # far more than a log grows by, and references hold it until 2242
+FORM_1_POSITIONS_PER_S = 442
+POSITIONS_PER_S = 8_192  # of form 2, from 2026 on; the console's index holds such positions until 2057
+_2026_S = 1_767_225_600
 _TIME = "%Y%m%dT%H%M%SZ"
 _TEXT = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-f]{16})(?:-(2))?", re.ASCII)
 
@@ -40,7 +41,8 @@ class Generation:
     @property
     def position(self) -> int:
         """Of the entry that begins it."""
-        return self.restored_at_s * POSITIONS_PER_S_BY_FORM[self.form]
+        fast_s = max(self.restored_at_s - _2026_S, 0) if self.form > 1 else 0
+        return (self.restored_at_s - fast_s) * FORM_1_POSITIONS_PER_S + fast_s * POSITIONS_PER_S
 
     @property
     def time(self) -> str:
@@ -50,6 +52,12 @@ class Generation:
         """As people hand it on from node to node; "" of the first one."""
         form = f"-{self.form}" if self.form > 1 else ""
         return f"{datetime.fromtimestamp(self.restored_at_s, UTC):{_TIME}}-{self.mark}{form}" if self.mark else ""
+
+
+def first_second_behind(position: int) -> int:
+    """Return the earliest time at which a new generation begins behind this position."""
+    fast = max(position - _2026_S * FORM_1_POSITIONS_PER_S, 0)
+    return (position - fast) // FORM_1_POSITIONS_PER_S + fast // POSITIONS_PER_S + 1
 
 
 def parse_generation(text: str, behind: int = 0) -> Generation:

@@ -17,7 +17,7 @@ from functools import lru_cache
 from typing import TypeVar
 
 from node.ledger.entry import BATCH_PAYMENTS_MAX
-from node.ledger.generation import POSITIONS_PER_S_BY_FORM
+from node.ledger.generation import FORM_1_POSITIONS_PER_S
 from node.ledger.history import Int64s
 
 LETTERS = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ"
@@ -103,7 +103,7 @@ def unkeyed_day_letters(position: int, timestamp_ns: int, ledger: int) -> str:
 
 def unkeyed_restored_from(day: date) -> int:
     """Return the position from which the unkeyed receipts of this date have the second month letter."""
-    return (midnight_s(day) - DAY_LEAD_S) * POSITIONS_PER_S_BY_FORM[1]
+    return (midnight_s(day) - DAY_LEAD_S) * FORM_1_POSITIONS_PER_S
 
 
 @lru_cache(maxsize=16)

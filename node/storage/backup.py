@@ -17,7 +17,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from node.ledger.generation import POSITIONS_PER_S, Generation, entry_of
+from node.ledger.generation import Generation, entry_of, first_second_behind
 from node.storage.archive.copies import copy_archive
 from node.storage.books.ledger_db import adopt_copy, copy_ledger, read_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
@@ -221,7 +221,7 @@ def _next_generation(found: Manifest, known: Sequence[LedgerEnd]) -> Generation:
         raise _younger_than(Generation(now_s))
     for end in known:
         _check_is_later(Generation(now_s), replace(end, position=0))
-    return Generation(max(now_s, *(end.position // POSITIONS_PER_S + 1 for end in ends)))
+    return Generation(max(now_s, *(first_second_behind(end.position) for end in ends)))
 
 
 def _younger_than(generation: Generation) -> BackupError:
@@ -229,7 +229,7 @@ def _younger_than(generation: Generation) -> BackupError:
 
 
 def _check_is_later(generation: Generation, end: LedgerEnd) -> None:
-    earliest = Generation(max(end.position // POSITIONS_PER_S + 1, end.time_s - CLOCK_BEHIND_S_MAX))
+    earliest = Generation(max(first_second_behind(end.position), end.time_s - CLOCK_BEHIND_S_MAX))
     if generation.restored_at_s < earliest.restored_at_s or generation.position <= end.position:
         raise BackupError(
             f"a log of this cluster has been further than one that begins at {generation.time}, so receipts could be "

@@ -92,7 +92,7 @@ def test_each_restore_begins_a_generation_of_its_own(
     monkeypatch.setattr("node.storage.backup.time.time", lambda: now_s)
     first = restore(backup, tmp_path / "first", config())
     assert parse_generation(str(first)) == first > Generation()
-    assert first.position == now_s * POSITIONS_PER_S
+    assert first.restored_at_s == now_s
     now_s += 86_400
     second = restore(backup, tmp_path / "second", config())
     assert second > first
@@ -123,7 +123,7 @@ def test_no_generation_begins_where_a_known_log_has_been(
     with pytest.raises(BackupError, match="or wait until 2026-11-24 06:10:01 UTC"):
         restore(backup, tmp_path / "new", config(), known=[LedgerEnd(50, (now_s + 61) * 10**9)])
     assert not any((tmp_path / "new").iterdir())
-    far = LedgerEnd((now_s + 86_400) * POSITIONS_PER_S, (now_s + 60) * 10**9)
+    far = LedgerEnd(Generation(now_s + 86_400).position, (now_s + 60) * 10**9)
     begun = restore(backup, tmp_path / "new", config(), known=[far])
     assert begun.position == far.position + POSITIONS_PER_S
     with pytest.raises(BackupError, match="a log of this cluster has been further"):
@@ -147,7 +147,7 @@ def test_backup_of_a_log_that_has_outrun_the_clock_is_restored(
 def test_generations_of_earlier_releases_keep_their_positions() -> None:
     old = parse_generation("20261124T140322Z-0123456789abcdef")
     assert (str(old), old.position) == ("20261124T140322Z-0123456789abcdef", 1_795_529_002 * 442)
-    assert parse_generation(f"{old}-2").position == 1_795_529_002 * 16_384
+    assert parse_generation(f"{old}-2").position == 1_012_975_184_384
 
 
 def test_a_restored_ledger_bears_what_it_has_left_out(backup: Path, tmp_path: Path) -> None:

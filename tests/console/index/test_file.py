@@ -84,7 +84,7 @@ def test_without_a_folder_there_is_no_index():
         pass
 
 
-def test_a_place_in_a_log_that_is_restored_in_2200_fits_sqlite():
-    position = Generation(7_300_000_000).position
+def test_a_place_in_a_log_that_is_restored_in_2056_fits_sqlite():
+    position = Generation(2_740_000_000).position
     assert position_and_offset(place_of(position, 70_000)) == (position, 70_000)
     assert place_of(position, 0) < 1 << 63
