@@ -18,7 +18,7 @@ from node.ledger import ruleset
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.entry import decode_entry, encode_entry
 from node.ledger.history import BrokenHistoryError
-from node.ledger.records import PAYMENT, TransferFlag
+from node.ledger.records import PAYMENT, Records, TransferFlag
 from node.ledger.redo import Redo
 from node.ledger.statuses import CommandStatus, PinVerdict
 from node.storage.books import recovery, row_chunks
@@ -78,14 +78,14 @@ def fill(chance: random.Random, message: Message) -> None:
             setattr(message, field.name, chance.choice(choices.get(field.name, by_type[type(current)])))
 
 
-def any_document(chance: random.Random) -> raft_pb2.PutDocument:
+def any_document(chance: random.Random, *, with_rules: bool) -> raft_pb2.PutDocument:
     limits = {n: Tier(day=chance.randrange(300, 3_000), maximum=800) for n in range(1, chance.randrange(2, 5))}
     kind, body = chance.choice(
         [
             ("tiers", tiers_document(limits)),
             ("tiers", "not TOML"),
-            ("rules", str(chance.randint(ruleset.FIRST + 1, ruleset.NEWEST))),
             ("note", "text"),
+            *[("rules", str(version)) for version in range(ruleset.FIRST + 1, ruleset.NEWEST + 1) if with_rules],
         ]
     )
     put = raft_pb2.PutDocument(kind=kind, key=chance.choice([kind, kind, "other"]), body=body.encode(), author="test")
@@ -94,20 +94,31 @@ def any_document(chance: random.Random) -> raft_pb2.PutDocument:
     return put
 
 
-def any_commands(chance: random.Random, position: int) -> bytes:
-    """Request IDs collide within an entry and with the entries before it. Some are invalid."""
+def any_commands(chance: random.Random, position: int, upgrade_at: int) -> bytes:
+    """Request IDs collide within an entry and with the entries before it. Some are invalid.
+
+    The first rules stay in force until `upgrade_at`. That entry also sets flags, whose effect then changes."""
     commands = []
     for _ in range(chance.randrange(12)):
         request_id = (position * 6 + chance.randrange(9)).to_bytes(16, "big")
         new = raft_pb2.Command(request_id=chance.choice([request_id] * 18 + [bytes(16), b"short"]))
         action = chance.choice([*ACTIONS, "put_document", "put_document", "set_tier", "set_flags", ""])
         if action == "put_document":
-            new.put_document.CopyFrom(any_document(chance))
+            new.put_document.CopyFrom(any_document(chance, with_rules=position > upgrade_at))
         elif action:
             fill(chance, getattr(new, action))
         commands += [new] * chance.choice([1, 1, 1, 2])
+    if position == upgrade_at:
+        commands += [command(set_flags=raft_pb2.SetFlags(account_number=n + 1)) for n in range(ACCOUNTS)]
+        commands.append(rules(ruleset.FIRST + 1))
     chance.shuffle(commands)
     return raft_pb2.Commands(commands=commands).SerializeToString()
+
+
+def wrong_pins(accounts: list[int]) -> Records:
+    payments = np.zeros(len(accounts), PAYMENT)
+    payments["payer_account"], payments["pin_verdict"] = accounts, PinVerdict.WRONG
+    return payments
 
 
 @pytest.mark.usefixtures("no_rebuild")
@@ -118,6 +129,7 @@ def test_restart_at_any_point_reproduces_the_applied_state(
     monkeypatch.setattr(row_chunks, "CHUNK_ROWS", 2)
     chance, numbers = random.Random(seed), np.random.default_rng(seed)
     config = LAGGING | {"redo_bytes": chance.choice([10_000, 60_000, 1 << 40])}
+    upgrade_at = chance.randrange(1, 30)
     plain, store = PlainLedger(), open_store(tmp_path, **config)
     log = [commands_entry([create() for _ in range(ACCOUNTS)])]
     for position in range(1, 40):
@@ -134,8 +146,10 @@ def test_restart_at_any_point_reproduces_the_applied_state(
         assert (store.state_hash(), store.chain_hash) == (plain.state.state_hash(), plain.state.chain_hash)
         assert (store.rules, store.tiers.by_number) == (plain.state.tiers.rules, plain.state.tiers.by_number)
         money = decode_entry(entry(numbers, position, ACCOUNTS))
-        sections = {"payments": money.payments.tobytes(), "transfers": money.transfers.tobytes()}
-        log.append(encode_entry(money.timestamp_ns, commands=any_commands(chance, position), **sections))  # type: ignore[arg-type]
+        payments = np.concatenate([money.payments, wrong_pins(chance.sample(range(1, ACCOUNTS + 1), 2))])
+        sections = {"payments": payments.tobytes(), "transfers": money.transfers.tobytes()}
+        commands = any_commands(chance, position, upgrade_at)
+        log.append(encode_entry(money.timestamp_ns, commands=commands, **sections))
     store.checkpoint(wait=True)
     assert store.verify().problems == []
     store.close()
@@ -181,9 +195,7 @@ ORDERED_ENTRIES = {
 def test_data_without_a_digest_is_replayed_in_the_order_of_each_entry(tmp_path: Path, case: str) -> None:
     """Release 0.2.0 wrote the same data, except for the digest."""
     store = lagging_store(tmp_path)
-    payments = np.zeros(2, PAYMENT)
-    payments["id_lo"], payments["payer_account"], payments["pin_verdict"] = (1, 2), 5, PinVerdict.WRONG
-    write(store, encode_entry(START_NS, payments=payments.tobytes()))
+    write(store, encode_entry(START_NS, payments=wrong_pins([5, 5]).tobytes()))
     write(store, commands_entry(ORDERED_ENTRIES[case]))
     applied = store.state_hash()
     store.close()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from node.ledger.state import LedgerState
 from node.service.config import NodeConfig
 from node.storage.backup import BackupError, take
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
+from node.storage.books.row_shelf import StaleRowError
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
 from node.storage.disk.damage import DamagedFolderError
 from node.storage.disk.kept_away import MARK
@@ -46,6 +48,15 @@ def test_a_node_whose_ledger_differs_does_not_start_again(tmp_path: Path, monkey
     again = open_data_folder(folder, CONFIG, alone=False)
     again.store.close()
     again.log.close()
+
+
+def test_node_with_a_stale_row_restarts_and_keeps_its_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replica, "start_anew", sys.exit)
+    monkeypatch.setattr(replica, "exit_at_once", pytest.fail)
+    paths: Any = Path()
+    with pytest.raises(SystemExit, match="rows must be rebuilt"):
+        replica.die(NodeConfig("n1", "test", tmp_path, "", "", "", (), paths, paths, None), StaleRowError("account 7"))
+    assert not list(tmp_path.iterdir())
 
 
 def ledger_with_a_refusal(folder: Path) -> LedgerStore:
