@@ -107,9 +107,10 @@ WITHOUT_A_QUESTION = {
     "": "audit backup balance bench chaos completion down feed receipt repeat-rule restart resume simulate start "
     "statement status stop-payment trial-balance up verify",
     "account": "open record-id register registration show sim-swap thaw tier",
-    "api": "listen",
+    "api": "listen validation",
     "api approval": "list",
     "api callback": "list show switch-on",
+    "api consent": "list",
     "api key": "change create list",
     "archive": "check status",
     "backups": "check init list",
