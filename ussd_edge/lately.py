@@ -3,33 +3,42 @@ the loss, the menu therefore shows a phone what it sent shortly before."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from kibubu_process.rates import RateLimit
 from ussd_edge.limits import LATELY_PER_SECOND_MAX, RESUME_S_MAX
 from ussd_edge.store import SessionStore
 
 _SINCE, _SINCE_S_MAX = "kibubu:ussd:since", 400 * 24 * 3_600
+_FOLLOWER_LAG_MS = 2_000  # after this time, every follower that answers has the payments from before the loss
 
 
 class Lately:
     def __init__(self, store: SessionStore, clock_ms: Callable[[], int]) -> None:
         self._store, self._clock_ms = store, clock_ms
         self._rate = RateLimit(LATELY_PER_SECOND_MAX, 1.0, keys_max=1)  # spares the ledger after a crash
+        self._started_ms = 0 if store.is_remote else clock_ms()  # an embedded store is as old as its edge
 
-    async def lost_ms(self) -> int:
-        """Return when the store began to remember, or 0 if that is too long ago to matter or too many phones have asked
-        this second. Raises StoreDownError."""
+    async def lost_ms(self, paid_ns: Sequence[int] | None = None) -> int:
+        """Return when the store began to remember, or 0 if the leader need not be asked what this phone sent before.
+        `paid_ns` are the times of its last payments, if a follower has told them. Raises StoreDownError."""
         now_ms = self._clock_ms()
-        return await self._since_ms() if self._rate.allows("", now_ms / 1_000) else 0
+        since_ms = await self._since_ms(now_ms)
+        if not since_ms:
+            return 0
+        if paid_ns is not None and now_ms - since_ms > _FOLLOWER_LAG_MS:
+            from_ns, until_ns = (since_ms - RESUME_S_MAX * 1_000) * 1_000_000, since_ms * 1_000_000
+            if not [one for one in paid_ns if from_ns < one < until_ns]:
+                return 0
+        return since_ms if self._rate.allows("", now_ms / 1_000) else 0
 
     async def is_new(self) -> bool:
         """Whether the store began to remember only minutes ago. Raises StoreDownError."""
-        return bool(await self._since_ms())
+        return bool(await self._since_ms(self._clock_ms()))
 
-    async def _since_ms(self) -> int:
-        now_ms = self._clock_ms()
-        since = await self._store.get(_SINCE) or str(now_ms)
-        if since == str(now_ms) or not self._store.is_remote:  # refreshed, or a full store would evict it first
-            await self._store.put(_SINCE, since, _SINCE_S_MAX)
-        return int(since) if now_ms - int(since) < RESUME_S_MAX * 1_000 else 0
+    async def _since_ms(self, now_ms: int) -> int:
+        stored = await self._store.get(_SINCE)
+        since_ms, self._started_ms = int(stored or self._started_ms or now_ms), 0
+        if not stored or not self._store.is_remote:  # refreshed, or a full store would evict it first
+            await self._store.put(_SINCE, str(since_ms), _SINCE_S_MAX)
+        return since_ms if now_ms - since_ms < RESUME_S_MAX * 1_000 else 0

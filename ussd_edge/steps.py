@@ -252,7 +252,7 @@ class Steps:
 
     async def _sent_lately(self, place: Place, live: _Live, call: _Call) -> Dropped | None:
         try:
-            lost_ms = await self._lately.lost_ms()
+            lost_ms = await self._lately.lost_ms(live.holder.paid_times_ns())
         except StoreDownError:
             return None
         if not lost_ms:

@@ -24,3 +24,12 @@ def test_a_payment_received_is_not_reported_as_sent() -> None:
     with pytest.raises(StopIteration) as stop:
         asking.send(Answer("ok", waiting=(received,)))
     assert stop.value.value == ""
+
+
+async def test_the_leader_is_asked_only_about_phones_that_paid_shortly_before_the_loss() -> None:
+    now_ms = [9_000_000]
+    lately, before_ns = Lately(EmbeddedStore(), lambda: now_ms[0]), 8_999_000 * 10**6
+    assert await lately.lost_ms([]) == 9_000_000  # a follower may still lack the payment
+    now_ms[0] += 5_000
+    assert await lately.lost_ms([before_ns + 3 * 10**9, before_ns]) == 9_000_000
+    assert await lately.lost_ms([before_ns + 3 * 10**9, before_ns - 600 * 10**9]) == 0

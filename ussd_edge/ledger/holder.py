@@ -47,6 +47,12 @@ class Holder:
     async def last_pay_ms(self) -> int:
         return (self._found or await self._read()).last_pay_time_ns // 1_000_000
 
+    def paid_times_ns(self) -> list[int] | None:
+        """Return the times of the last payment and of the sends to the recent payees, or None if they were not read."""
+        if self._found is None or self.payees is None:
+            return None
+        return [self._found.last_pay_time_ns, *[one.pay_time_ns for one in self.payees]]
+
     async def read_profile(self) -> Profile:
         return self.profile or _profile_of(await self._read())
 
