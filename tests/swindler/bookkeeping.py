@@ -56,12 +56,14 @@ class Bookkeeping:
     def _is_frozen(self, name: str) -> bool:
         return bool(int(self.country.node.store.columns[self.people[name].account, Column.FLAGS]) & AccountFlag.FROZEN)
 
-    def _returned(self, payment: Payment, minor: int, *, by_payee: bool, with_fee: bool = False) -> None:
-        """What was given for it goes back as well, but for cash and airtime where the payee did not ask for that."""
-        payment.returned_minor += minor
+    def _returned(self, payment: Payment, minor: int, *, is_checked: bool, with_fee: bool = False) -> None:
+        """What was given for it goes back as well. Cash and airtime do so only if that `is_checked`: by the payee, or
+        by an operator who proposes the reversal. `minor` is in the payee's currency."""
+        back_minor = minor * payment.minor // (payment.minor - payment.lost_abroad_minor)
+        payment.returned_minor += back_minor
         payer, payee = self.purses[payment.payer], self.purses.get(payment.payee, Purse())
-        if payment.is_handed and (by_payee or payment.verb not in ("withdraw", "airtime")):
-            payer.got_minor -= minor
+        if payment.is_handed and (is_checked or payment.verb not in ("withdraw", "airtime")):
+            payer.got_minor -= back_minor
             payee.got_minor += minor
         payer.fees_minor -= payment.fee_minor * with_fee
         (payer if payment.payer in AGENTS else payee).returnable_minor += payment.commission_minor

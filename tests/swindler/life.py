@@ -32,6 +32,7 @@ class Waiting(NamedTuple):
     original: Payment
     minor: int
     with_fee: bool
+    is_proposed: bool  # by an operator, and not asked for by its payer
 
 
 class Life(Paying):
@@ -88,7 +89,7 @@ class Life(Paying):
         number, told = await self._reverse(act.who, payment.number, 0)
         if told.status_name == "ok":
             payment.is_void = True  # a voucher
-        self._reserved(number, told, payment, with_fee=False)
+        self._reserved(number, told, payment, with_fee=False, is_proposed=False)
         return told.status_name
 
     async def _give_back(self, act: Act) -> str:
@@ -97,7 +98,7 @@ class Life(Paying):
             return ""
         _, told = await self._reverse(act.who, payment.number, payment.minor // 2 if act.verb == "give-part" else 0)
         if told.status_name == "ok":
-            self._returned(payment, told.amount_minor, by_payee=True)
+            self._returned(payment, told.amount_minor, is_checked=True)
         return told.status_name
 
     async def _reverse(self, who: str, original: int, minor: int) -> tuple[int, payments_pb2.Outcome]:
@@ -110,9 +111,11 @@ class Life(Paying):
         self._check_told(who, told)
         return number, told
 
-    def _reserved(self, number: int, told: payments_pb2.Outcome, payment: Payment, *, with_fee: bool) -> None:
+    def _reserved(
+        self, number: int, told: payments_pb2.Outcome, payment: Payment, *, with_fee: bool, is_proposed: bool
+    ) -> None:
         if told.status_name == "reversal_is_reserved":
-            self.waiting.append(Waiting(number, payment, told.amount_minor, with_fee))
+            self.waiting.append(Waiting(number, payment, told.amount_minor, with_fee, is_proposed))
 
     async def _agree(self, act: Act) -> str:
         waiting = self._nth([one for one in self.waiting if one.original.payee == act.who], act.number)
@@ -120,7 +123,7 @@ class Life(Paying):
             return ""
         _, told = await self._reverse(act.who, waiting.number, 0)
         if told.status_name == "ok":
-            self._returned(waiting.original, waiting.minor, by_payee=True, with_fee=waiting.with_fee)
+            self._returned(waiting.original, waiting.minor, is_checked=True, with_fee=waiting.with_fee)
         return told.status_name
 
     async def _propose(self, act: Act) -> str:
@@ -132,7 +135,7 @@ class Life(Paying):
         if isinstance(order, PaymentStatus):
             return order.name.lower()
         told = await self.leader.pipeline.decide(order, "")
-        self._reserved(number, told, payment, with_fee=with_fee)
+        self._reserved(number, told, payment, with_fee=with_fee, is_proposed=True)
         return told.status_name
 
     async def _approve(self, act: Act) -> str:
@@ -142,7 +145,7 @@ class Life(Paying):
         end = TransferFlag.POST if act.verb == "approve" else TransferFlag.VOID
         is_done = await self.country.end(self.leader, waiting.number, end)
         if is_done and act.verb == "approve":
-            self._returned(waiting.original, waiting.minor, by_payee=False, with_fee=waiting.with_fee)
+            self._returned(waiting.original, waiting.minor, is_checked=waiting.is_proposed, with_fee=waiting.with_fee)
         return "done" if is_done else "too late"
 
     async def _release(self, act: Act) -> str:

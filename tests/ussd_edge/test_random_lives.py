@@ -139,7 +139,7 @@ async def test_every_role_gets_something_done(tmp_path: Path, language: str) -> 
     """A canary: were the lives above all refused, they would prove nothing."""
     town = Lives(tmp_path)
     done = [
-        ("agent", ["10", "1", "0712000002", "100", PIN]), ("customer", ["7", "20001", "500.50", PIN]),
+        ("agent", ["10", "1", "0712000002", "100", PIN]), ("customer", ["7", "20001", "500", PIN]),
         ("business", ["11", "3", "0712000001", "100", PIN]), ("customer", ["9", "3", "1", PIN]),
         ("customer", ["12", "+256772000001", "100", PIN]), ("business", ["11", "1", "0712000002", "50", PIN]),
     ]  # fmt: skip

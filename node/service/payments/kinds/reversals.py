@@ -213,7 +213,8 @@ def _legs(
 
 
 def _commissions(original: StoredPayment) -> Records:
-    return original.transfers[original.transfers["code"] == TransferCode.COMMISSION]
+    found: Records = original.transfers[original.transfers["code"] == TransferCode.COMMISSION]
+    return found
 
 
 def _through_liquidity(view: LedgerView, principal: Leg, original: StoredPayment, taken: Taken) -> list[Leg]:
