@@ -27,6 +27,13 @@ AS_TYPED = (  # the payee's number
     payments_pb2.PAYMENT_KIND_AGENT_FLOAT, *FOR_A_NUMBER,
 )  # fmt: skip
 _UNDECIDED = (sentences.WANTED_BACK, sentences.SOON_BACK, sentences.YOU_DISPUTE, sentences.DISPUTED)
+_REFUSED = frozenset({
+    sentences.FAILED, sentences.OVER_DAY, sentences.OVER_WEEK, sentences.OVER_MONTH, sentences.OVER_BALANCE,
+})  # fmt: skip
+_TO_A_PERSON = (
+    payments_pb2.PAYMENT_KIND_SEND_MONEY, payments_pb2.PAYMENT_KIND_CASH_IN, payments_pb2.PAYMENT_KIND_MERCHANT_PAYOUT,
+    _ABROAD,
+)  # fmt: skip
 
 
 def position_of(sms: Sms) -> int:
@@ -130,6 +137,8 @@ def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Side, writer:
 def _fields(details: feed_pb2.PaymentEvent, side: Side, writer: Writer) -> dict[str, str]:
     payment = details.payment
     name = readable(details.outcome.payee_name if side.is_payer else details.payer_name)
+    if side.sentence in _REFUSED and payment.kind in _TO_A_PERSON:
+        name = ""  # or payments that fail on purpose would get around the limit on name look-ups
     digits = _payee_number(details) if side.is_payer else payment.payer_msisdn
     business = details.payee_business_number if side.is_payer else payment.payer  # shown instead of its private phone
     number = business or (f"+{digits}" if _crosses_border(details) else writer.number(digits))

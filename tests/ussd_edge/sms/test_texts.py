@@ -103,14 +103,24 @@ def test_a_reversal_that_waits_for_an_answer() -> None:
     assert sender == ("SG632NMUAB Ksh500.00 that you sent to WANJIKU is reserved while we ask. We will tell you.")
 
 
+@pytest.mark.parametrize("status", ["insufficient_funds", "day_limit_exceeded", "payee_balance_limit_exceeded"])
+def test_a_payment_that_fails_on_purpose_reveals_no_persons_name(status: str) -> None:
+    for kind in (1, 7, 10, 14):  # a send, a deposit, a business's pay-out, and money abroad
+        (text,) = both(event(kind, state="REFUSED", status=status))
+        assert "JOHN" not in text
+        assert "712345678" in text
+    (text,) = both(event(2, payee="123456", state="REFUSED", status=status))
+    assert "JOHN DOE" in text  # the name of a till is public
+
+
 def test_who_is_told_of_a_refusal() -> None:
     (failed,) = both(event(state="REFUSED", status="insufficient_funds"))
-    assert failed == "Your payment of Ksh500.00 to JOHN DOE was not made. No money was taken."
+    assert failed == "Your payment of Ksh500.00 to 0712345678 was not made. No money was taken."
     for status, limit in (("day", "a day"), ("week", "a week"), ("month", "a month")):
         (over,) = both(event(state="REFUSED", status=f"{status}_limit_exceeded", payer_left_today_minor=12_300))
         assert over == (
-            f"Your payment of Ksh500.00 to JOHN DOE was not made: it is over your limit of {limit}. Today you can pay"
-            " Ksh123.00."
+            f"Your payment of Ksh500.00 to 0712345678 was not made: it is over your limit of {limit}. Today you can"
+            " pay Ksh123.00."
         )
     (full,) = both(event(state="REFUSED", status="payee_balance_limit_exceeded"))
     assert full.endswith("was not made: the receiver's account cannot hold so much.")  # how much is nobody's business
