@@ -159,12 +159,14 @@ def _plain(kept: Kept) -> dict[str, Any]:
         plain["d"] += [origin.begun_ms, dropped.tried_ms, dropped.looks]
         if dropped.recap:
             plain["dw"] = dropped.recap
+        if origin.follows_ms:
+            plain["df"] = origin.follows_ms
     return plain
 
 
 def _kept(plain: dict[str, Any]) -> Kept:
     dropped = plain.get("d")
-    offered = _dropped(plain.get("dw", ""), *dropped[:6]) if dropped else None
+    offered = _dropped(plain.get("dw", ""), plain.get("df", 0), *dropped[:6]) if dropped else None
     gateway, session_id = plain["o"]
     origin = Origin(gateway, session_id, plain.get("b", 0), plain.get("f", 0))
     return Kept(
@@ -179,9 +181,9 @@ def _kept(plain: dict[str, Any]) -> Kept:
     )
 
 
-def _dropped(recap: str, gateway: str, session_id: str, inputs: list[str], *newer: Any) -> Dropped:
+def _dropped(recap: str, follows_ms: int, gateway: str, session_id: str, inputs: list[str], *newer: Any) -> Dropped:
     begun_ms, tried_ms, looks = newer or (0, 0, False)
-    return Dropped(Origin(gateway, session_id, begun_ms), _path(inputs), tried_ms, looks, recap)
+    return Dropped(Origin(gateway, session_id, begun_ms, follows_ms), _path(inputs), tried_ms, looks, recap)
 
 
 def _path(stored: list[str]) -> tuple[Input, ...]:

@@ -184,3 +184,15 @@ async def test_a_session_that_an_edge_of_before_began_is_gone_on_with(streets: S
         older.now_ms += 86_400_000
         await older.keep(phone, FARE)
         assert (await phone.type(edge, PIN)).text == texts.LOST
+
+
+@pytest.mark.parametrize("store", [EmbeddedStore, SharedStore])
+async def test_a_resumed_session_keeps_its_own_list_if_its_number_was_used_before(streets: Streets, store) -> None:
+    await streets.town.leader.pay(1)
+    async with streets.edge(store()) as edge:
+        assert "1 Otieno" in (await AfricasTalking(session="77").journey(edge, "1")).text
+        streets.pass_s(20)
+        await streets.town.leader.pay(2, payee="0712000003")
+        assert "to Achieng" in (await AfricasTalking(session="77").journey(edge, "1", "1", "70")).text
+        streets.pass_s(3)
+        assert "to Achieng" in (await AfricasTalking(session="78").journey(edge, "99")).text
