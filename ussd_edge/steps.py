@@ -117,7 +117,7 @@ class Steps:
         live.holder.begin_step()
         words = call.words = self._words_of[live.phone.language]
         place = await (self._whole if step.phase is Phase.PATH else self._stepwise)(gateway, step, call.context)
-        if place is None:
+        if place is None or (place.pin_dialled and step.phase is Phase.PATH and await _may_have_paid(live.holder)):
             return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
         if place.pin_dialled:
             return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
@@ -320,6 +320,14 @@ async def _is_overtaken(dropped: Dropped, place: Place, holder: Holder) -> bool:
     with contextlib.suppress(KibubuError):
         return await holder.last_pay_ms() > place.offered.at_ms > 0
     return False
+
+
+async def _may_have_paid(holder: Holder) -> bool:
+    """Whether a path that the store has not seen may be the retry of a payment that was made while it was down."""
+    holder.use_leader()
+    with contextlib.suppress(KibubuError):
+        return bool((await holder.read_profile()).paid_lately_ns)
+    return True
 
 
 def _begins(screen: Screen) -> bool:

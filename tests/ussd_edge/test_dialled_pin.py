@@ -43,6 +43,17 @@ async def test_payments_go_on_while_the_store_is_down(streets):
         assert (await AfricasTalking().journey(edge, "2", "123456", "50", PIN)).text.startswith("Paid")
 
 
+@pytest.mark.parametrize(("wire", "session"), SESSIONS)
+async def test_a_retry_after_an_outage_of_the_store_is_not_told_that_nothing_was_paid(streets, wire, session):
+    phone = wire(session=session)
+    async with streets.edge(refuse_dialled_pin=True) as edge, streets.edge(Down(), refuse_dialled_pin=True) as cut_off:
+        await wire(session="earlier").dial(edge)
+        streets.pass_s(RESUME_S_MAX)
+        assert (await phone.journey(cut_off, "2", "123456", "50", PIN)).text.startswith("Paid")
+        assert (await replay(phone, edge, phone.sent[-1])).text == texts.LOST
+    assert streets.fares == 1
+
+
 async def test_a_session_number_that_comes_again_is_asked_whether_to_pay_again(streets):
     async with streets.edge() as edge:
         for fares in (1, 2):
