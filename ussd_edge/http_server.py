@@ -252,7 +252,8 @@ class _Connection(asyncio.Protocol):
 
     def _send(self, response: Response, *, has_body: bool, stays_open: bool) -> None:
         server, transport = self._server, self._transport
-        if transport.is_closing():
+        self._allow(server.request_s if self._is_reading else server.keep_alive_s)
+        if transport.is_closing():  # it stays open until earlier answers are read, so it needs that deadline too
             return
         stays_open = stays_open and not server.is_stopping
         more = b"".join([b"%b: %b\r\n" % one for one in response.headers]) if response.headers else b""
@@ -262,7 +263,6 @@ class _Connection(asyncio.Protocol):
                 b"" if stays_open else b"connection: close\r\n", response.body if has_body else b"",
             )
         )  # fmt: skip
-        self._allow(server.request_s if self._is_reading else server.keep_alive_s)
         if not stays_open:
             self._requests.clear()
             transport.close()

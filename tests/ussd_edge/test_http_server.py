@@ -165,6 +165,22 @@ async def test_a_client_that_reads_no_answers_gets_only_a_few_and_is_disconnecte
     assert len(site.requests) < 50
 
 
+async def test_a_client_that_stops_sending_and_leaves_an_answer_unread_is_disconnected():
+    async with served(request_s=0.2, keep_alive_s=0.2) as site:
+        _, writer = await site.connect()
+        await site.until(lambda: site.server.connections)
+        (connection,) = site.server.connections
+        transport = connection._transport
+        transport.set_write_buffer_limits(1 << 30)
+        transport.write(bytes(1 << 25))  # earlier answers, which the client has not read
+        writer.write(GET % b"slow")
+        writer.write_eof()
+        await site.until(transport.is_closing)
+        site.gate.set()
+        await asyncio.wait_for(connection.task, 30)
+        assert not site.server.connections
+
+
 async def test_the_longest_silent_connection_makes_way_but_not_one_that_is_being_answered():
     async with served(connections_max=3, request_s=3_600) as site:
         busy, _ = await site.connect(GET % b"slow")
