@@ -33,6 +33,7 @@ class Promise:
     currency: str
     rate: str
     until_ns: int
+    hides_name: bool = False
 
     @property
     def sealed_quote(self) -> bytes:

@@ -71,6 +71,14 @@ async def test_a_payment_that_fails_on_purpose_does_not_reveal_a_withheld_name(s
     assert not [one.text for one in screens if "Stranger" in one.text]
 
 
+async def test_a_quote_abroad_says_that_its_name_is_withheld(streets):
+    for number in strangers(streets, NAME_LOOKUPS_DAY_MAX + 1):
+        await dial(streets, "1", number, "1")
+    shown = await dial(streets, "1", "+256772000001", "500")
+    assert texts.NAME_WITHHELD in shown
+    assert "Nakato" not in shown
+
+
 async def test_a_locked_account_is_shown_no_name(streets):
     streets.town.node.command(block_account=raft_pb2.BlockAccount(account_number=streets.town.people["wanjiku"]))
     assert await streets.town.client.screen_reads.quote(p.Payment(**SENT)) is None

@@ -33,7 +33,7 @@ _ENDED = {payments_pb2.PAYMENT_END_POSTED: "ok", payments_pb2.PAYMENT_END_VOIDED
 def _promised(promise: Promise) -> Answer:
     return Answer(
         "ok", promise.name, promise.fee_minor, gets_minor=promise.gets_minor, currency=promise.currency,
-        rate=promise.rate, until_ns=promise.until_ns,
+        rate=promise.rate, until_ns=promise.until_ns, hides_name=promise.hides_name,
     )  # fmt: skip
 
 
@@ -119,6 +119,7 @@ class PaymentAnswers:
             promise = Promise(
                 what, base64.b64encode(quote.quote).decode(), quote.payee_name, quote.fee_minor,
                 quote.payee_amount_minor, quote.payee_currency, quote.rate, quote.expire_time_ns,
+                quote.is_name_withheld,
             )  # fmt: skip
             return replace(
                 _promised(await self._promises.keep(ask.screen, promise)), earlier_ns=quote.earlier.pay_time_ns
