@@ -51,6 +51,7 @@ class Workers:
     def __init__(self, own_metrics: CollectorRegistry) -> None:
         self._own_metrics = own_metrics
         self._started: list[tuple[subprocess.Popen[bytes], Connection]] = []
+        self._asking = threading.Lock()  # each scrape runs on a thread of its own
 
     def start(self, count: int, port: int) -> None:
         for _ in range(count):
@@ -80,12 +81,8 @@ class Workers:
         """Raises OSError if a worker does not answer: a sum that left it out would look like a counter's reset."""
         samples = _samples(self._own_metrics)
         for _, link in self._started:
-            while link.poll():  # a late answer to an earlier request
-                link.recv_bytes()
-            link.send_bytes(b"?")
-            if not link.poll(_ANSWER_S_MAX):
-                raise TimeoutError("a worker did not report its metrics")
-            samples += msgspec.json.decode(link.recv_bytes(), type=list[_Sample])
+            with self._asking:
+                samples += _ask_worker(link)
         sums: dict[tuple[str, str, tuple[tuple[str, str], ...]], float] = {}
         for metric, name, labels, value in samples:
             key = (metric, name, tuple(labels.items()))
@@ -94,6 +91,15 @@ class Workers:
         for (metric, name, pairs), value in sums.items():
             metrics[metric].add_sample(name, dict(pairs), value)
         return metrics.values()
+
+
+def _ask_worker(link: Connection) -> list[_Sample]:
+    while link.poll():  # a late answer to an earlier request
+        link.recv_bytes()
+    link.send_bytes(b"?")
+    if not link.poll(_ANSWER_S_MAX):
+        raise TimeoutError("a worker did not report its metrics")
+    return msgspec.json.decode(link.recv_bytes(), type=list[_Sample])
 
 
 def _samples(metrics: CollectorRegistry) -> list[_Sample]:

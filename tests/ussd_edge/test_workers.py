@@ -5,10 +5,14 @@ from __future__ import annotations
 import asyncio
 import re
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from multiprocessing import Pipe
 
 import httpx
 import psutil
 import pytest
+from prometheus_client import CollectorRegistry
 
 from kibubu_process.config import ConfigError
 from tests.ussd_edge.edge import PIN
@@ -17,6 +21,7 @@ from tests.ussd_edge.test_config import write
 from tests.ussd_edge.test_gateway_config import edge_file
 from tests.ussd_edge.wires import Arkesel
 from ussd_edge.config import load_config
+from ussd_edge.workers import Workers
 
 GATEWAY = "workers = 2\ngateways.arkesel.open = true\n"
 
@@ -24,6 +29,23 @@ GATEWAY = "workers = 2\ngateways.arkesel.open = true\n"
 def test_several_workers_without_redis_are_refused(tmp_path):
     with pytest.raises(ConfigError, match=r"workers: several processes need sessions\.redis_url"):
         load_config(write(tmp_path, edge_file(GATEWAY)))
+
+
+def test_scrapes_at_the_same_time_take_turns_on_a_workers_link():
+    workers, (own, theirs), both_started = Workers(CollectorRegistry()), Pipe(), threading.Barrier(2)
+    workers._started.append((None, own))
+
+    def scrape():
+        both_started.wait()
+        return list(workers.collect())
+
+    with own, theirs, ThreadPoolExecutor(2) as scrapers:
+        scrapes = [scrapers.submit(scrape) for _ in range(2)]
+        for _ in scrapes:
+            theirs.recv_bytes()
+            assert not theirs.poll(0.1)  # a second request would let the two threads read each other's answers
+            theirs.send_bytes(b"[]")
+        assert [one.result() for one in scrapes] == [[], []]
 
 
 def ports_of(process):
