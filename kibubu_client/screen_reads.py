@@ -34,7 +34,7 @@ class _Stream:
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self._call: Any = screens_pb2_grpc.ScreenReadsServiceStub(channel).Read()
-        self.is_leader = False
+        self.is_leader = self.is_lagging = False
 
     async def ask(self, request: screens_pb2.ReadRequest) -> screens_pb2.ReadResponse | None:
         """Return the response. If there is no usable one, close the stream and return None."""
@@ -49,11 +49,13 @@ class _Stream:
             if (task := asyncio.current_task()) is not None and task.cancelling():
                 self.close()
                 raise
-        if not isinstance(response, screens_pb2.ReadResponse) or response.is_lagging:
-            self.close()
-            return None
-        self.is_leader = response.is_leader
-        return response
+        if isinstance(response, screens_pb2.ReadResponse):
+            self.is_leader = response.is_leader
+            if not response.is_lagging:
+                return response
+            self.is_lagging = True
+        self.close()
+        return None
 
     def close(self) -> None:
         self._call.cancel()
@@ -126,6 +128,8 @@ class ScreenReads:
             for channel in random.sample(channels, len(channels)):
                 stream = _Stream(channel)
                 if await stream.ask(self._request()) is None:
+                    if stream.is_leader and stream.is_lagging:  # the cluster may have been restored to an earlier state
+                        self._position_seen = self._position_ageing = self._position_min = 0
                     continue
                 if self._stream is not None and stream.is_leader:
                     stream.close()

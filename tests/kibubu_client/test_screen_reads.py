@@ -102,3 +102,12 @@ async def test_a_follower_must_have_the_payments_that_were_confirmed_a_moment_ag
     reads.note_position(7)
     await settled(reads, "leader")
     assert nodes["leader"].requests[-1].position_min == 7
+
+
+async def test_followers_are_used_again_after_a_restore_to_an_earlier_position(cluster, monkeypatch):
+    nodes, reads = cluster
+    await settled(reads, "one", "two")
+    monkeypatch.setattr(screen_reads, "POSITION_AGE_S", 0)
+    reads.note_position(7)  # no node has it any more
+    await settled(reads, None)
+    assert await asyncio.wait_for(settled(reads, "one", "two"), 30) in nodes
