@@ -41,7 +41,8 @@ class Connection(asyncio.Protocol):
             return Answer(error=BROKEN)
         loop = asyncio.get_running_loop()
         self.received_bytes, self._status, self._body, self._is_framed = 0, 0, b"", False
-        answer = self._answer = loop.create_future()
+        answer: asyncio.Future[Answer] = loop.create_future()
+        self._answer = answer
         self._transport.write(request)
         timer = loop.call_at(deadline_s, self.close, TIMED_OUT)
         try:
