@@ -18,12 +18,19 @@ from node.service.customers.records import decoded, encoded
 from node.service.keys.records import StoredKey
 from node.service.payments.calls import response_of
 from node.service.payments.repeats import RULE
+from node.warm_up import warm_up
 from tests.service.business.shop import Shop, ending, pay
 from tests.service.one_node import PIN, PIN_KEY, raw
 from tests.service.town import Party
 
 LOCKED, FROZEN, USUAL = int(AccountFlag.PIN_LOCKED), int(AccountFlag.FROZEN), 1
 REPEATED = "same_payment_was_just_made"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _compiled() -> None:
+    """A payment that waits for the compiler would time out."""
+    warm_up()
 
 
 @pytest.fixture
