@@ -4,6 +4,7 @@ at once when none is."""
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -31,6 +32,8 @@ class Batcher(Generic[Ask, Answer]):
         self._tasks: set[asyncio.Task[None]] = set()
         self._with_reason: set[asyncio.Task[None]] = set()
         self._flush_is_due = False
+        self.interval_s = 0.0  # the least time between two flushes; a backlog of full batches is not held up
+        self._flushed_at_s = -math.inf
 
     def submit(self, ask: Ask, *, weight: int = 1, ends_batch: bool = False) -> asyncio.Future[Answer]:
         """`ends_batch`: nobody else's may follow it in the same batch. No coroutine, for each costs every payment."""
@@ -49,10 +52,14 @@ class Batcher(Generic[Ask, Answer]):
     def _wake(self, loop: asyncio.AbstractEventLoop) -> None:
         if not self._flush_is_due and self._waiting and len(self._tasks) < self._in_flight_max:
             self._flush_is_due = True
-            loop.call_soon(self._flush)
+            wait_s = self._flushed_at_s + self.interval_s - time.monotonic()
+            if wait_s > 0 and len(self._waiting) < self._weight_max:
+                loop.call_later(wait_s, self._flush)
+            else:
+                loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        self._flush_is_due = False
+        self._flush_is_due, self._flushed_at_s = False, time.monotonic()
         loop = asyncio.get_running_loop()
         while self._waiting and len(self._tasks) < self._in_flight_max:
             batch = self._take()
@@ -109,6 +116,9 @@ class DueBatcher(Generic[Ask, Answer]):
         self._batcher = Batcher[tuple[float, Ask], Answer](
             self._send_due, weight_max=weight_max, in_flight_max=in_flight_max
         )
+
+    def pace(self, interval_s: float) -> None:
+        self._batcher.interval_s = interval_s
 
     def submit(self, ask: Ask, end_s: float, weight: int = 1) -> asyncio.Future[Answer]:
         """`end_s` is of time.monotonic()."""

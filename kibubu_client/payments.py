@@ -38,6 +38,11 @@ class PaymentCalls(Calls):
         )
         self._batchers += [self._payments, self._quotes, self._languages]
 
+    def pace_payments(self, interval_s: float) -> None:
+        """Send payments at most once in this interval. Each call costs the cluster a consensus round, so a busy client
+        trades a few milliseconds for fewer rounds. A payment that follows a pause is still sent at once."""
+        self._payments.pace(interval_s)
+
     async def pay(self, request: payments_pb2.MakePaymentRequest) -> payments_pb2.Outcome:
         """One person's payment; it shares its call with others. Asked again with its id until the outcome is known."""
         end_s = time.monotonic() + self._deadline_s

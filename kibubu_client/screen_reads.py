@@ -22,6 +22,7 @@ from kibubu_client.habits import HABITS_IN_CALL_MAX
 from kibubu_client.leader import LeaderCaller
 
 READS_IN_REQUEST_MAX = 512
+REQUEST_INTERVAL_S = 0.008  # a request costs as much as ten reads in it, so a busy client gathers them
 ANSWER_S_MAX = 0.5  # a node that takes longer is left for another
 SEARCH_EVERY_S = 0.5  # while no follower answers
 POSITION_AGE_S = 0.5  # a node must have applied every payment that this client saw confirmed twice this long ago
@@ -67,6 +68,7 @@ class ScreenReads:
     def __init__(self, nodes: LeaderCaller) -> None:
         self._nodes = nodes
         self._batcher = Batcher[Read, Any](self._send, weight_max=READS_IN_REQUEST_MAX, in_flight_max=1)
+        self._batcher.interval_s = REQUEST_INTERVAL_S
         self._stream: _Stream | None = None
         self._searching: asyncio.Task[None] | None = None
         self._position_seen = self._position_ageing = self._position_min = 0

@@ -20,7 +20,7 @@ from ussd_edge import workers
 from ussd_edge.app import UssdApp
 from ussd_edge.config import EdgeConfig, load_config
 from ussd_edge.http_server import HttpServer
-from ussd_edge.limits import LEDGER_DEADLINE_S
+from ussd_edge.limits import LEDGER_DEADLINE_S, PAYMENT_INTERVAL_S
 from ussd_edge.redis_store import RedisStore
 from ussd_edge.store import EmbeddedStore
 
@@ -35,11 +35,17 @@ def build_app(config: EdgeConfig, registry: CollectorRegistry) -> UssdApp:
         for name, one in config.settings.gateways.items()
     }
     return UssdApp(
-        lambda: Client(config.nodes, config.tls, deadline_s=LEDGER_DEADLINE_S),
+        lambda: _client(config),
         lambda: RedisStore(config.redis_url, config.redis_replication) if config.redis_url else EmbeddedStore(),
         replace(config.settings, gateways=gateways),
         registry,
     )
+
+
+def _client(config: EdgeConfig) -> Client:
+    client = Client(config.nodes, config.tls, deadline_s=LEDGER_DEADLINE_S)
+    client.pace_payments(PAYMENT_INTERVAL_S)
+    return client
 
 
 def report_settings(config: EdgeConfig, registry: CollectorRegistry) -> None:

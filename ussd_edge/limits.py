@@ -43,6 +43,7 @@ ANSWER_MS_MAX = 5_000
 ANSWER_MS_LEAST, ANSWER_MS_MOST = 1_000, 60_000
 KEEPING_S_MAX = 0.5  # the part of that time that is reserved for storing the session
 LEDGER_DEADLINE_S = 4.0
+PAYMENT_INTERVAL_S = 0.02  # a busy edge sends its payments together this often, so that they share consensus rounds
 LANGUAGE_DEADLINE_S = LATELY_DEADLINE_S = 1.0
 HINT_DEADLINE_S = 1.0  # for a profile or the last payees; after it the plain screen is shown
 STORE_TIMEOUT_S = 0.5

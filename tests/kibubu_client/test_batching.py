@@ -124,3 +124,23 @@ async def test_close_waits_for_what_is_under_way_and_cancels_the_rest() -> None:
     with pytest.raises(asyncio.CancelledError):
         await second
     assert sender.batches == [[1]]
+
+
+async def test_a_paced_batcher_sends_the_first_at_once_and_gathers_what_follows(monkeypatch) -> None:
+    batches, timers = [], []
+
+    async def send(asks):
+        batches.append(asks)
+        return asks
+
+    batcher = Batcher(send, weight_max=10, in_flight_max=4)
+    batcher.interval_s = 3_600
+    monkeypatch.setattr(asyncio.get_running_loop(), "call_later", lambda _, flush: timers.append(flush))
+    assert await batcher.submit(1) == 1
+    later = [batcher.submit(2)]
+    await asyncio.sleep(0)
+    later.append(batcher.submit(3))
+    await asyncio.sleep(0)
+    assert batches == [[1]]
+    timers.pop()()
+    assert (await asyncio.gather(*later), batches) == ([2, 3], [[1], [2, 3]])
