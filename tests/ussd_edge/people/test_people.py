@@ -66,9 +66,14 @@ async def _forgotten(*_: object) -> None: ...
 
 
 def _paying(**otherwise: object) -> object:
-    """Quotes what was typed and pays something else."""
+    """Quotes what was typed and pays something else, without binding the payment to the quoted account."""
     pay = PaymentAnswers._pay
-    return lambda self, ask, **more: pay(self, replace(ask, order=structs.replace(ask.order, **otherwise)), **more)
+
+    def planted(self, ask, **more):
+        offer = ask.offer and structs.replace(ask.offer, payee_account=0)
+        return pay(self, replace(ask, order=structs.replace(ask.order, **otherwise), offer=offer), **more)
+
+    return planted
 
 
 PLANTED = {
