@@ -13,7 +13,7 @@ def install(site: Site) -> None:
     site.bring_wheels()
     with site.page("install.md") as page:
         page.follow("Begin the cluster")
-        site.open_accounts()  # Afterwards each would need two persons.
+        site.open_accounts()
         shown = page.follow()
     assert "5,000.00" in shown
     assert "CON " in shown
