@@ -3,6 +3,9 @@
 They are not payments, but they get a receipt, and both parties get an SMS. Their receipts continue the numbering of the
 entry's payments, and the leader leaves ticks of the ledger's time free for them (writing.py). A transfer without an
 audit record is no manual debit, so old statements stay as they were.
+
+The proposer chooses a transfer's code, so an approved debit is reported whatever its code. Only the code 1001 gets a
+receipt, because statements would otherwise have to read the whole entry of every raw transfer.
 """
 
 from __future__ import annotations
@@ -18,6 +21,7 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.records import TransferFlag
+from node.ledger.statuses import TransferCode
 from node.payments.receipts import POSITIONS, Place
 from node.service.audit.writing import MANUAL_CODE, MANUAL_METHODS
 from node.service.payments.view import LedgerView
@@ -33,17 +37,17 @@ _STATUS_AND_FLAGS = 0xFFFF_FFFF  # of an outcome's first word: zero unless it wa
 
 class ManualDebit(NamedTuple):
     transfer: StoredTransfer
-    receipt: str  # empty if the entry has no receipt left to give
+    receipt: str  # empty for another code, or if the entry has no receipt left to give
 
 
 def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
     """Returns the manual debits of one entry that moved money, in order."""
     entry, batch = opened.entry, opened.batch
-    is_manual = np.zeros(len(entry.transfers), np.bool_)
+    codes, is_manual = entry.transfers["code"], np.zeros(len(entry.transfers), np.bool_)
     for record in raft_pb2.Commands.FromString(entry.commands).audit:
         if record.method in MANUAL_METHODS:
             for first, end in zip(record.transfers[::2], record.transfers[1::2], strict=True):
-                is_manual[first:end] = entry.transfers["code"][first:end] == MANUAL_CODE
+                is_manual[first:end] = record.method == "DecideProposal" or codes[first:end] == MANUAL_CODE
     if not is_manual.any():
         return []
     is_manual &= (batch.outcomes[:, 0] & _STATUS_AND_FLAGS == 0) & (entry.transfers["flags"] & _RESERVES_OR_ENDS == 0)
@@ -51,10 +55,13 @@ def debits_in(store: LedgerStore, opened: OpenBatch) -> list[ManualDebit]:
     kinds = store.columns[entry.transfers["debit_account"][offsets].astype(np.int64), Column.KIND]
     previous_ns = store.timestamp_at(store.stored_up_to(batch.position - 1))
     end = min(batch.timestamp_ns // PAYMENT_TICK_NS - previous_ns // PAYMENT_TICK_NS, BATCH_PAYMENTS_MAX)
-    debits = []
-    for number, offset in enumerate(offsets[np.isin(kinds, _HOLDERS)].tolist(), len(entry.payments)):
-        ledger = int(entry.transfers["ledger"][offset])
-        receipt = store.receipts.of(batch.position, number, batch.timestamp_ns, ledger) if number < end else ""
+    is_float = (codes[offsets] == TransferCode.ISSUE) & (kinds != AccountKind.CUSTOMER)  # as MoveFloat redeems it
+    debits, number = [], len(entry.payments)
+    for offset in offsets[np.isin(kinds, _HOLDERS) & ~is_float].tolist():
+        ledger, receipt = int(entry.transfers["ledger"][offset]), ""
+        if codes[offset] == MANUAL_CODE and number < end:
+            receipt = store.receipts.of(batch.position, number, batch.timestamp_ns, ledger)
+            number += 1
         debits.append(ManualDebit(stored_transfer(opened, offset), receipt))
     return debits
 

@@ -82,11 +82,13 @@ class Bank(Desk):
         audit = AuditServicer(self.store, barrier, guard, self.reports)
         audit_pb2_grpc.add_AuditServiceServicer_to_server(audit, server)
 
+    def handler(self, path: str) -> Any:
+        return next(filter(None, (door.service(SimpleNamespace(method=path)) for door in self._doors)))
+
     async def call(self, method: str, /, who: str = "edge/x", *, why: str | bytes = "", **fields: Any) -> Any:
         """Each call has a task of its own, as under gRPC."""
         descriptor = self._methods[method]
-        details = SimpleNamespace(method=f"/{descriptor.containing_service.full_name}/{method}")
-        handler = next(filter(None, (door.service(details) for door in self._doors)))
+        handler = self.handler(f"/{descriptor.containing_service.full_name}/{method}")
         request = message_factory.GetMessageClass(descriptor.input_type)(**fields)
         reason = why.encode() if isinstance(why, str) else why
         return await asyncio.create_task(handler.unary_unary(request, Caller(who, reason)))

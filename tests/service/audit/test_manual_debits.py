@@ -12,6 +12,7 @@ from cluster.host.beginning import SECOND_APPROVER
 from cluster.vocabulary import CODE_OPERATOR
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
+from node.ledger.statuses import TransferCode
 from node.payments import keyed_receipts
 from node.service.audit.writing import MANUAL_CODE
 from node.service.calls.codec import pack_transfers
@@ -22,9 +23,13 @@ from ussd_edge.sms.texts import texts_of
 from ussd_edge.sms.writing import Style, Writers
 
 
-def texts(bank: Bank, position: int) -> dict[str, str]:
+def sent(bank: Bank, position: int) -> list[Any]:
     writers = Writers(load_sentences(), Style(customer_care="234"))
-    return {sms.msisdn: sms.text for event in bank.events(position) for sms in texts_of(event, writers)}
+    return [sms for event in bank.events(position) for sms in texts_of(event, writers)]
+
+
+def texts(bank: Bank, position: int) -> dict[str, str]:
+    return {sms.msisdn: sms.text for sms in sent(bank, position)}
 
 
 async def looked_up(bank: Bank, receipt: str) -> Any:
@@ -111,3 +116,26 @@ async def test_on_a_new_cluster_a_debit_waits_for_a_second_approver(bank: Bank, 
     await bank.second(answer.proposal_id, BARAKA)
     assert (bank.gained_minor(bank.me), set(texts(bank, first))) == (-100, {bank.me.phone, bank.friend.phone})
     assert [(one.person, one.reason) for one in await bank.listed()] == [("baraka", ""), ("amina", "Court order")]
+
+
+@pytest.mark.parametrize("code", [MANUAL_CODE + 1, TransferCode.ISSUE])
+async def test_another_code_does_not_hide_an_approved_debit_from_the_customer(bank: Bank, code: int) -> None:
+    bank.ask_for_two(SECOND_APPROVER.decode())
+    first = bank.store.applied_position + 1
+    transfers = [bank.transfer(700, code=code), bank.transfer(900)]
+    answer = await bank.call("CreateTransfersPacked", AMINA, transfers=pack_transfers(transfers))
+    await bank.second(answer.proposal_id, BARAKA)
+    hidden, manual = (event.manual_debit for event in bank.events(first) if event.HasField("manual_debit"))
+    assert (hidden.payment.payer_msisdn, hidden.payment.amount_minor) == (bank.me.phone, 700)
+    assert any("took Ksh7.00" in sms.text for sms in sent(bank, first) if sms.msisdn == bank.me.phone)
+    assert (await looked_up(bank, manual.outcome.receipt)).outcome.amount_minor == 900
+
+
+async def test_approved_float_that_a_business_returns_is_no_manual_debit(bank: Bank) -> None:
+    bank.ask_for_two(SECOND_APPROVER.decode())
+    first = bank.store.applied_position + 1
+    answer = await bank.debit(
+        debit_account=bank.shop.account, credit_account=bank.town.system("issuance"), code=TransferCode.ISSUE
+    )
+    await bank.second(answer.proposal_id, BARAKA)
+    assert (bank.gained_minor(bank.shop), texts(bank, first)) == (-100, {})

@@ -6,9 +6,12 @@ import asyncio
 import random
 from functools import partial
 from typing import Any
+from unittest.mock import AsyncMock
 
+import grpc
 import pytest
 from kibubu.ledger.v1 import ledger_pb2
+from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.reasons import REASON_BYTES_MAX
 from node.consensus.contract import ProposalOutcome, ProposalStatus
@@ -16,9 +19,10 @@ from node.ledger.columns import AccountKind
 from node.ledger.entry import decode_entry, encode_entry
 from node.service import limits
 from node.service.audit.writing import INDEX_KEY, INDEX_KIND
+from node.service.calls.auth import STREAMED
 from node.service.calls.codec import pack_transfers
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
-from tests.service.audit.bank import AMINA, BARAKA, Bank
+from tests.service.audit.bank import AMINA, BARAKA, Bank, Caller
 from tests.service.business.shop import pay, put_key
 from tests.service.one_node import PIN
 from tests.service.street import AbortedError
@@ -85,6 +89,24 @@ async def test_customers_payments_in_the_same_round_are_not_attributed(
     await asyncio.gather(*(bank.call("MakePayment", who, payment=payment, pin=PIN) for who, payment in calls))
     expected = {("baraka", ""): [3_000, 3_000]} | ({("amina", ""): [1_000, 1_000]} if first == AMINA else {})
     assert amounts_by_person(await bank.listed()) == expected  # the payment and its only leg
+
+
+@pytest.mark.parametrize("path", STREAMED)
+async def test_every_request_of_a_stream_is_recorded(bank: Bank, path: str) -> None:
+    method = path.rpartition("/")[2]
+
+    def request(amount_minor: int) -> Any:
+        if method == "MakePayments":
+            one = payments_pb2.MakePaymentRequest(payment=bank.payment(amount_minor=amount_minor), pin=PIN)
+            return payments_pb2.MakePaymentsRequest(payments=[one])
+        return ledger_pb2.CreateTransfersPackedRequest(transfers=pack_transfers([bank.transfer(amount_minor)]))
+
+    context: Any = Caller(AMINA, b"Ticket 7")
+    context.read = AsyncMock(side_effect=[request(1_000), request(2_000), grpc.aio.EOF])
+    context.write = context.send_initial_metadata = AsyncMock()
+    await asyncio.create_task(bank.handler(path).stream_stream(None, context))
+    found = [(one.person, one.method, one.reason, one.changes[0].amount_minor) for one in await bank.listed()]
+    assert found == [("amina", method, "Ticket 7", 2_000), ("amina", method, "Ticket 7", 1_000)]
 
 
 async def test_background_work_that_a_persons_call_starts_is_not_attributed(bank: Bank) -> None:
