@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from typing import Any
 
 import click
 
@@ -60,13 +61,22 @@ def check() -> None:
     output.result(f"Every copy can be read ({len(checked['copies'])} in all).", **checked)
 
 
+def _plan_of_repair(listed: dict[str, Any]) -> str:
+    damaged, other_count = listed["damaged_copies"], len(listed["copies"])
+    if not damaged:
+        return "This rebuilds the store's index. No copy is marked as damaged, so none is deleted."
+    left = f"Copies that stay: {other_count}." if other_count else "The store has NO other copy of this cluster."
+    return f"This rebuilds the store's index and permanently deletes the damaged copies {', '.join(damaged)}. {left}"
+
+
 @backups.command(short_help="Delete the damaged copies, so that backups succeed again.")
 @confirmation.YES
 def repair(*, yes: bool) -> None:
     """Delete the damaged copies, so that new backups succeed again."""
     from cluster.operations.backups import call_as_node
 
-    confirmation.confirm("This rebuilds the store's index and deletes every copy that cannot be read.", yes=yes)
+    if not yes:
+        confirmation.confirm(_plan_of_repair(call_as_node("list")), yes=False)
     done = call_as_node("repair")
     output.result(
         f"The store is repaired. Deleted copies: {', '.join(done['deleted_copies']) or 'none'}.\n"

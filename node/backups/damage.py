@@ -12,6 +12,7 @@ import time
 
 from node.backups.catalog import Catalog, Upload, damage_tag_of, tag_of
 from node.backups.storing import Site
+from node.storage.backup import is_running
 from node.storage.ledger_end import STORE_DAMAGED
 from node.storage.manifest import BackupError
 
@@ -32,16 +33,22 @@ def check_store(site: Site) -> Catalog:
     """Reads the whole store, marks the copies that cannot be read, and unmarks those that can be read again."""
     with site.scratch():
         catalog = site.catalog()
-        unreadable = set()
+        unreadable: set[str] = set()
         if errors := site.store.check():
             _log.warning("the store has errors, so each copy is read: %s", errors)
             unreadable = {one.id for one in catalog.copies if not site.store.can_read(one.id)}
-        for copy_id in sorted(unreadable - catalog.damaged):
-            site.store.note(damage_tag_of(site.config.cluster_id, copy_id))
-        if obsolete := [key for key, copy_id in catalog.damage_notes.items() if copy_id not in unreadable]:
-            site.store.forget(obsolete)
+        catalog = _mark_damaged(site, catalog, unreadable)
         (site.work_folder / _LAST_CHECK).touch()
-        return report_damage(site)
+        return catalog
+
+
+def _mark_damaged(site: Site, catalog: Catalog, copy_ids: set[str]) -> Catalog:
+    """Marks exactly these copies as damaged, and returns the catalog after that."""
+    for copy_id in sorted(copy_ids - catalog.damaged):
+        site.store.note(damage_tag_of(site.config.cluster_id, copy_id))
+    if obsolete := [key for key, copy_id in catalog.damage_notes.items() if copy_id not in copy_ids]:
+        site.store.forget(obsolete)
+    return report_damage(site)
 
 
 def report_damage(site: Site) -> Catalog:
@@ -56,7 +63,10 @@ def report_damage(site: Site) -> Catalog:
 
 
 def repair_store(site: Site) -> list[str]:
-    """Deletes the snapshots that cannot be read and prunes their chunks. Returns the IDs of the deleted copies."""
+    """Deletes the snapshots that cannot be read and prunes their chunks. Returns the IDs of the deleted copies.
+
+    A copy is only deleted if it was already marked as damaged, and only while this host's node runs.
+    """
     store = site.store
     with site.scratch():
         catalog = site.catalog()
@@ -69,6 +79,10 @@ def repair_store(site: Site) -> list[str]:
         suspects = [key for key in catalog.records if not store.can_read(key)]
         # The second attempt keeps a passing network fault from costing a good copy.
         unreadable = {key for key in suspects if not store.can_read(key)}
+        lost = [one.id for one in catalog.copies if one.id in unreadable]
+        if reason := _reason_to_keep(site, catalog, set(lost)):
+            _mark_damaged(site, catalog, set(lost))
+            raise BackupError(f"no copy was deleted: {reason}")
         # The note of a deleted copy stays, because it may be the store's only record of that copy's generation.
         for key in sorted(unreadable):
             if not isinstance(record := catalog.records[key], Upload):
@@ -77,4 +91,20 @@ def repair_store(site: Site) -> list[str]:
             store.forget(doomed)
         store.prune_fully()
         report_damage(site)
-    return [one.id for one in catalog.copies if one.id in unreadable]
+    return lost
+
+
+def _reason_to_keep(site: Site, catalog: Catalog, lost: set[str]) -> str:
+    """Returns why the unreadable copies must not be deleted yet, or "" if they may."""
+    if lost and not is_running(site.data_folder):
+        return (
+            f"{site.config.node_id} is not running, so the damaged copies ({', '.join(sorted(lost))}) may be the only "
+            "record of the ledger. Repair the store on a host whose node runs"
+        )
+    # The operator has confirmed only the marked copies. A store that refuses reads makes every copy look damaged.
+    if unmarked := lost - catalog.damaged:
+        return (
+            f"further copies cannot be read ({', '.join(sorted(unmarked))}) and are now marked as damaged. "
+            "Make sure that the store allows reading, then repair it again"
+        )
+    return ""

@@ -57,6 +57,11 @@ def timed_backup(site, **environment):
         run_timed_backup(site, environment)
 
 
+def repair(site):
+    with running(site):
+        return repair_store(site)
+
+
 @pytest.mark.long
 @needs_restic
 def test_backups_succeed_again_after_repair_of_a_shared_chunk(repository, tmp_path, clock):
@@ -70,7 +75,7 @@ def test_backups_succeed_again_after_repair_of_a_shared_chunk(repository, tmp_pa
         timed_backup(site)
     assert damage_metric(site) == 1
 
-    assert repair_store(site) == [first.id]
+    assert repair(site) == [first.id]
     timed_backup(site)
     assert (len(site.catalog().copies), damage_metric(site), site.store.check()) == (1, 0, "")
 
@@ -96,7 +101,9 @@ def test_repair_keeps_readable_copies_and_the_record_of_restores(repository, tmp
         damage(pack)
     flip_byte(files_in(repository / "index")[0])
 
-    assert repair_store(site) == [bad.id]
+    with pytest.raises(BackupError, match="are now marked as damaged"):
+        repair(site)
+    assert repair(site) == [bad.id]
     catalog = site.catalog()
     assert (catalog.copies, catalog.restores, site.store.check()) == ([good], [restore], "")
 
@@ -130,7 +137,30 @@ def test_latest_skips_a_damaged_copy(site):
 def test_repair_keeps_a_copy_whose_read_failed_once(site, monkeypatch):
     copy, answers = stored(site), iter([False])
     monkeypatch.setattr(site.store, "can_read", lambda _: next(answers, True))
-    assert (repair_store(site), site.catalog().copies) == ([], [copy])
+    assert (repair(site), site.catalog().copies) == ([], [copy])
+
+
+def test_repair_deletes_no_good_copy_while_the_store_refuses_reads(site):
+    good = stored(site)
+    go_on(site, hour=1)
+    bad = stored(site)
+    site.store.damaged = {bad.id}
+    check_store(site)
+
+    site.store.damaged = set(site.store.tags)
+    with pytest.raises(BackupError, match=rf"no copy was deleted: further copies cannot be read \({good.id}\)"):
+        repair(site)
+    site.store.damaged = {bad.id}
+    assert (repair(site), site.catalog().copies, site.catalog().damaged) == ([bad.id], [good], set())
+
+
+def test_repair_keeps_damaged_copies_while_the_node_is_not_running(site):
+    copy = stored(site)
+    site.store.damaged.add(copy.id)
+    check_store(site)
+    with pytest.raises(BackupError, match="no copy was deleted: n1 is not running"):
+        repair_store(site)
+    assert site.catalog().copies == [copy]
 
 
 def test_damage_note_of_another_cluster_is_ignored(site):

@@ -27,6 +27,8 @@ def test_damaged_copies_are_named_with_the_way_out(command, exit_code):
 
 
 def test_repair_deletes_nothing_without_confirmation(actions):
-    assert (CliRunner().invoke(main, ["backups", "repair"]).exit_code, actions) == (2, [])
+    refused = CliRunner().invoke(main, ["backups", "repair"])
+    assert (refused.exit_code, actions) == (2, ["list"])
+    assert "deletes the damaged copies 76b969c8. The store has NO other copy" in refused.output
     result = CliRunner().invoke(main, ["backups", "repair", "--yes", "-o", "json"])
     assert json.loads(result.stdout) == ANSWERS["repair"]
