@@ -24,6 +24,8 @@ def rights_for(context: Context) -> tuple[Right.ValueType, ...]:
             return (RIGHT_REVERSE,)
         case "transaction", "adjustment" if "originalTransactionReference" in context.echo:
             return (RIGHT_REVERSE,)
-        case "transaction" | "quotation", "disbursement" | "deposit" | "adjustment" | "inttransfer":
+        case "transaction" | "quotation", "disbursement" | "deposit" | "adjustment":
+            return (RIGHT_PAY_OUT,)
+        case "transaction", "inttransfer":  # a quotation for a customer's transfer needs only the right to collect
             return (RIGHT_PAY_OUT,)
     return RIGHT_COLLECT, RIGHT_PAY_OUT

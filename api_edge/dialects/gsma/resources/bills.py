@@ -83,9 +83,8 @@ def _query(call: Call, account: Party | None = None) -> pb.ListBillsRequest:
 
 
 async def _order(call: Call) -> Order:
-    pay = Pay(
-        purpose=PURPOSE_MERCHANT_PAYMENT, amount_minor=minor_of(call.body, "amountPaid"), currency=call.body["currency"]
-    )
+    amount_minor, currency = minor_of(call.body, "amountPaid"), call.body["currency"]
+    pay = Pay(purpose=PURPOSE_MERCHANT_PAYMENT, amount_minor=amount_minor, currency=currency, is_collection=True)
     account, *company = _parties(call)
     if "billReference" in call.parameters:
         response = await call.request.client.bills(_query(call, account if call.identifiers else None))
@@ -102,7 +101,7 @@ async def _order(call: Call) -> Order:
     if not company and (await call.account()).party.kind == "paybill":
         pay.payee.CopyFrom(account)  # the business pays a bill of its own
     else:
-        pay.MergeFrom(Pay(payer=account, payee=company[0] if company else _own_paybill(call), is_collection=True))
+        pay.MergeFrom(Pay(payer=account, payee=company[0] if company else _own_paybill(call)))
     return Order(pay=pay)
 
 

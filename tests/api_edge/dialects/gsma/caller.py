@@ -179,11 +179,11 @@ class Caller:
         )
         return await self.end(first)
 
-    async def present_bill(self, reference: str) -> None:
+    async def present_bill(self, reference: str, customer: Named | None = None) -> None:
         """Of KES 1,000, of which at least 100 are paid at a time."""
         bill = PresentBill(
-            customer=Named(kind="msisdn", number=self.api.customer.phone), reference=reference, amount_minor=100_000,
-            minimum_minor=10_000, currency="KES", due_date="2030-01-31", description="Water",
+            customer=customer or Named(kind="msisdn", number=self.api.customer.phone), reference=reference,
+            amount_minor=100_000, minimum_minor=10_000, currency="KES", due_date="2030-01-31", description="Water",
         )  # fmt: skip
         order = Submission(credential=self.api.credential, idempotency_key=reference, order=Order(present_bill=bill))
         answer = await self.api.app.frame.edge.client.submit_operation(order)

@@ -6,6 +6,7 @@ import uuid
 from typing import Any
 
 import pytest
+from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_READ
 from kibubu.business.v1.operations_pb2 import WAIT_CUSTOMER
 from kibubu.raft.v1.raft_pb2 import AccountHandle, AddHandle, Command
@@ -13,9 +14,10 @@ from kibubu.raft.v1.raft_pb2 import AccountHandle, AddHandle, Command
 from api_edge.fields import time_text
 from node.ledger.columns import AccountKind
 from node.service.business import stored
-from tests.api_edge.dialects.gsma.caller import BASE, Caller, named, patch, payment
+from tests.api_edge.dialects.gsma.caller import BASE, Caller, ids, named, patch, payment
 from tests.api_edge.running import auth_of
 from tests.api_edge.shop import Shop
+from tests.service.town import UGX
 
 MERCHANT_PAY = "/transactions/type/merchantpay"
 TERMS = {"currency": "KES", "amountLimit": "500", "startDate": "2026-11-01", "requestDate": "2026-11-01T00:00:00Z"}
@@ -46,6 +48,15 @@ async def test_only_a_key_with_the_setting_collects_from_its_own_short_code(gsma
     await gsma.done(MERCHANT_PAY, payment(api.paybill, supplier), auth=new_key)
 
 
+async def test_a_bill_payment_does_not_debit_the_billers_own_short_code(gsma: Caller) -> None:
+    api, new_key = gsma.api, auth_of(gsma.api.key(collects_from_own_accounts=False))
+    await gsma.present_bill("W1", Party(kind="till", number=api.shop.number))
+    body = {"amountPaid": "1000", "currency": "KES", "customerReference": "W1"}
+    for path in ("/bills/W1/payments", f"{gsma.path(api.paybill)}/bills/payments"):
+        assert (await gsma.failed(path, body, auth=new_key))[0] == "transactionTypeError"
+    assert api.town.balance(api.shop.account) == 100_000_000
+
+
 async def test_an_mtn_request_to_pay_cannot_name_the_shops_own_short_code(shop: Shop) -> None:
     body = {"amount": "50", "currency": "KES", "payer": {"partyIdType": "PARTY_CODE", "partyId": shop.till.number}}
     for path in ("requesttopay", "requesttowithdraw"):
@@ -71,6 +82,16 @@ async def test_a_key_without_the_right_stores_no_failed_operation(gsma: Caller) 
     for key, path, body in requests:
         assert (await gsma.refusal("POST", path, body, auth=key))[0] == 401, path
     assert api.town.node.store.documents(stored.KIND) == []
+
+
+async def test_a_key_that_only_collects_gets_a_quotation_for_a_customers_transfer_abroad(gsma: Caller) -> None:
+    api = gsma.api
+    (cousin,) = api.town.parties([AccountKind.CUSTOMER], UGX)
+    api.town.node.put_rate("KES/UGX", "28.50")
+    body = {"debitParty": ids(api.customer), "creditParty": ids(cousin), "type": "inttransfer"}
+    body |= {"requestAmount": "200", "requestCurrency": "KES"}
+    quotation = await gsma.done("/quotations", body, auth=auth_of(api.key(rights=[RIGHT_COLLECT, RIGHT_READ])))
+    assert quotation["quotes"][0]["receivingAmount"] == "5700"
 
 
 async def test_an_empty_reference_is_not_taken_for_an_absent_one(gsma: Caller) -> None:
