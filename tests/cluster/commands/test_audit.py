@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import json
+import random
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 import kibubu_client
+from cluster.calls import operator_caller
 from cluster.clients import operator_client
 from cluster.layout import Layout
+from kibubu_client.records import TRANSFER
 from node.warm_up import warm_up
 from tests.cluster.command import kibubu
 from tests.cluster.one_node import served
@@ -94,3 +99,21 @@ def test_concurrent_calls_of_one_client_keep_their_own_reasons(layout: Layout) -
     records = page(layout, "--method", "CreateTransfersPacked")["records"]
     found = {change["amount_minor"]: record["reason"] for record in records for change in record["changes"]}
     assert found == {11: "refund", 12: "", 13: "court order"}
+
+
+def test_malformed_transfers_do_not_break_the_listing(layout: Layout) -> None:
+    """Refused transfers stay in the log for ever, so one that could not be listed would hide its whole page."""
+    draw, transfers = random.Random(1), np.zeros(200, TRANSFER)
+    transfers["id_lo"] = [draw.randrange(150) for _ in transfers]
+    for field, values in {
+        "debit_account": [0, 1, 8, 10**9, 2**64 - 1], "credit_account": [0, 2, 9, 10**9, 2**64 - 1],
+        "amount_minor": [0, 1, -1, 2**63 - 1, -(2**63)], "ledger": [0, 404, 404, 2**32 - 1], "code": [0, 1_001],
+        "flags": [0, 0, 1, 2, 4, 8, 0xFFFF], "pending_id_lo": [0, 0, 5],
+    }.items():  # fmt: skip
+        transfers[field] = [draw.choice(values) for _ in transfers]
+    kibubu(layout, "audit")  # makes the operator's certificate
+    with operator_caller(layout) as caller:
+        for part in np.split(transfers, 10):
+            request = ledger_pb2.CreateTransfersPackedRequest(transfers=part.tobytes())
+            caller.leader(lambda channel: ledger_pb2_grpc.LedgerServiceStub(channel).CreateTransfersPacked, request)
+    assert kibubu(layout, "audit").count("\n    transfer") == len(transfers)
