@@ -66,6 +66,8 @@ class Moment:
                 self.close()
                 raise
         self.size = self.pages_bytes = (newest.last_page + 1) * self._page_bytes
+        # A checkpoint that was killed before its commit may have left the file longer than its pages.
+        self._first_bytes = max(self.pages_bytes, os.fstat(self._file).st_size)
         self._head = b"".join(_as_newest(newest, number) for number in range(_META_PAGES))
         self._free: Int64s = np.sort(np.concatenate(free))
 
@@ -88,7 +90,7 @@ class Moment:
     def growth(self) -> tuple[int, int]:
         """By how many bytes the database has grown since, and by how many more it may."""
         size = os.fstat(self._file).st_size
-        return size - self.pages_bytes, self._map_bytes - size
+        return size - self._first_bytes, self._map_bytes - size
 
     def close(self) -> None:
         self._txn.abort()

@@ -95,6 +95,19 @@ def test_snapshot_is_cancelled_while_it_is_made(
     assert "ReaderCancelledError" in caplog.text
 
 
+def test_snapshot_is_made_on_a_nearly_full_disk_if_the_file_does_not_grow(store: LedgerStore, tmp_path: Path) -> None:
+    """A checkpoint that was killed before its commit leaves the file longer than its last page."""
+    os.truncate(store.database.folder / "data.mdb", store.database.size_bytes() + MIB)
+    held = HeldHost()
+    with closing(
+        SnapshotFiles(tmp_path / "snapshots", store.database.moment, held.host(), reserve_bytes=MAP_BYTES)
+    ) as files:
+        files.prepare()
+        held.started[0].join()
+        files.tidy()
+        assert files.newest() is not None
+
+
 def test_backup_is_cancelled_and_leaves_nothing(
     store: LedgerStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
