@@ -91,6 +91,7 @@ class ChunkShelf(MappedShelf):
         self._check = check
         self._copies: dict[int, Int64s] = {}
         self._chunks = 0
+        self._is_closed = False
 
     def note(self, chunk: int, body: Any) -> Int64s:
         """This is where a chunk lies from now on. Returns its rows."""
@@ -110,6 +111,7 @@ class ChunkShelf(MappedShelf):
 
     def close(self) -> None:
         """Before the map goes: a late reader gets an error instead of ending the process."""
+        self._is_closed = True
         for chunk in range(self._chunks):
             if chunk not in self._copies:
                 self.addresses[chunk] = 0
@@ -117,6 +119,8 @@ class ChunkShelf(MappedShelf):
     def complain(self, number: int) -> NoReturn:
         """Only a wrong checksum is damage, for which a node sets its data aside."""
         self._check(number // self.chunk_rows)
+        if self._is_closed:
+            raise BrokenHistoryError(f"the row of account {number} cannot be read, because the ledger is closed")
         error = StaleRowError(f"the stored row of account {number} is not what was written, under a right checksum")
         if self._folder is not None and self.stale is None:
             with contextlib.suppress(OSError):  # The next start also compares the state digest.

@@ -301,6 +301,17 @@ def test_stale_row_in_a_running_node_leaves_a_mark_and_stops_the_node(
     assert_rebuilt_once(tmp_path, applied, caplog)
 
 
+def test_read_while_the_store_closes_causes_no_rebuild(tmp_path: Path) -> None:
+    """The shelf closes before LMDB does, and another thread may read a row in between."""
+    stopped_ledger(tmp_path)
+    with closing(open_store(tmp_path)) as store:
+        store.database.shelf.close()
+        with pytest.raises(BrokenHistoryError) as raised:
+            store.columns[1]
+    assert not (tmp_path / REBUILD_MARK).exists()
+    assert not isinstance(raised.value, StaleRowError)
+
+
 def test_rebuild_writes_nothing_if_the_history_is_inconsistent(tmp_path: Path) -> None:
     stopped_ledger(tmp_path)
     with table(tmp_path, "requests") as txn:
