@@ -72,7 +72,7 @@ class ScreenReads:
         self._stream: _Stream | None = None
         self._searching: asyncio.Task[None] | None = None
         self._position_seen = self._position_ageing = self._position_min = 0
-        self._aged_at_s = 0.0
+        self._aged_at_s = self._seen_at_s = 0.0
 
     def start(self) -> None:
         """Look for a follower in the background, unless one is in use."""
@@ -92,7 +92,8 @@ class ScreenReads:
     def note_position(self, position: int) -> None:
         """Record a log position that the leader has confirmed. A follower cannot notice by itself that the leader's
         messages reach it late, but it can be asked to have applied this position."""
-        self._position_seen = max(self._position_seen, position)
+        if position > self._position_seen:
+            self._position_seen, self._seen_at_s = position, time.monotonic()
 
     async def close(self) -> None:
         await self._batcher.close()
@@ -105,7 +106,9 @@ class ScreenReads:
 
     def _request(self) -> screens_pb2.ReadRequest:
         now_s = time.monotonic()
-        if now_s - self._aged_at_s >= POSITION_AGE_S:
+        if now_s - self._seen_at_s >= POSITION_AGE_S:
+            self._position_min = self._position_ageing = self._position_seen
+        elif now_s - self._aged_at_s >= POSITION_AGE_S:
             self._position_min, self._position_ageing = self._position_ageing, self._position_seen
             self._aged_at_s = now_s
         return screens_pb2.ReadRequest(position_min=self._position_min)

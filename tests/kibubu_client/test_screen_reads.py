@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from types import SimpleNamespace
 
 import grpc
 import pytest
@@ -111,3 +112,15 @@ async def test_followers_are_used_again_after_a_restore_to_an_earlier_position(c
     reads.note_position(7)  # no node has it any more
     await settled(reads, None)
     assert await asyncio.wait_for(settled(reads, "one", "two"), 30) in nodes
+
+
+async def test_the_first_read_after_a_pause_needs_the_last_confirmed_payment(monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: now_s)
+    monkeypatch.setattr(screen_reads, "time", clock)
+    reads, now_s = screen_reads.ScreenReads(None), 100.0
+    reads.note_position(7)
+    now_s += 60
+    assert reads._request().position_min == 7
+    now_s += 60
+    reads.note_position(8)  # A healthy follower may not have applied this one yet.
+    assert reads._request().position_min == 7
