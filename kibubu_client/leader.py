@@ -174,9 +174,11 @@ class _Channels(Sequence[grpc.aio.Channel]):
 
 
 def _error_of(ending: Ending, error: grpc.aio.AioRpcError, attempts: Attempts, deadline_s: float) -> KibubuError:
+    if attempts.maybe_happened and error.code() is grpc.StatusCode.UNIMPLEMENTED:
+        return UnknownOutcomeError(f"a newer node may have applied a call that an older one lacks: {error.details()}")
     if ending is Ending.INVALID:
         return InvalidRequestError(f"{error.code().name.lower()}: {error.details()}")
-    if ending is Ending.OLDER_RELEASE and not attempts.maybe_happened:
+    if ending is Ending.OLDER_RELEASE:
         return OlderReleaseError("the leader runs an older release, which does not know this call")
     why = "refused for now" if ending is Ending.DENIED else f"no answer within {deadline_s:g} s"
     kind = UnknownOutcomeError if attempts.maybe_happened else NotAppliedError

@@ -17,6 +17,7 @@ from tests.kibubu_client.scripted import (
     LATE,
     NOT_LEADER,
     OK,
+    OLDER,
     ScriptedNode,
     packed,
     payment,
@@ -91,6 +92,16 @@ async def test_one_unknown_attempt_makes_the_whole_unknown(client: Client, nodes
         node.script = deque([NOT_LEADER])
     nodes[0].script = deque([BREAKS, NOT_LEADER])
     with pytest.raises(UnknownOutcomeError):
+        await client.create_transfers(packed(1))
+
+
+@pytest.mark.parametrize(("first", "error"), [(BREAKS, UnknownOutcomeError), (NOT_LEADER, InvalidRequestError)])
+async def test_an_older_node_does_not_hide_an_unknown_attempt(
+    client: Client, nodes: list[ScriptedNode], first: str, error: type[Exception]
+) -> None:
+    """During a rolling upgrade, a new leader may have applied a call that the next node does not implement."""
+    nodes[0].script, nodes[1].script = deque([first]), deque([OLDER])
+    with pytest.raises(error, match="scripted: older"):
         await client.create_transfers(packed(1))
 
 
