@@ -8,7 +8,7 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 from kibubu.review.v1 import review_pb2
 
-from node.ledger.columns import AccountFlag
+from node.ledger.columns import AccountFlag, AccountKind
 from node.payments.tariffs import SAMPLE_FOLDER
 from node.service.feed.events import FeedReader
 from node.service.limits import RECENT_WALK_MAX
@@ -159,3 +159,34 @@ async def test_the_receiver_abroad_gives_back_parts_that_add_up(office: Office, 
     assert {one.status_name for one in parts} == {"reversal_window_is_over" if is_late else "ok"}
     kept = [before - paid.fee_minor - 100_000, 28_450] if is_late else [before - paid.fee_minor, 0]
     assert office.has("wanjiku", "nakato") == kept
+
+
+async def test_a_payment_that_can_still_be_stopped_does_not_hide_a_return(office: Office) -> None:
+    await office.send(1)
+    office.leader = Leader(office.node, stop_s=15)
+    decoy = await office.leader.pay(2, amount_minor=100_000)
+    returned = await office.leader.pay(3, payer_msisdn=OTIENO, payee=WANJIKU, amount_minor=100_000)
+    assert {decoy.status_name, returned.status_name} == {"may_still_be_stopped"}
+    assert (await office.take_back(4, 1, WANJIKU)).status_name == "reversals_exceed_original"
+
+
+@pytest.mark.parametrize(("payee", "sent_back_minor"), [(WANJIKU, 20_000), (OTIENO, 0)])
+async def test_a_remittance_that_was_sent_back_counts_as_returned(
+    office: Office, payee: str, sent_back_minor: int
+) -> None:
+    office.leader = Leader(office.node, tariffs=tariffs(SAMPLE_FOLDER / "kenya-2023-07-29.toml"))
+    await remit(office)
+    office.node.put_rate("UGX/KES", "0.035")
+    for name, kind in (("fees", AccountKind.FEE_REVENUE), ("excise", AccountKind.EXCISE_DUTY)):
+        office.node.account("system", f"UGX/{name}", kind=kind, ledger=800)
+    fields = {
+        "kind": payments_pb2.PAYMENT_KIND_REMITTANCE, "payer_msisdn": NAKATO, "currency": "UGX", "payee": payee,
+        "payee_currency": "KES", "amount_minor": 20_000,
+    }  # fmt: skip
+    back = await office.leader.pay(2, quote=office.leader.quote(**fields).quote, **fields)
+    assert back.status_name == "ok"
+    assert listed(office, NAKATO, "UGX") == [(True, 28_450 - sent_back_minor)]
+    assert (await office.propose(3, 1)).status_name == "reversal_is_reserved"
+    (shown,) = await waiting(office)
+    assert shown.sent_back_minor == sent_back_minor
+    assert shown.sent_back_receipts == ([back.receipt] if sent_back_minor else [])
