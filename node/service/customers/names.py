@@ -19,13 +19,14 @@ from node.service.payments.view import LedgerView
 RELOAD_S = 3_600  # a business that was renamed is found within this time
 NEW_ACCOUNTS_MAX = 10_000  # that are read one by one; beyond that, loading all businesses again is cheaper
 SHOWN_CHARACTERS_MAX = 24  # screens and SMS cut longer names
-_LOOKALIKES = str.maketrans({"l": "i", "v": "u"})
+# Screens and SMS show Hausa's hooked letters as plain ones. Unicode does not decompose them, nor the dotless i.
+_LOOKALIKES = str.maketrans("lvɓɗƙƴø\u0131", "iubdkyoi")
 _LEGAL_FORMS = frozenset({"ltd", "limited", "plc", "inc", "co", "sa", "sarl", "lda"})
 
 
 def skeleton(name: str) -> str:
     """Returns the form in which names are compared: only letters, without case, accents or lookalikes."""
-    return "".join(filter(str.isalpha, unicodedata.normalize("NFKD", name).casefold())).translate(_LOOKALIKES)
+    return "".join(filter(str.isalpha, unicodedata.normalize("NFKD", name))).casefold().translate(_LOOKALIKES)
 
 
 def is_reserved(name: str, reserved_names: Iterable[str]) -> bool:

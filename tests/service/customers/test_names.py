@@ -6,10 +6,11 @@ import pytest
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind
-from node.service.customers.names import RELOAD_S, SHOWN_CHARACTERS_MAX, marked
+from node.service.customers.names import RELOAD_S, SHOWN_CHARACTERS_MAX, marked, skeleton
 from node.service.customers.settings import settings_from
 from tests.service.customers.counter import AbortedError, Counter
 from ussd_edge.menu.words import NAME_SEPTETS_MAX
+from ussd_edge.septets import to_gsm
 from ussd_edge.sms import limits
 
 
@@ -87,3 +88,13 @@ async def test_an_id_number_must_have_the_form_of_its_kind(counter: Counter, kin
 def test_a_bad_setting_is_refused_with_its_field(line: str, field: str) -> None:
     with pytest.raises(ValueError, match=f"^{field}: "):
         settings_from(f'currency = "KES"\n{line}'.encode())
+
+
+@pytest.mark.parametrize("name", ["Ƙibubu Support", "Kiɓubu Help", "Custømer Care", "K\u0131bubu Help"])
+async def test_hooked_and_stroked_letters_do_not_hide_a_reserved_name(counter: Counter, name: str) -> None:
+    assert await alone(counter, name) == "name_not_allowed"
+
+
+def test_letters_that_a_phone_shows_alike_are_compared_alike() -> None:
+    shown = {letter: to_gsm(letter) for letter in map(chr, range(0x10000)) if letter.isalpha()}
+    assert [letter for letter, text in shown.items() if "?" not in text and skeleton(text) != skeleton(letter)] == []
