@@ -4,8 +4,17 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from functools import lru_cache
 
 _AMOUNT = re.compile(r"([0-9]{1,9})(?:\.([0-9]{1,4}))?", re.ASCII)
+
+
+@lru_cache(maxsize=4_096)  # fees and usual amounts come again and again
+def _plain(minor: int, exponent: int) -> str:
+    unit = 10**exponent
+    whole, part = divmod(abs(minor), unit)
+    digits = f"{whole:,}.{str(unit + part)[1:]}" if exponent else f"{whole:,}"
+    return f"-{digits}" if minor < 0 else digits
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,14 +32,11 @@ class Currency:
 
     def plain(self, minor: int) -> str:
         """`1,234.50`."""
-        unit = 10**self.exponent
-        whole, part = divmod(abs(minor), unit)
-        digits = f"{whole:,}.{str(unit + part)[1:]}" if self.exponent else f"{whole:,}"
-        return f"-{digits}" if minor < 0 else digits
+        return _plain(minor, self.exponent)
 
     def text(self, minor: int) -> str:
         """`KES 1,234.50`."""
-        return f"{self.letters} {self.plain(minor)}"
+        return f"{self.letters} {_plain(minor, self.exponent)}"
 
 
 CURRENCIES = {

@@ -13,13 +13,13 @@ class RateLimit:
     def __init__(self, burst: int, period_s: float, *, keys_max: int) -> None:
         self._step_s = period_s / burst
         self._period_s = period_s
+        self._allowed_s = period_s + self._step_s / 2  # half a step more, for rounding errors
         self._keys_max = keys_max
         self._full_at_s: OrderedDict[str, float] = OrderedDict()
 
     def allows(self, key: str, now_s: float) -> bool:
-        before_s = self._full_at_s.get(key, now_s)
-        full_at_s = (before_s if before_s > now_s else now_s) + self._step_s
-        if full_at_s - now_s > self._period_s + self._step_s / 2:  # half a step: floats
+        full_at_s = max(self._full_at_s.get(key, now_s), now_s) + self._step_s
+        if full_at_s - now_s > self._allowed_s:
             return False
         self._keep(key, full_at_s)
         return True

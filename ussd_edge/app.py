@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
+from msgspec import Struct
 from prometheus_client import CollectorRegistry
 
 from kibubu_client import Client
@@ -36,7 +37,7 @@ from ussd_edge.menu import texts
 from ussd_edge.menu.paging import Screen
 from ussd_edge.metrics import StepMetrics
 from ussd_edge.readiness import probe
-from ussd_edge.records import Records
+from ussd_edge.records import records_in
 from ussd_edge.sessions import Sealer
 from ussd_edge.steps import Steps
 from ussd_edge.store import SessionStore
@@ -73,6 +74,25 @@ class EdgeSettings:
     refuse_dialled_pin: bool = False
 
 
+class _Route(Struct, frozen=True):
+    """A configured gateway."""
+
+    gateway: Gateway
+    access: Access | None  # None = it has no guard
+    rate: RateLimit
+    within_s: float  # for making a screen
+
+
+def _route_of(name: str, settings: GatewaySettings) -> _Route:
+    gateway = GATEWAYS[name]
+    return _Route(
+        replace(gateway, screen_septets_max=settings.screen_septets_max or gateway.screen_septets_max),
+        None if settings.access == Access() else settings.access,
+        RateLimit(settings.steps_per_second_max, 1.0, keys_max=1),
+        settings.answer_ms_max / 1_000 - (ACTIVITY_DEADLINE_S if gateway.asks_status else 0),
+    )
+
+
 class UssdApp:
     """`make_client` and `make_store` are called once, by `start`."""
 
@@ -91,19 +111,7 @@ class UssdApp:
         self._words = self._words_of[settings.default_language]
         phone = BrowserPhone(settings.service_code, settings.gateways, settings.sms_file)
         self._phone = phone if settings.browser_phone else None
-        self._gateways = {
-            name: replace(
-                GATEWAYS[name], screen_septets_max=one.screen_septets_max or GATEWAYS[name].screen_septets_max
-            )
-            for name, one in settings.gateways.items()
-        }
-        self._gateway_rates = {
-            name: RateLimit(one.steps_per_second_max, 1.0, keys_max=1) for name, one in settings.gateways.items()
-        }
-        self._within_s = {
-            name: one.answer_ms_max / 1_000 - (ACTIVITY_DEADLINE_S if GATEWAYS[name].asks_status else 0)
-            for name, one in settings.gateways.items()
-        }
+        self._routes = {PREFIX + name: _route_of(name, one) for name, one in settings.gateways.items()}
         self._warned: set[tuple[str, Refusal]] = set()
         self._handset_rate = RateLimit(settings.handset_steps_per_minute_max, 60.0, keys_max=HANDSETS_MAX)
         self._metrics = StepMetrics(settings.gateways)
@@ -113,7 +121,7 @@ class UssdApp:
         """Connect to the nodes and the session store. Call it in the event loop, before any other method."""
         settings = self._settings
         self._client, self._store = client, store = self._make_client(), self._make_store()
-        records = Records(store, Sealer(settings.session_key), self._clock_ms)
+        records = records_in(store, Sealer(settings.session_key), self._clock_ms)
         languages = LedgerLanguages(client, records, settings.currency, settings.default_language)
         self._steps = Steps(client, records, self._words_of, languages, refuses_dialled_pin=settings.refuse_dialled_pin)
         self._readiness = Readiness(partial(probe, client))
@@ -124,18 +132,21 @@ class UssdApp:
         await self._store.close()
 
     async def answer(self, request: Request) -> Response:
-        name, slash, rest = request.path[len(PREFIX) :].partition("/")
-        gateway = self._gateways.get(name) if request.path.startswith(PREFIX) else None
-        if gateway is None:
-            return await self._other_path(request)
-        started_s = time.monotonic()
-        step = self._step_of(gateway, request, slash + rest, started_s)
+        route, rest = self._routes.get(request.path), ""
+        if route is None:
+            own_path = "/".join(request.path.split("/", 3)[:3])
+            route, rest = self._routes.get(own_path), request.path[len(own_path) :]
+            if route is None:
+                return await self._other_path(request)
+        gateway, started_s = route.gateway, time.monotonic()
+        step = self._step_of(route, request, rest, started_s)
         if isinstance(step, Response):
             return step
-        is_signal = step.phase in _SIGNALS
-        screen, token = await (self._signal(gateway, step) if is_signal else self._screen(gateway, step, started_s))
+        screen, token = await (
+            self._signal(gateway, step) if step.phase in _SIGNALS else self._screen(route, step, started_s)
+        )
         reply = gateway.render(step, Showing(screen.fitted, screen.ends, token))
-        self._metrics.answered(name, screen.outcome, time.monotonic() - started_s)
+        self._metrics.answered(gateway.name, screen.outcome, time.monotonic() - started_s)
         return Response(200, reply.body, reply.headers, reply.content_type)
 
     async def _other_path(self, request: Request) -> Response:
@@ -149,9 +160,9 @@ class UssdApp:
         page = self._phone.answer(request.path, request.query) if self._phone is not None else None
         return _NOT_FOUND if page is None else Response(200, page[0], browser.HEADERS, page[1])
 
-    def _step_of(self, gateway: Gateway, request: Request, path: str, now_s: float) -> Step | Response:
+    def _step_of(self, route: _Route, request: Request, path: str, now_s: float) -> Step | Response:
         """Check the gateway's guards and rate, and parse its request. Return the response if it is refused."""
-        settings = self._settings
+        settings, gateway = self._settings, route.gateway
         if request.method not in gateway.methods:
             allowed = ", ".join(sorted(gateway.methods))
             return Response(405, f"only {allowed}".encode(), ((b"allow", allowed.encode()),))
@@ -167,8 +178,9 @@ class UssdApp:
             settings.currency,
         )  # fmt: skip
         try:
-            call = admitted(settings.gateways[gateway.name].access, gateway, call)
-            if not self._gateway_rates[gateway.name].allows("", now_s):
+            if route.access is not None:
+                call = admitted(route.access, gateway, call)
+            if not route.rate.allows("", now_s):
                 self._metrics.steps[gateway.name, "gateway_too_often"] += 1
                 return Response(429, b"too many requests", ((b"retry-after", b"1"),))
             return gateway.parse(call, settings.service_code)
@@ -197,15 +209,15 @@ class UssdApp:
             await note_activity(self._store, gateway, step, ends=True)
         return Screen("", ends=True, outcome="ended"), ""
 
-    async def _screen(self, gateway: Gateway, step: Step, now_s: float) -> tuple[Screen, str]:
-        token = ""
+    async def _screen(self, route: _Route, step: Step, now_s: float) -> tuple[Screen, str]:
+        gateway, token = route.gateway, ""
         if step.tail is None and step.phase is not Phase.INPUT:
             screen = Screen(self._words(texts.NOT_IN_USE), ends=True, outcome="unknown_service_code")
         elif not self._handset_rate.allows(step.msisdn, now_s):
             screen = Screen(self._words(texts.TOO_OFTEN), ends=True, outcome="handset_too_often")
         else:
             try:
-                screen, token = await self._steps.take(gateway, step, self._within_s[gateway.name])
+                screen, token = await self._steps.take(gateway, step, route.within_s)
             except Exception as error:
                 # The name of the error only: its text may hold what a person typed.
                 _log.error("a step failed: %s", type(error).__name__)

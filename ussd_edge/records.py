@@ -6,67 +6,113 @@ formats that edges of earlier releases share with this one (sessions.py).
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Any, TypeVar, cast
 
 import msgspec
 
 from ussd_edge.menu.answers import Offer
 from ussd_edge.sessions import Kept, Sealer, store_key
-from ussd_edge.store import SessionStore
+from ussd_edge.store import EmbeddedStore, SessionStore
 
 Value = TypeVar("Value")
 Context = tuple[str, ...]  # what a record belongs to: its key, and the associated data of its encryption
 
 
-class Records:
-    """Every method that uses the store may raise StoreDownError. `clock_ms` is the time of day."""
+class Records(ABC):
+    """Every method may raise StoreDownError. A record is gone after the `seconds` that it was stored for, and a reader
+    may ask for a younger one. `clock_ms` is the time of day."""
 
     def __init__(self, store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> None:
         self.store, self.sealer, self.clock_ms = store, sealer, clock_ms
-        self._is_remote = store.is_remote
 
-    async def get(self, context: Context, kind: type[Value], age_s_max: int) -> Value | None:
-        stored = await self.store.get(store_key(*context) if self._is_remote else context)
-        return self._decoded(stored, context, kind, age_s_max) if stored else None
+    @abstractmethod
+    async def get(self, context: Context, kind: type[Value], age_s_max: int) -> Value | None: ...
 
-    def put(self, context: Context, value: object, seconds: int) -> Awaitable[None]:
-        key, stored = self._encoded(context, value)
-        return self.store.put(key, stored, seconds)
+    @abstractmethod
+    async def put(self, context: Context, value: object, seconds: int) -> None: ...
 
-    def add(self, context: Context, value: object, seconds: int) -> Awaitable[bool]:
+    @abstractmethod
+    async def add(self, context: Context, value: object, seconds: int) -> bool:
         """Store the value unless the context has one, and return whether it was stored."""
-        key, stored = self._encoded(context, value)
-        return self.store.add(key, stored, seconds)
 
-    def drop(self, context: Context) -> Awaitable[None]:
-        return self.store.drop(store_key(*context) if self._is_remote else context)
+    @abstractmethod
+    async def drop(self, context: Context) -> None: ...
 
     async def get_session(self, context: Context, age_s_max: int) -> tuple[Kept | None, bool]:
         """Return the session, and whether a fail-over of the store may have lost a later version."""
-        found = await self.store.get_session(store_key(*context) if self._is_remote else context)
-        return self._decoded(found.value, context, Kept, age_s_max) if found.value else None, found.may_be_stale
+        return await self.get(context, Kept, age_s_max), False
 
-    def put_session(self, context: Context, kept: Kept, seconds: int) -> Awaitable[None]:
-        key, stored = self._encoded(context, kept)
-        return self.store.put_session(key, stored, seconds)
+    async def put_session(self, context: Context, kept: Kept, seconds: int) -> None:
+        await self.put(context, kept, seconds)
 
-    def _encoded(self, context: Context, value: object) -> tuple[Any, Any]:
-        if type(value) is str:  # a language or a time, which is no secret and expires with its key
-            return store_key(*context) if self._is_remote else context, value
-        if not self._is_remote:
-            return context, (value.at_ms if type(value) is Kept else self.clock_ms(), value)
-        if type(value) is Kept:
-            return store_key(*context), self.sealer.seal(value, *context)
-        plain = {"p": msgspec.to_builtins(value), "t": self.clock_ms()}
-        return store_key(*context), self.sealer.seal_plain(plain, *context)
 
-    def _decoded(self, stored: Any, context: Context, kind: type[Any], age_s_max: int) -> Any:
-        if kind is str:
-            return stored
+def records_in(store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> Records:
+    return (_RemoteRecords if store.is_remote else _EmbeddedRecords)(store, sealer, clock_ms)
+
+
+class _EmbeddedRecords(Records):
+    def __init__(self, store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> None:
+        super().__init__(store, sealer, clock_ms)
+        embedded = cast("EmbeddedStore", store)
+        self._kept, self._kept_max = embedded.objects, embedded.sessions_max
+
+    async def get(self, context: Context, kind: type[Value], age_s_max: int) -> Value | None:
+        if context not in self._kept:
+            return None
+        at_ms, seconds, value = self._kept[context]
+        return value if (self.clock_ms() - at_ms) / 1_000 <= min(seconds, age_s_max) else None
+
+    async def put(self, context: Context, value: object, seconds: int) -> None:
+        kept = self._kept
+        kept[context] = self.clock_ms(), seconds, value
+        kept.move_to_end(context)
+        if len(kept) > self._kept_max:
+            kept.popitem(last=False)
+
+    async def add(self, context: Context, value: object, seconds: int) -> bool:
+        if context in self._kept and await self.get(context, object, seconds) is not None:
+            return False
+        await self.put(context, value, seconds)
+        return True
+
+    async def drop(self, context: Context) -> None:
+        self._kept.pop(context, None)
+
+
+class _RemoteRecords(Records):
+    async def get(self, context: Context, kind: type[Value], age_s_max: int) -> Value | None:
+        value: Value | None = self._decoded(await self.store.get(store_key(*context)), context, kind, age_s_max)
+        return value
+
+    async def put(self, context: Context, value: object, seconds: int) -> None:
+        await self.store.put(store_key(*context), self._encoded(context, value), seconds)
+
+    async def add(self, context: Context, value: object, seconds: int) -> bool:
+        return await self.store.add(store_key(*context), self._encoded(context, value), seconds)
+
+    async def drop(self, context: Context) -> None:
+        await self.store.drop(store_key(*context))
+
+    async def get_session(self, context: Context, age_s_max: int) -> tuple[Kept | None, bool]:
+        found = await self.store.get_session(store_key(*context))
+        return self._decoded(found.value, context, Kept, age_s_max), found.may_be_stale
+
+    async def put_session(self, context: Context, kept: Kept, seconds: int) -> None:
+        await self.store.put_session(store_key(*context), self._encoded(context, kept), seconds)
+
+    def _encoded(self, context: Context, value: object) -> str:
+        if isinstance(value, str):  # a language or a time, which is no secret
+            return value
+        if isinstance(value, Kept):
+            return self.sealer.seal(value, *context)
+        return self.sealer.seal_plain({"p": msgspec.to_builtins(value), "t": self.clock_ms()}, *context)
+
+    def _decoded(self, stored: str | None, context: Context, kind: type[Any], age_s_max: int) -> Any:
+        if not stored or kind is str:
+            return stored or None
         now_ms, age_ms_max = self.clock_ms(), age_s_max * 1_000
-        if not self._is_remote:
-            return stored[1] if now_ms - stored[0] <= age_ms_max else None
         if kind is Kept:
             return self.sealer.open(stored, *context, now_ms=now_ms, age_ms_max=age_ms_max)
         if kind is Offer and stored.isdecimal():  # release 0.2.0 stored only the fee of a plain payment

@@ -123,7 +123,9 @@ class Steps:
             return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
         if not place.inputs:
             place = await self._offering(step, place, live, call)
-        place, call.is_placed = chosen(place), True
+        if place.offered is not None:
+            place = chosen(place)
+        call.is_placed = True
         if place.offered is None:
             screen = await self._converse(place, live, call)
         else:
@@ -155,10 +157,8 @@ class Steps:
             return await self._begun(gateway, step, context)
         if gateway.carries_token:
             sealer, age_ms_max = self._records.sealer, SESSION_S_MAX * 1_000
-            kept, may_be_stale = (
-                sealer.open(step.token, *context, now_ms=self._clock_ms(), age_ms_max=age_ms_max),
-                False,
-            )
+            kept = sealer.open(step.token, *context, now_ms=self._clock_ms(), age_ms_max=age_ms_max)
+            may_be_stale = False
         else:
             kept, may_be_stale = await self._records.get_session(context, SESSION_S_MAX)
         if step.tail is not None and (kept is None or kept.ended or not (kept.inputs or kept.offered)):
@@ -166,10 +166,8 @@ class Steps:
         # An ended session has no later step to lose, unless the next session may have the same number.
         is_final = kept is not None and kept.ended and step.session_id and not gateway.numbers_come_again
         if may_be_stale and not is_final:
-            if kept is None or kept.ended:
-                return await self._begun(
-                    gateway, step, context
-                )  # the fail-over may have lost this session's first screen
+            if kept is None or kept.ended:  # the fail-over may have lost this session's first screen
+                return await self._begun(gateway, step, context)
             # The phone may be answering a later screen than the one kept, so the input is not used.
             return Place(kept.origin, kept.inputs, kept.offered, is_repeated=True)
         if kept is None:

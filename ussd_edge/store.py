@@ -15,30 +15,30 @@ class StoreDownError(Exception):
 
 
 class Found(NamedTuple):
-    value: Any
+    value: str | None
     may_be_stale: bool = False  # another server has taken over since, and may have missed the last writes
 
 
 class SessionStore(Protocol):
-    """Each call may raise StoreDownError. A remote store takes only strings, and its calls may take time."""
+    """Each call may raise StoreDownError. The calls of a remote store may take time."""
 
     is_remote: bool
 
-    async def get(self, key: Any) -> Any: ...
+    async def get(self, key: str) -> str | None: ...
 
-    async def put(self, key: Any, value: Any, seconds_max: int) -> None: ...
+    async def put(self, key: str, value: str, seconds_max: int) -> None: ...
 
-    async def add(self, key: Any, value: Any, seconds_max: int) -> bool:
+    async def add(self, key: str, value: str, seconds_max: int) -> bool:
         """Only where there is nothing yet; whether it was put."""
         ...
 
-    async def drop(self, key: Any) -> None: ...
+    async def drop(self, key: str) -> None: ...
 
-    async def get_session(self, key: Any) -> Found:
+    async def get_session(self, key: str) -> Found:
         """For what a step cannot do without: this and `put_session` wait for a fail-over, until they are cancelled."""
         ...
 
-    async def put_session(self, key: Any, value: Any, seconds_max: int) -> None: ...
+    async def put_session(self, key: str, value: str, seconds_max: int) -> None: ...
 
     async def close(self) -> None: ...
 
@@ -49,33 +49,35 @@ class EmbeddedStore:
     is_remote = False
 
     def __init__(self, sessions_max: int = SESSIONS_MAX) -> None:
-        self._sessions_max = sessions_max
-        self._kept: OrderedDict[Any, tuple[float, Any]] = OrderedDict()
+        self.sessions_max = sessions_max
+        self._kept: OrderedDict[str, tuple[float, str]] = OrderedDict()
+        self.objects: OrderedDict[tuple[str, ...], tuple[int, int, Any]] = OrderedDict()  # see records.py
 
-    async def get(self, key: Any) -> Any:
+    async def get(self, key: str) -> str | None:
         kept = self._kept.get(key)
         return kept[1] if kept is not None and time.monotonic() < kept[0] else None
 
-    async def put(self, key: Any, value: Any, seconds_max: int) -> None:
+    async def put(self, key: str, value: str, seconds_max: int) -> None:
         self._kept[key] = (time.monotonic() + seconds_max, value)
         self._kept.move_to_end(key)
-        if len(self._kept) > self._sessions_max:
+        if len(self._kept) > self.sessions_max:
             self._kept.popitem(last=False)
 
-    async def add(self, key: Any, value: Any, seconds_max: int) -> bool:
+    async def add(self, key: str, value: str, seconds_max: int) -> bool:
         if key in self._kept and await self.get(key) is not None:
             return False
         await self.put(key, value, seconds_max)
         return True
 
-    async def drop(self, key: Any) -> None:
+    async def drop(self, key: str) -> None:
         self._kept.pop(key, None)
 
-    async def get_session(self, key: Any) -> Found:
+    async def get_session(self, key: str) -> Found:
         return Found(await self.get(key))
 
-    async def put_session(self, key: Any, value: Any, seconds_max: int) -> None:
+    async def put_session(self, key: str, value: str, seconds_max: int) -> None:
         await self.put(key, value, seconds_max)
 
     async def close(self) -> None:
         self._kept.clear()
+        self.objects.clear()

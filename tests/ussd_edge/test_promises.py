@@ -14,7 +14,7 @@ from tests.ussd_edge.edge import PIN, Clock, Node, SharedStore, running_edge, ru
 from tests.ussd_edge.wires import WHOLE_PATH, WIRES, AfricasTalking, Hubtel, Wire, replay
 from ussd_edge.menu import texts
 from ussd_edge.promises import Promise, Promises
-from ussd_edge.records import Records
+from ussd_edge.records import records_in
 from ussd_edge.sessions import Origin, Sealer
 from ussd_edge.store import EmbeddedStore, StoreDownError
 
@@ -42,7 +42,7 @@ class Edge:
             await self.store.drop(key)
 
 
-class WatchedStore(EmbeddedStore):
+class WatchedStore(SharedStore):
     def __init__(self) -> None:
         super().__init__()
         self.promised: set[str] = set()
@@ -205,7 +205,7 @@ async def test_without_a_store_nothing_is_promised(edge: Edge) -> None:
 
 def promises(store: EmbeddedStore, key: bytes = b"k" * 32, **changes: str) -> Promises:
     names = {"session": "s1", "msisdn": "254712000001"} | changes
-    return Promises(Records(store, Sealer(key), lambda: 1_000), Origin("x", names["session"]), names["msisdn"])
+    return Promises(records_in(store, Sealer(key), lambda: 1_000), Origin("x", names["session"]), names["msisdn"])
 
 
 PROMISE = Promise("14", "cXVvdGU=", "Nakato", 700, 28_450, "UGX", "28.45", 9)

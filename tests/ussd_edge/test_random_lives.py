@@ -23,7 +23,7 @@ from ussd_edge.ledger.holder import Holder
 from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import converse
 from ussd_edge.menu.walk import Phone
-from ussd_edge.records import Records
+from ussd_edge.records import records_in
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length
 from ussd_edge.sessions import Origin, Sealer
 from ussd_edge.store import EmbeddedStore
@@ -43,7 +43,7 @@ class Lives(Town):
 
     async def shows(self, who: str, session: int, inputs: list[str], language: str) -> Screen:
         origin = Origin("test", f"{who}.{session}")
-        records = Records(self.store, self.sealer, lambda: 1)
+        records = records_in(self.store, self.sealer, lambda: 1)
         answers = LedgerAnswers(Holder(self.client, PHONES[who], "KES"), records, origin, Deadlines())
         conversation = converse(tuple(inputs), Phone(PHONES[who], WORDS_OF, language))
         try:

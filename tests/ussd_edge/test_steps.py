@@ -217,6 +217,8 @@ async def test_the_state_shows_nothing(edge: httpx.AsyncClient) -> None:
 
 
 class Down(EmbeddedStore):
+    is_remote = True
+
     async def get(self, key: str) -> str | None:
         raise StoreDownError("down")
 

@@ -4,12 +4,16 @@ When a session is over it posts an event to /events."""
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 
 from ussd_edge.gateways.fields import choice_of, form_fields, msisdn_of, needed, session_of, split_path
 from ussd_edge.gateways.seam import Gateway, HttpCall, NoSuchPathError, Phase, Reply, Showing, Step
+from ussd_edge.limits import LIVE_SESSIONS_MAX
 
 NAME = "africastalking"
 _UNIQUE = re.compile(r"ATUid_[0-9a-f]{32}", re.ASCII)
+_PLAIN_TEXT = re.compile(rb"&text=((?:[0-9]|%2A)*+)(?![^&])")  # only digits and stars
+_CACHED_BYTES_MAX = 512
 _ENDINGS = {"success": "success", "incomplete": "incomplete", "failed": "failed"}
 
 
@@ -18,11 +22,23 @@ def parse(call: HttpCall, service_code: str) -> Step:
         return _event(call)
     if call.path:
         raise NoSuchPathError
-    form = form_fields(call.body)
+    typed = _PLAIN_TEXT.search(call.body)
+    if typed is None or len(call.body) > _CACHED_BYTES_MAX:
+        session_id, msisdn, code, text = _read(call.body, call.currency)
+    else:
+        session_id, msisdn, code, _ = _read_once(call.body.replace(typed[0], b"&text=", 1), call.currency)
+        text = typed[1].replace(b"%2A", b"*").decode()
+    return Step(Phase.PATH, session_id, msisdn, split_path(text), () if code == service_code else None)
+
+
+def _read(body: bytes, currency: str) -> tuple[str, str, str, str]:
+    form = form_fields(body)
     needed(form, "sessionId", "serviceCode", "phoneNumber", "text")
-    session_id, msisdn = session_of(form, "sessionId"), msisdn_of(form, "phoneNumber", call.currency)
-    tail = () if form["serviceCode"] == service_code else None
-    return Step(Phase.PATH, session_id, msisdn, split_path(form["text"]), tail)
+    return session_of(form, "sessionId"), msisdn_of(form, "phoneNumber", currency), form["serviceCode"], form["text"]
+
+
+# Apart from the text, all requests of a session are the same. The cache never sees the text, which may hold a PIN.
+_read_once = lru_cache(maxsize=LIVE_SESSIONS_MAX)(_read)
 
 
 def _event(call: HttpCall) -> Step:
@@ -35,7 +51,7 @@ def _event(call: HttpCall) -> Step:
 def render(step: Step, showing: Showing) -> Reply:
     if step.phase is Phase.END:
         return Reply(b"")
-    return Reply(f"{'END' if showing.ends else 'CON'} {showing.text}".encode())
+    return Reply((b"END " if showing.ends else b"CON ") + showing.text.encode())
 
 
 GATEWAY = Gateway(

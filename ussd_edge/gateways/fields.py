@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from operator import methodcaller
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -16,6 +17,7 @@ Fields = Mapping[str, str]
 _SESSION = re.compile(rf"[0-9A-Za-z_.:-]{{1,{SESSION_ID_CHARACTERS_MAX}}}", re.ASCII)
 _PHONE = re.compile(r"\+?[1-9][0-9]{8,14}", re.ASCII)
 _OPERATION = re.compile(r"[0-9]{1,3}")
+_name_and_value = methodcaller("split", "=", 1)
 _TRUE, _FALSE = frozenset({"true", "1", "yes"}), frozenset({"false", "0", "no"})
 
 
@@ -39,9 +41,9 @@ def _plain_form(raw: bytes) -> Fields | None:
     text = raw.replace(b"+", b" ").replace(b"%2A", b"*").replace(b"%23", b"#").replace(b"%2B", b"+")
     if b"%" in text or not text.isascii():
         return None
-    pairs = [pair.split("=", 1) for pair in text.decode().split("&")]
+    pairs = text.decode().split("&")
     try:
-        fields = dict(pairs)
+        fields = dict(map(_name_and_value, pairs))
     except ValueError:
         return None
     return fields if len(fields) == len(pairs) <= FIELDS_MAX else None

@@ -28,7 +28,7 @@ class AskFirstQuote:
     screen: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class AskPay:
     """`step` is the place of the PIN among the session's inputs: the same step is the same payment. `screen`: which
     one showed the quote that the PIN is for."""

@@ -46,16 +46,12 @@ class Screen:
         return shortened(self.text, SCREEN_SEPTETS_MAX)
 
 
+@lru_cache(maxsize=256)  # menus are the same for every phone, and a step often measures its screen twice
 def pages(view: View, more: str, septets_max: int) -> Sequence[str]:
     """Return the pages of a view, at least one. The key for the main menu is left out where that saves a page."""
     whole = "\n".join(filter(None, (*view.lines, view.prompt, *view.keys)))
     if len(whole) <= septets_max and "\n\n" not in f"\n{whole}\n" and length(whole) <= septets_max:
         return (whole,)
-    return _fitted(view, more, septets_max)
-
-
-@lru_cache(maxsize=512)  # menus are the same for every phone of a language and screen size
-def _fitted(view: View, more: str, septets_max: int) -> Sequence[str]:
     lines = [line for text in view.lines for line in text.split("\n") if line]
     prompt = [view.prompt] if view.prompt else []
     for keys in (view.keys, view.keys[:1]):

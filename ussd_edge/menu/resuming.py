@@ -18,7 +18,7 @@ from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import NEXT, Screen
 from ussd_edge.menu.session import converse, fold, screen_of
 from ussd_edge.menu.texts import N_
-from ussd_edge.menu.walk import GO_ON, Phone, Walk
+from ussd_edge.menu.walk import GO_ON, Phone, Walk, first_walk
 from ussd_edge.menu.words import Words
 
 STILL_NOT_KNOWN = N_("We still do not know if {amount} for {name} was paid. Do NOT pay it again.")
@@ -76,7 +76,7 @@ def first_screen(recap: str, inputs: Sequence[Input], phone: Phone) -> Asking[Sc
     if len(inputs) > INPUTS_MAX:
         return (yield from converse(inputs, phone))
     page = len(list(takewhile(lambda one: text_of(one) == NEXT, reversed(inputs))))
-    at = Walk(phone, phone.language, path=list(inputs), page=page, notice=recap)
+    at = replace(first_walk(phone), path=list(inputs), page=page, notice=recap)
     outcome = "resume_offered" if offers_key(recap) else "continue"
     return screen_of(at, replace((yield from menus.home(at)), outcome=outcome))
 

@@ -40,7 +40,7 @@ from ussd_edge.menu.marks import Input, Turn, WrongPin, text_of
 from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, Screen, View
 from ussd_edge.menu.texts import LANGUAGES, N_
-from ussd_edge.menu.walk import BACK, GO_ON, HOME, Phone, Walk, last_view
+from ussd_edge.menu.walk import BACK, GO_ON, HOME, Phone, Walk, first_walk, last_view
 
 _NOT_LISTED = ((fields.REQUEST, "request_not_found"), (fields.RETURN, "original_not_found"))
 
@@ -79,37 +79,36 @@ class Progress:
         self._hash = 0
 
     def save(self, at: Walk) -> None:
-        self._walk, self._hash = at.fork(), hash((at.may_be_resumed, *at.inputs[: len(at.path)]))
-        self._walk.inputs = ()
+        self._walk = replace(at, inputs=(), path=at.path.copy())
+        self._hash = hash((at.may_be_resumed, *at.inputs[: len(at.path)]))
 
-    def resume(self, inputs: Sequence[Input], phone: Phone, *, is_resumed: bool) -> Walk:
+    def resume(self, inputs: Sequence[Input], phone: Phone, is_resumed: bool) -> Walk:
         """Return the saved state if the inputs continue it, and otherwise the state before the first input."""
         saved = self._walk
-        is_longer = saved is not None and saved.phone is phone and len(saved.path) < len(inputs)
-        if saved is None or not is_longer or self._hash != hash((is_resumed, *inputs[: len(saved.path)])):
-            return Walk(phone, phone.language, inputs, may_be_resumed=is_resumed)
-        at = saved.fork()
-        at.inputs = inputs
-        return at
+        if saved is not None and saved.phone is phone:
+            count = len(saved.path)
+            if count < len(inputs) and self._hash == hash((is_resumed, *inputs[:count])):
+                return replace(saved, inputs=inputs, path=saved.path.copy())
+        return first_walk(phone, inputs, is_resumed=is_resumed)
 
 
 def converse(
     inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False, progress: Progress | None = None
 ) -> Asking[Screen]:
     """Return the screen for these inputs, and yield what must be asked first."""
-    at = yield from fold(inputs, phone, is_resumed=is_resumed, progress=progress)
+    at = yield from fold(inputs, phone, is_resumed, progress)
     return screen_of(at, (yield from _view(at)))
 
 
 def fold(
-    inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False, progress: Progress | None = None
+    inputs: Sequence[Input], phone: Phone, is_resumed: bool = False, progress: Progress | None = None
 ) -> Asking[Walk]:
     progress = progress or Progress()
-    at = progress.resume(inputs, phone, is_resumed=is_resumed)
+    at = progress.resume(inputs, phone, is_resumed)
     unread = inputs[len(at.path) :]
     for raw in unread:
         if len(inputs) > INPUTS_MAX or (type(raw) is str and len(raw) > INPUT_CHARACTERS_MAX):
-            at, unread = Walk(phone, phone.language, inputs), inputs
+            at, unread = first_walk(phone, inputs), inputs
             at.ending = at.end(texts.TOO_LONG, "too_long")
             break
     for raw in unread:
@@ -117,7 +116,8 @@ def fold(
             was_provisional = at.is_provisional
             at.path.append(raw)
             yield from _read(at, raw)
-            if type(at.path[-1]) is WrongPin:  # that verdict is final, and the ledger need not be asked for it again
+            # The verdict on a wrong PIN is final, so the ledger need not be asked for it again.
+            if at.is_provisional and type(at.path[-1]) is WrongPin:
                 at.is_provisional = was_provisional
             if not at.is_provisional and at.ending is None:
                 progress.save(at)

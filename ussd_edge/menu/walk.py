@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import cast
 
 from msgspec import Struct
 
@@ -37,6 +36,7 @@ class Phone(Struct, frozen=True, gc=False):
 class Walk(Struct, gc=False):
     phone: Phone
     language: str
+    words: Words  # of that language
     inputs: Sequence[Input] = ()
     path: list[Input] = []  # up to the input that is being read
     accepted: tuple[str, ...] = ()
@@ -57,18 +57,8 @@ class Walk(Struct, gc=False):
     permit: str = ""  # as in Turn
     digest: str = ""
     ending: Turn | None = None
-    words: Words = cast("Words", None)  # of the language
     is_provisional: bool = False  # an input was read by what follows it, so a longer path may read it differently
     _order: tuple[Place, Order | None] | None = None  # the order of that place
-
-    def __post_init__(self) -> None:
-        if self.words is None:
-            self.speak(self.language)
-
-    def fork(self) -> Walk:
-        forked = self.__copy__()
-        forked.path = self.path.copy()
-        return forked
 
     def speak(self, language: str) -> None:
         self.language, self.words = language, self.phone.words_of[language]
@@ -152,7 +142,7 @@ class Walk(Struct, gc=False):
         return self.offer
 
     def goes_on_after(self, turn: Turn) -> bool:
-        return not turn.outcome or len(self.pages(View((turn.text,)))) > 1
+        return not turn.outcome or len(self.pages(last_view(turn.text, turn.outcome))) > 1
 
     # --- endings ----------------------------------------------------------------------------------------------------
 
@@ -188,6 +178,11 @@ class Walk(Struct, gc=False):
 
     def pages(self, view: View) -> Sequence[str]:
         return pages(view, self.words.more, self.phone.septets_max)
+
+
+def first_walk(phone: Phone, inputs: Sequence[Input] = (), *, is_resumed: bool = False) -> Walk:
+    """Return the state before the first input."""
+    return Walk(phone, phone.language, phone.words_of[phone.language], inputs, may_be_resumed=is_resumed)
 
 
 def last_view(text: str, outcome: str) -> View:

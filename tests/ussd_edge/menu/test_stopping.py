@@ -14,7 +14,7 @@ from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.payment_texts import waits
 from ussd_edge.menu.session import dialled_inputs
 from ussd_edge.menu.texts import LANGUAGES
-from ussd_edge.menu.walk import Phone, Walk
+from ussd_edge.menu.walk import Phone, first_walk
 from ussd_edge.septets import SCREEN_SEPTETS_MAX, length
 
 SENT = ("1", STOPPABLE_ONE, "500", PIN)
@@ -122,7 +122,7 @@ def test_a_number_that_is_dialled_stops_nothing_by_itself() -> None:
 
 @pytest.mark.parametrize("language", list(LANGUAGES))
 def test_it_fits_in_every_language(language: str) -> None:
-    words, at = WORDS_OF[language], Walk(Phone("", WORDS_OF), language)
+    words, at = WORDS_OF[language], first_walk(Phone("", WORDS_OF, language))
     long = Answer("ok", "W" * 60, 30_900, 99_999_999_99, amount_minor=24_999_999, receipt="8Q4ZK1N0WT", left_s=120)
     order = Order(Kind.SEND_MONEY, STOPPABLE_ONE, 24_999_999)
     room = SCREEN_SEPTETS_MAX - length(words.complaint("Choose a number from the list."))
