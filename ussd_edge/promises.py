@@ -47,7 +47,8 @@ class Promises:
 
     def __init__(self, records: Records, origin: Origin, msisdn: str) -> None:
         self._records, self._begun_ms = records, origin.begun_ms
-        self._context = self._number = ("promise", origin.gateway, origin.session_id, msisdn)
+        self._number = ("promise", origin.gateway, origin.session_id, msisdn)
+        self._context: tuple[str, ...] = self._number
         if origin.follows_ms:  # what the earlier session with this number was shown does not bind this one
             self._context = (*self._number, f"after {origin.follows_ms}")
 
