@@ -7,14 +7,14 @@ from __future__ import annotations
 
 import threading
 import unicodedata
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 from itertools import combinations
 
 from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.tiers import NS
 from node.service.payments.parties import BUSINESS_KEYS
-from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import LedgerStore
 
 RELOAD_S = 3_600  # a business that was renamed is found within this time
 NEW_ACCOUNTS_MAX = 10_000  # that are read one by one; beyond that, loading all businesses again is cheaper
@@ -53,8 +53,8 @@ def marked(name: str, mark: str) -> str:
 class BusinessNames:
     """The skeletons of the names of tills, paybills and agents."""
 
-    def __init__(self, view: LedgerView) -> None:
-        self._store, self._time_ns = view.store, view.time_ns
+    def __init__(self, store: LedgerStore, time_ns: Callable[[], int]) -> None:
+        self._store, self._time_ns = store, time_ns
         self._names: dict[int, set[str]] = {}  # by ledger
         self._accounts_read = self._reload_ns = 0
         self._reading = threading.Lock()

@@ -53,7 +53,7 @@ class CustomersServicer(customers_pb2_grpc.CustomersServiceServicer):
     ) -> None:
         self._view, self._pipeline, self._barrier, self._guard = view, pipeline, barrier, guard
         self._standings = Standings(view)
-        self._business_names = BusinessNames(view)
+        self._business_names = BusinessNames(view.store, view.time_ns)
         self._log = DecisionLog(view, admission, guard)
         self._office = BackOffice(self._standings, Proposals(view.store, admission, view.time_ns))
 

@@ -33,6 +33,7 @@ class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
     reserved_names: tuple[str, ...] = ("Kibubu", "Customer Care", "Customer Service")  # no name may contain one
     unverified_mark: str = ""  # follows the name of an account whose ID nobody has seen
     id_forms: dict[str, str] = msgspec.field(default_factory=dict)  # a regular expression for each kind of ID
+    pool_deposit_commissions: bool = False  # deposits to unproven accounts earn as one (payments/deposits.py)
 
     def has_id_form(self, id_kind: str, id_number: str) -> bool:
         """`id_number` is normalised. A kind of ID without a form takes any number."""
@@ -44,6 +45,9 @@ class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
 
     def offers_registration(self, *, by_agent: bool) -> bool:
         return bool(self.tier_by_id and (self.agent_registrations_day_max if by_agent else self.self_registration_tier))
+
+
+NOTHING_OFFERED = CustomerSettings("")  # in force without a document
 
 
 def settings_from(body: bytes) -> CustomerSettings:

@@ -16,8 +16,7 @@ from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import SIM_SHIFT
 from node.service.customers import blocks
 from node.service.customers.records import Claim, Customer, IdClaims, Identity, PinReset, Registration, read
-from node.service.customers.settings import KIND, CustomerSettings, settings_from
-from node.service.documents.in_force import InForce
+from node.service.customers.settings import NOTHING_OFFERED, CustomerSettings
 from node.service.limits import ID_TRIES_MAX, RESET_BARRED_DAYS, RESET_READY_DAYS
 from node.service.payments.usage import usage_of
 from node.service.payments.view import LedgerView
@@ -25,7 +24,6 @@ from node.service.payments.view import LedgerView
 DAY_NS = DAY_S * NS
 SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _LOCKED, _TEMPORARY = int(AccountFlag.PIN_LOCKED), int(AccountFlag.PIN_TEMPORARY)
-_NOTHING_OFFERED = CustomerSettings("")
 
 
 class Phone(Struct, frozen=True, gc=False):
@@ -42,13 +40,10 @@ class Standings:
     def __init__(self, view: LedgerView) -> None:
         self.view, self.store = view, view.store
         self.rows_at_hand: dict[int, list[int]] = {}  # by account; whoever has read many rows at once puts them here
-        self._settings = {
-            letters: InForce(view.store, KIND, letters, lambda one: settings_from(one.body), _NOTHING_OFFERED)
-            for letters in CURRENCIES
-        }
+        self._settings = view.customer_settings
 
     def settings(self, currency: str) -> CustomerSettings:
-        return self._settings[currency]() if currency in self._settings else _NOTHING_OFFERED
+        return self._settings[currency]() if currency in self._settings else NOTHING_OFFERED
 
     def phone(self, currency: str, msisdn: str) -> Phone:
         if currency not in CURRENCIES:

@@ -5,9 +5,9 @@ So all that one agent deposits to one account within a local day earns the commi
 their sum would not do: a small piece that lifts the sum into the next band keeps its reward when the large one is
 given back.
 
-An agent could split a deposit over many SIM cards instead, and collect the money again by free sends. So the accounts
-that an agent can create at will count as one account: those whose ID nobody has seen, and those that this agent has
-registered in the last NEW_CUSTOMER_DAYS days.
+An agent could split a deposit over many SIM cards instead, and collect the money again by free sends. So where the
+`customers` document sets `pool_deposit_commissions`, the accounts that an agent can create at will count as one
+account: those whose ID nobody has seen, and those that this agent has registered in the last NEW_CUSTOMER_DAYS days.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import TransferCode
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_IN
@@ -31,8 +32,9 @@ NEW_CUSTOMER_DAYS = 30
 def paid_as_one(view: LedgerView, order: Order, fee: Fee, tariff: Tariff, now_ns: int) -> Fee:
     """The fee with the commission that is left for this piece."""
     agent, payee, since_ns = order.payer_account, order.payee_account, tariff.clock.midnight_ns(now_ns)
+    settings = view.customer_settings[BY_NUMBER[order.ledger].letters]()
     is_pooled = partial(_is_unproven, view, agent, now_ns)
-    if is_pooled(payee):
+    if settings.pool_deposit_commissions and is_pooled(payee):
         largest_minor = _largest_since(view, order, since_ns, agent, is_pooled)
     elif int(view.store.columns[payee, LAST_IN]) >= since_ns:
         largest_minor = _largest_since(view, order, since_ns, payee, lambda account: account == payee)

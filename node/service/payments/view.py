@@ -5,7 +5,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
+from node.ledger.currencies import CURRENCIES
 from node.payments.tariffs import Tariffs
+from node.service.customers.settings import KIND, NOTHING_OFFERED, settings_from
+from node.service.documents.in_force import InForce
 from node.service.documents.key_ring import KeyRing, KeySource
 from node.service.payments.cap_probes import CapProbes
 from node.service.payments.name_lookups import NameLookups
@@ -34,6 +37,10 @@ class LedgerView:
         self.name_lookups = NameLookups(store, tariffs, self.parties, time_ns)
         self.cap_probes = CapProbes()
         self.repeats = Repeats(store, self.past)
+        self.customer_settings = {
+            letters: InForce(store, KIND, letters, lambda one: settings_from(one.body), NOTHING_OFFERED)
+            for letters in CURRENCIES
+        }
 
     @property
     def pin_key(self) -> bytes:
