@@ -200,7 +200,8 @@ class Admission:
         if authors := authors_of(payments):
             command_bytes += bytes_max(authors)
         if command_bytes > COMMANDS_BYTES_MAX:
-            raise InvalidRequestError(f"commands: at most {COMMANDS_BYTES_MAX} bytes in one call, is {command_bytes}")
+            counted = f"{command_bytes} with its audit record" if authors else command_bytes
+            raise InvalidRequestError(f"commands: at most {COMMANDS_BYTES_MAX} bytes in one call, is {counted}")
         n_commands, n_transfers = len(commands), len(transfers) // TRANSFER.itemsize
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(

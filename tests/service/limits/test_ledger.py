@@ -101,7 +101,8 @@ async def test_bytes_of_the_commands_in_a_call(stub: Any) -> None:
     """A message may be larger than the commands of one log entry."""
 
     def send(size: int) -> Any:
-        return update(stub, add_handle=pb.Handle(key="till", value="1" * (size - 46)))  # the rest of the command
+        rest_of_command, audit_record = 46, 219
+        return update(stub, add_handle=pb.Handle(key="till", value="1" * (size - rest_of_command - audit_record)))
 
     assert statuses(await at_most(COMMANDS_BYTES_MAX, send)) == ["handle_value_malformed"]
 
