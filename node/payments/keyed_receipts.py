@@ -17,7 +17,7 @@ import json
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import UTC, date, datetime
+from datetime import date
 from functools import lru_cache
 
 import numpy as np
@@ -145,7 +145,7 @@ class Receipts:
         return _Cipher(self._table, form.day_letters(day)[0].encode() + self._key)
 
     def _day_of_quarter(self, quarter: int, ledger: int) -> _Day:
-        day = datetime.fromtimestamp(quarter * 900 + clock_of_ledger(ledger).offset_s, UTC).date()
+        day = clock_of_ledger(ledger).date_of(quarter * QUARTER_HOUR_NS)
         begins_s = form.midnight_s(day) - form.DAY_LEAD_S
         restored = (one.position for one in self._generations if one.restored_at_s >= begins_s)
         used = self._unkeyed if begins_s * 1_000_000_000 <= self._keyed_at_ns else []

@@ -34,7 +34,8 @@ SERVICES = {
     }
     | {f"kibubu.business.v1.{name}Service" for name in ("Operations", "Credentials", "Keys", "Callbacks", "Courier")}
     | {"kibubu.business.v1.AccountsService", "kibubu.consents.v1.ConsentsService"}
-    | {"kibubu.payments.v1.PayRequestsService", "kibubu.feed.v1.OutboxService"},
+    | {"kibubu.payments.v1.PayRequestsService", "kibubu.feed.v1.OutboxService"}
+    | {"kibubu.audit.v1.AuditService", "kibubu.screens.v1.ScreenReadsService", "kibubu.streams.v1.StreamsService"},
     "fraud": {"kibubu.fraud.v1.FraudService"},
 }
 RANDOM_IDS = re.compile(rb'"payment_id": "[0-9a-f]{32}"|"receipt": "[0-9A-Z]{10}"')  # any four digits occur in them
@@ -115,7 +116,7 @@ OF_THE_OUTBOX = (
 OF_THE_REVIEW_PAGE = ("kibubu_review_answers_total{", "kibubu_fraud_matured_rows 0.0")
 UNITS = (
     "seconds", "bytes", "total", "entries", "position", "transfers", "rows", "length", "term", "role", "info",
-    "connected", "accounts", "psi", "share", "room", "voter", "differs", "refused", "problems", "version",
+    "connected", "accounts", "psi", "share", "room", "voter", "differs", "refused", "problems", "version", "damaged",
 )  # fmt: skip
 
 

@@ -119,7 +119,6 @@ def test_a_cold_one_would(tmp_path: Path) -> None:
         "check_limits",
         "used",
         "apply_batch",
-        "find_ids",
         "candidates",
         "search_chunk",
         "_in_order",

@@ -14,6 +14,7 @@ import msgspec
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.phones import normalised
+from kibubu_process.country_clock import HOME
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import CommandStatus
 from node.ledger.tiers import DAY_S, NS
@@ -48,7 +49,7 @@ class NameLookups:
         """Whether this is the one name that the payer may see from this node without a record. Uses that chance up."""
         if payer >= len(self._free):
             self._free.frombytes(bytes(8 * (payer + _GROWTH - len(self._free))))
-        period = hash((last_paid_ns, self._time_ns() // _DAY_NS)) & 0xFFFF_FFFF
+        period = hash((last_paid_ns, HOME.day_number(self._time_ns()))) & 0xFFFF_FFFF
         lookup, before = period << 32 | hash(number) & 0xFFFF_FFFF, self._free[payer]
         if before >> 32 != period:
             self._free[payer] = before = lookup

@@ -222,7 +222,7 @@ async def test_bad_questions_are_refused(books: Books) -> None:
             asked = {"account_number": books.people["wanjiku"], field: value}
             with pytest.raises(InvalidRequestError, match=field):
                 await client.customer_statement(ledger_pb2.GetCustomerStatementRequest(**asked))
-        for token in ("x", "1", "0.5", "6.5", "1.999999999999", "1.2.3", "9" * 50):
+        for token in ("x", "1", "0.5", "6.5", "1.99999999999999", "1.2.3", "9" * 50):
             with pytest.raises(InvalidRequestError, match="page_token"):
                 await client.trial_balance(ledger_pb2.GetTrialBalanceRequest(page_token=token))
         with pytest.raises(InvalidRequestError, match="page_token"):

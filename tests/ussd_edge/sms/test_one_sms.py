@@ -56,6 +56,9 @@ def every_event() -> Iterator[feed_pb2.Event]:
     yield payment(12, "HELD", decide_by_time_ns=0)
     yield disputed(payment(12, "HELD"))
     yield feed_pb2.Event(manual_debit=payment(0).payment)
+    credited_voucher = payment(11)  # collected into the receiver's own account, not at an agent
+    credited_voucher.payment.payment.payee = ""
+    yield credited_voucher
     own_airtime = payment(4)
     own_airtime.payment.payment.payee = own_airtime.payment.payment.payer_msisdn
     yield own_airtime

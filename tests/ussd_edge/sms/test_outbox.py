@@ -366,7 +366,7 @@ async def test_after_a_restore_it_goes_on_by_itself(books: Books, tmp_path: Path
     second = await books.pay(2)
     async with running(books, book, gateway):
         sent = await gateway.until(3)
-        assert sorted(sms.id.partition(".")[0] for sms in sent) == [str(first.position), *[str(second.position)] * 2]
+        assert sorted(int(sms.id.partition(".")[0]) for sms in sent) == [first.position, *[second.position] * 2]
         assert book.cursor == (second.position + 1, 0)
     book.close()
 
