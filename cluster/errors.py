@@ -1,4 +1,4 @@
-"""How a command ends when it fails. docs/scripting.md explains the exit codes."""
+"""How a command ends when it fails. docs/integrate/scripting.md explains the exit codes."""
 
 from __future__ import annotations
 

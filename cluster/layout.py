@@ -228,7 +228,7 @@ class Layout:
 def needs_local_processes() -> LayoutError:
     return LayoutError(
         f"this command works on the processes and folders of a local cluster, but --cluster or {CLUSTER_VARIABLE} "
-        "names one on other machines; there systemctl starts and stops (docs/hosts/install.md)"
+        "names one on other machines; there systemctl starts and stops (docs/operate/hosts/install.md)"
     )
 
 

@@ -1,4 +1,4 @@
-# One image for each extra of kibubu-host (docs/hosts/containers.md). From the root of the repository:
+# One image for each extra of kibubu-host (docs/operate/hosts/containers.md). From the root of the repository:
 #   docker build -f deploy/Dockerfile --build-arg EXTRAS=node -t kibubu-node:0.2.0 .
 FROM python:3.13-slim-bookworm AS build
 ARG EXTRAS=node,edge,fraud

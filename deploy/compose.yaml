@@ -1,4 +1,4 @@
-# Three nodes, sidecar, USSD edge, Prometheus and Grafana on one machine: docs/hosts/containers.md.
+# Three nodes, sidecar, USSD edge, Prometheus and Grafana on one machine: docs/operate/hosts/containers.md.
 name: kibubu
 
 x-confined: &confined

@@ -1,7 +1,8 @@
 """Reads a process's TOML file into the tables that the process declares. A mistake names file, key and rule.
 
 A setting is declared as `name: Annotated[type, Meta(...), "its meaning"] = default`, where the title of the Meta is the
-rule in words; `kibubu_process.settings` has the common ones. docs/configuration.md is made from the same declarations.
+rule in words; `kibubu_process.settings` has the common ones.
+docs/reference/configuration.md is made from the same declarations.
 msgspec converts one setting at a time, because its own messages leave out the names of tables such as gateways.hubtel.
 """
 

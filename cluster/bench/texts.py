@@ -1,7 +1,7 @@
 """`python -m cluster.bench.texts`: how many texts a second real outboxes hand to a gateway that answers in 200 ms.
 
 On a cluster of its own the payments are made first, so a backlog waits. A run fails unless every text came, in each
-phone's order and no more often than docs/sms.md allows, and the books are right afterwards.
+phone's order and no more often than docs/operate/sms.md allows, and the books are right afterwards.
 """
 
 from __future__ import annotations

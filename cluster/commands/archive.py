@@ -92,4 +92,4 @@ def _report(node_ids: list[str], ask: Callable[[str], Archive]) -> None:
     if failures:
         raise errors.CommandError("\n".join(map(str, failures))) from failures[0]
     if unwell := [node_id for node_id, one in found.items() if one.problems]:
-        raise errors.CommandError(f"the archive of {', '.join(unwell)} needs repair: see docs/hosts/growth.md")
+        raise errors.CommandError(f"the archive of {', '.join(unwell)} needs repair: see docs/operate/hosts/growth.md")

@@ -94,7 +94,7 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
         url = f"http://{layout.prometheus_address}/api/v1/query"
         click.echo(f"  curl -s {url} --data-urlencode 'query=kibubu:transfers:rate1m'")
     if has_api and api_edge.has_sandbox(layout):
-        click.echo(f"\nAs a business (key {sandbox.KEY_ID}, secret {sandbox.SECRET}; docs/api/README.md):")
+        click.echo(f"\nAs a business (key {sandbox.KEY_ID}, secret {sandbox.SECRET}; docs/integrate/README.md):")
         click.echo(f"open http://{layout.edge_address}/phone, paste this, and enter Wanjiku's PIN there.")
         click.echo(f"  {line_to_paste(layout)}")
 

@@ -35,7 +35,7 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
     if record.has_begun:
         raise HostError(
             f"this cluster has begun before, as {layout.home / RECORD} says. A lost node joins by itself; where all "
-            "are lost, restore a backup (docs/hosts/backups.md)"
+            "are lost, restore a backup (docs/operate/hosts/backups.md)"
         )
     _wait_for_all(layout, caller, wait_s)
     has_elected = any(status and status.term for status in node_statuses(layout, caller).values())

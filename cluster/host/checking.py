@@ -68,7 +68,9 @@ def certificate(service: Service, host: str, root: Path) -> Iterator[Finding]:
     elif ends_soon(chain[0]):
         yield Finding(WARNING, "certificates", f"{folder / CERT} ends on {chain[0].not_valid_after_utc:%F}", _MAKE)
     elif all(map(ends_soon, trusted)):
-        yield Finding(WARNING, "certificates", f"the authority in {folder} ends soon", "renew it: docs/hosts/keys.md")
+        yield Finding(
+            WARNING, "certificates", f"the authority in {folder} ends soon", "renew it: docs/operate/hosts/keys.md"
+        )
 
 
 def files(manifest: Manifest, root: Path) -> Iterator[Finding]:

@@ -79,7 +79,7 @@ def of_room(folder: Path, free_bytes: int, reserve_mib: int) -> Finding:
     if free_bytes < reserve_mib << 20:
         return Finding(PROBLEM, "disk", text, f"make room: with less than {reserve_mib} MiB a node takes no payments")
     if free_bytes < ROOM_BYTES_GOOD:
-        return Finding(WARNING, "disk", text, "mount a larger disk there; docs/hosts/growth.md says how large")
+        return Finding(WARNING, "disk", text, "mount a larger disk there; docs/operate/hosts/growth.md says how large")
     return Finding(OK, "disk", text)
 
 

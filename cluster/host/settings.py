@@ -1,7 +1,7 @@
 """What each service's settings mean, and a configuration file that says so above every value.
 
-settings.json is made from the services' own declarations, as docs/configuration.md is, because the machine that makes
-the files need not have the services' libraries.
+settings.json is made from the services' own declarations, as docs/reference/configuration.md is, because the
+machine that makes the files need not have the services' libraries.
 """
 
 from __future__ import annotations
@@ -69,7 +69,9 @@ def explained(service: Service, host: str, values: Values) -> str:
         f"The {service.title} of {host}, made by `kibubu host make`. Change it in the plan: under "
         f"[settings.{service.name}] for all hosts, under [hosts.{host}.settings.{service.name}] for this one."
     )
-    return "\n".join([head, *own, "# These are left at their defaults; docs/configuration.md has more.\n", *defaults])
+    return "\n".join(
+        [head, *own, "# These are left at their defaults; docs/reference/configuration.md has more.\n", *defaults]
+    )
 
 
 def _comment(text: str) -> str:

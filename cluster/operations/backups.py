@@ -56,7 +56,9 @@ def variables_in(path: Path) -> dict[str, str]:
     try:
         lines = path.read_text(encoding="utf-8").splitlines()
     except (OSError, ValueError) as error:
-        raise CommandError(f"{path} names the store (docs/hosts/backups.md), and cannot be read: {error}") from error
+        raise CommandError(
+            f"{path} names the store (docs/operate/hosts/backups.md), and cannot be read: {error}"
+        ) from error
     variables = {}
     for number, line in enumerate(map(str.strip, lines), 1):
         if line and not line.startswith(("#", ";")):

@@ -17,7 +17,9 @@ from cluster.progress import Say
 
 _NOT_BEGUN = "no node has a vote: a new cluster begins with `kibubu host begin`, a lost one is restored from a backup"
 _POLL_S = 0.05
-_USUAL_LAG_S = 0.1  # the healthy followers of a busy leader apply an entry within this time (docs/consensus.md)
+_USUAL_LAG_S = (
+    0.1  # the healthy followers of a busy leader apply an entry within this time (docs/internals/consensus.md)
+)
 _REPORT_AFTER_S, _REPORT_EVERY_S = 3.0, 10.0  # an ordinary restart takes a second or two, and is not reported
 
 

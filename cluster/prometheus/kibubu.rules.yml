@@ -29,7 +29,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.node }} does not answer; the cluster goes on as long as a majority is up"
-          runbook: "On its host read `journalctl -u kibubu-node`, then start it; stop no other node meanwhile. A lost machine: docs/hosts/replace.md"
+          runbook: "On its host read `journalctl -u kibubu-node`, then start it; stop no other node meanwhile. A lost machine: docs/operate/hosts/replace.md"
       - alert: KibubuNoLeader
         expr: (sum(kibubu_raft_role{role="leader"}) or vector(0)) < 1
         for: 5s
@@ -50,7 +50,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.node }} runs but does not get on: its disk may hang"
-          runbook: "Look for disk errors in `dmesg` on its host and restart the node. If the disk is bad: docs/hosts/replace.md"
+          runbook: "Look for disk errors in `dmesg` on its host and restart the node. If the disk is bad: docs/operate/hosts/replace.md"
       - alert: KibubuStateDiffers
         expr: kibubu_state_differs > 0
         labels: {severity: critical}
@@ -73,7 +73,7 @@ groups:
           summary: >-
             The certificate of {{ $labels.job }} {{ $labels.node }} ends in {{ $value | printf "%.0f" }} days, and then nobody
             talks to it: put a new one in its place
-          runbook: "Renew it as docs/hosts/keys.md says; no restart is needed"
+          runbook: "Renew it as docs/operate/hosts/keys.md says; no restart is needed"
       - alert: KibubuAuthorityEnds
         expr: (min(kibubu_authority_expires_timestamp_seconds) - time()) / 86400 < 90
         labels: {severity: warning}
@@ -81,7 +81,7 @@ groups:
           summary: >-
             The authority of all certificates ends in {{ $value | printf "%.0f" }} days, and then no process talks to another:
             `kibubu certificates renew` puts it off while all of them run
-          runbook: "Renew or change the authority as docs/hosts/keys.md says, during working hours"
+          runbook: "Renew or change the authority as docs/operate/hosts/keys.md says, during working hours"
       - alert: KibubuServerRolesUnchecked
         expr: kibubu_checks_server_role{job!="fraud"} == 0
         for: 5m
@@ -90,7 +90,7 @@ groups:
           summary: >-
             {{ $labels.job }} {{ $labels.node }} takes any certificate of this cluster for a node's or the sidecar's: give all
             servers certificates that name their role, demand it, and restart it
-          runbook: "Follow 'servers prove their role' in docs/upgrading.md, during working hours"
+          runbook: "Follow 'servers prove their role' in docs/operate/upgrading.md, during working hours"
       - alert: KibubuTermsChangeOften
         expr: >-
           changes(max(kibubu_raft_term)[5m:10s]) > 3
@@ -135,7 +135,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Payments no longer look like those that the fraud model was trained on: {{ $labels.feature }}"
-          runbook: "Nothing at night. Ask the analysts whether a pay day or a campaign explains it; if it lasts, train again (docs/fraud.md)"
+          runbook: "Nothing at night. Ask the analysts whether a pay day or a campaign explains it; if it lasts, train again (docs/concepts/fraud.md)"
       - alert: KibubuFraudHoldsTooMany
         expr: |
           sum(rate(kibubu_fraud_scores_total{decision!="allow"}[5m])) / sum(rate(kibubu_fraud_scores_total[5m]))
@@ -144,7 +144,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The fraud model stops far more payments than its card expects"
-          runbook: "Have an analyst read `kibubu fraud queue`. If the payments are honest, take back the last change of model or thresholds (docs/fraud.md)"
+          runbook: "Have an analyst read `kibubu fraud queue`. If the payments are honest, take back the last change of model or thresholds (docs/concepts/fraud.md)"
       - alert: KibubuFraudMiscalibrated
         expr: >
           (kibubu_fraud_matured_rows >= 100)
@@ -153,7 +153,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Of decided payments the model expected far more or far less fraud than there was: train it again"
-          runbook: "Nothing at night. Train on the recent verdicts and compare the two models (docs/fraud.md)"
+          runbook: "Nothing at night. Train on the recent verdicts and compare the two models (docs/concepts/fraud.md)"
       - alert: KibubuReviewPageDown
         expr: up{job="review"} == 0
         for: 30s
@@ -261,7 +261,7 @@ groups:
           summary: >-
             More than one payment in twenty fails for a reason of ours: `kibubu status` and kibubu:payments:rate1m by outcome
             say which
-          runbook: "Run `kibubu status`, and look up the dashboard's most frequent refusal in docs/outcomes.md. Suspect the last change of tariff or tiers first"
+          runbook: "Run `kibubu status`, and look up the dashboard's most frequent refusal in docs/reference/statuses.md. Suspect the last change of tariff or tiers first"
       - alert: KibubuPinsAllWrong
         expr: |
           sum(rate(kibubu_pin_wrong_total[5m])) > 0.5 * sum(rate(kibubu_payments_total[5m]))
@@ -296,7 +296,7 @@ groups:
           summary: >-
             Node {{ $labels.node }} takes no new work, for it has no room; when all have none, every payment is refused:
             `kibubu status` says what is full
-          runbook: "Enlarge the disk or remove other files from it, never any of the node's data folder; it goes on by itself (docs/hosts/growth.md)"
+          runbook: "Enlarge the disk or remove other files from it, never any of the node's data folder; it goes on by itself (docs/operate/hosts/growth.md)"
       - alert: KibubuNodeJoins
         expr: kibubu_raft_voter == 0
         for: 15m
@@ -398,14 +398,14 @@ groups:
           summary: >-
             The {{ $labels.where }} of node {{ $labels.node }} will be full within two weeks, and then payments are refused:
             give all nodes larger disks
-          runbook: "Move old history away or enlarge the disks, one host after the other (docs/hosts/growth.md)"
+          runbook: "Move old history away or enlarge the disks, one host after the other (docs/operate/hosts/growth.md)"
       - alert: KibubuNoBackup
         expr: time() - max(kibubu_backup_timestamp_seconds) > 129600
         for: 12h
         labels: {severity: warning}
         annotations:
           summary: "No backup of the ledger is younger than two days"
-          runbook: "Read `journalctl -u kibubu-backup`, mend the cause and take a backup now (docs/hosts/backups.md)"
+          runbook: "Read `journalctl -u kibubu-backup`, mend the cause and take a backup now (docs/operate/hosts/backups.md)"
       # The copy of a ledger in which nothing has happened since is complete, however old.
       - alert: KibubuBackupIsOld
         expr: >-
@@ -415,13 +415,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "No copy that was checked by restoring it holds the last three hours of the ledger"
-          runbook: "Read `journalctl -u kibubu-backup`; `kibubu status` shows a node that lags (docs/hosts/backups.md)"
+          runbook: "Read `journalctl -u kibubu-backup`; `kibubu status` shows a node that lags (docs/operate/hosts/backups.md)"
       - alert: KibubuBackupStoreDamaged
         expr: max(kibubu_backup_store_damaged) > 0
         labels: {severity: critical}
         annotations:
           summary: "The backup store has copies that cannot be read, and new backups may fail"
-          runbook: "Run `kibubu backups list` and `kibubu backups repair` on a node's host (docs/hosts/backups.md)"
+          runbook: "Run `kibubu backups list` and `kibubu backups repair` on a node's host (docs/operate/hosts/backups.md)"
   - name: kibubu-api
     rules:
       - record: kibubu:api_requests:rate1m
@@ -485,7 +485,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Many callbacks were given up after three days; they can still be sent again"
-          runbook: "Call the business whose address does not answer; once it does, have them sent again (docs/api/callbacks.md)"
+          runbook: "Call the business whose address does not answer; once it does, have them sent again (docs/integrate/callbacks.md)"
   - name: kibubu-archive
     rules:
       - alert: KibubuArchiveNeedsRepair
@@ -493,7 +493,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A file of old history is missing, damaged or foreign on node {{ $labels.node }}, or none can move"
-          runbook: "`kibubu archive status` names it; copy the file from another node or a backup (docs/hosts/growth.md)"
+          runbook: "`kibubu archive status` names it; copy the file from another node or a backup (docs/operate/hosts/growth.md)"
   - name: kibubu-keys
     rules:
       - alert: KibubuHttpsCertificateEnds

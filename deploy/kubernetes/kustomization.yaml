@@ -1,4 +1,4 @@
-# docs/hosts/containers.md
+# docs/operate/hosts/containers.md
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kibubu

@@ -21,7 +21,7 @@ from node.storage.manifest import BackupError
 
 FORMAT = 1
 LATEST = "latest"
-REPAIR_ADVICE = "run `kibubu backups repair` (docs/hosts/backups.md)"
+REPAIR_ADVICE = "run `kibubu backups repair` (docs/operate/hosts/backups.md)"
 NEWEST_KEPT = 3  # however close they are to each other
 RIVAL_S = 86_400  # A ledger that ran on after a restore gave it up counts until the restored one is so much further.
 

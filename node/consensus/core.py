@@ -1,7 +1,8 @@
 """SafeRaft: pysyncobj's roles, elections, vote rule and commit rule, with everything replaced that loses money.
 
-This file wires the parts together and drives them; docs/consensus.md has a table of them. One round (`step`) does, in
-this order: receive, append what was proposed, send it to the peers, sync the log, and only then send what promises
+This file wires the parts together and drives them; docs/internals/consensus.md has a table of them.
+One round (`step`) does, in this order:
+receive, append what was proposed, send it to the peers, sync the log, and only then send what promises
 durability (votes, acknowledgements) and let pysyncobj's tick count this node itself.
 
 A round that only adds entries to the log is short: it ends once they are synced and sent or acknowledged. Nothing can

@@ -26,7 +26,8 @@ DOCS = Path(__file__).resolve().parents[2] / "docs"
 def commands() -> str:
     """Every command, from the program's own help."""
     lines = ["# Commands", "", "Made from `kibubu --help`. Every command has `--help`."]
-    lines += ["[Scripting](scripting.md) explains `--output json`, `--home`, `--cluster` and the exit codes.", ""]
+    lines += ["[Scripting](../integrate/scripting.md) explains `--output json`, `--home`, `--cluster`"]
+    lines += ["and the exit codes.", ""]
     for name, command in sorted(main.commands.items()):
         lines += [f"## kibubu {name}", "", *_described(f"kibubu {name}", command)]
     return "\n".join(lines).rstrip() + "\n"
@@ -87,11 +88,11 @@ def outcomes() -> str:
 
 def configuration() -> str:
     """Its text and examples are written by hand, its tables of settings are not."""
-    return with_fresh_tables((DOCS / "configuration.md").read_text(encoding="utf-8"))
+    return with_fresh_tables((DOCS / "reference/configuration.md").read_text(encoding="utf-8"))
 
 
-WHOLLY_MADE = {"commands.md": commands, "outcomes.md": outcomes}
-PAGES = {**WHOLLY_MADE, "configuration.md": configuration, "../cluster/host/settings.json": for_hosts}
+WHOLLY_MADE = {"reference/commands.md": commands, "reference/statuses.md": outcomes}
+PAGES = {**WHOLLY_MADE, "reference/configuration.md": configuration, "../cluster/host/settings.json": for_hosts}
 
 if __name__ == "__main__":
     for name, make in PAGES.items():

@@ -1,4 +1,4 @@
-"""The tables of docs/configuration.md, from what each process declares of its file."""
+"""The tables of docs/reference/configuration.md, from what each process declares of its file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The examples in docs/configuration.md are files that the processes read; its tables have every setting."""
+"""The examples in docs/reference/configuration.md are files that the processes read; its tables have every setting."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from node.service.fraud.rules import FraudRules
 from tests.architecture.pages import DOCS
 from tests.architecture.settings_tables import DECLARED, rows_of, with_fresh_tables
 
-PAGE = (DOCS / "configuration.md").read_text(encoding="utf-8")
+PAGE = (DOCS / "reference" / "configuration.md").read_text(encoding="utf-8")
 FILES = dict(re.findall(r"```toml\n# ([\w.]+)\n(.*?)```", PAGE, re.DOTALL))
 READERS: dict[str, Callable[[Path], object]] = {
     "node": node.service.config.load_config,

@@ -20,6 +20,7 @@ from tests.architecture.pages import DOCS, PAGES, WHOLLY_MADE
 ROOT = DOCS.parent
 MANUAL = [ROOT / "README.md", ROOT / "ARCHITECTURE.md", *sorted(DOCS.rglob("*.md"))]
 POLICIES = [ROOT / "SECURITY.md", ROOT / "CONTRIBUTING.md"]
+GENERATED = {DOCS / name for name in WHOLLY_MADE}
 ENDS = (".py", "/__main__.py")
 PACKAGES = (
     "node",
@@ -107,7 +108,9 @@ def _pin(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    "page", [page for page in (*MANUAL, *POLICIES) if page.name not in WHOLLY_MADE], ids=lambda page: page.name
+    "page",
+    [page for page in (*MANUAL, *POLICIES) if page not in GENERATED],
+    ids=lambda page: str(page.relative_to(ROOT)),
 )
 def test_what_a_page_names_is_there(page: Path) -> None:
     text = page.read_text(encoding="utf-8")

@@ -356,4 +356,4 @@ ENTRY_POINTS = {
     "CLI bulk": _from_business(cli_bulk),
     "CLI transfer": _from_customer(cli_transfer),
 }
-"""By their names in docs/guards.md."""
+"""By their names in docs/reference/guards.md."""

@@ -1,4 +1,4 @@
-"""Reads the table of entry points and guards in docs/guards.md."""
+"""Reads the table of entry points and guards in docs/reference/guards.md."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs" / "guards.md"
+PAGE = ROOT / "docs" / "reference" / "guards.md"
 TESTED = "test"
 
 

@@ -1,4 +1,4 @@
-"""The cells of docs/guards.md that say "test": one function for each guard, run through each entry point.
+"""The cells of docs/reference/guards.md that say "test": one function for each guard, run through each entry point.
 
 Every test first pays successfully between the same two accounts. So a later payment that moves nothing was stopped by
 what the test changed, and not by a mistake in how the entry point is called."""

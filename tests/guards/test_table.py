@@ -1,4 +1,4 @@
-"""Every cell of docs/guards.md is a test that exists and checks something, or an exception with its reason."""
+"""Every cell of docs/reference/guards.md is a test that exists and checks something, or a justified exception."""
 
 from __future__ import annotations
 

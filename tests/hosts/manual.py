@@ -1,4 +1,4 @@
-"""Reads the operator's manual, docs/hosts, and follows it.
+"""Reads the operator's manual, docs/operate/hosts, and follows it.
 
 A block to run is fenced as `sh`, and its first line says where: `# on the workstation`, `# on host1 and host3`, `# on
 each host`, `# on each host, one after the other`. With `: this is refused` behind that, it must fail. A block that is
@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.hosts.machines import HOSTS, WORKSTATION, Machine
 
-MANUAL = Path(__file__).resolve().parents[2] / "docs" / "hosts"
+MANUAL = Path(__file__).resolve().parents[2] / "docs" / "operate" / "hosts"
 _PART = re.compile(r"^## (?P<heading>[^\n]*)|^ *```(?P<kind>[^\n]*)\n(?P<body>.*?)^ *```$", re.MULTILINE | re.DOTALL)
 _WHERE = re.compile(
     r"# on (the workstation|each host|host[123](?:(?:, | and )host[123])*)"

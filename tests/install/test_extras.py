@@ -100,12 +100,12 @@ def test_the_processes_work_with_their_extra_alone_and_the_command_with_none(lea
 
 @pytest.fixture
 def stranger(tmp_path):
-    """With the program of docs/install.md. The oldest libraries have no wheels for the newest Pythons."""
+    """With the program of docs/operate/install.md. The oldest libraries have no wheels for the newest Pythons."""
     environment = tmp_path / "environment"
     uv("venv", "--python", sys.executable, environment)
     lowest = ("--resolution", "lowest", "--only-binary", ":all:")
     uv("pip", "install", "--python", environment, *lowest, f"{wheel('kibubu-client')}[types]")
-    manual = (ROOT / "docs" / "install.md").read_text(encoding="utf-8")
+    manual = (ROOT / "docs" / "operate" / "install.md").read_text(encoding="utf-8")
     (tmp_path / "pay.py").write_text(re.search(r"```python\n(.*?)```", manual, re.DOTALL)[1], encoding="utf-8")
     return Person(environment, tmp_path)
 

@@ -1,4 +1,4 @@
-"""Daraja, the API of M-Pesa in Kenya. docs/api/daraja.md says where this one differs."""
+"""Daraja, the API of M-Pesa in Kenya. docs/integrate/daraja.md says where this one differs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The GSMA Mobile Money API 1.2. See docs/api/gsma.md."""
+"""The GSMA Mobile Money API 1.2. See docs/integrate/gsma.md."""
 
 from __future__ import annotations
 

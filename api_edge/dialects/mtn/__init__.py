@@ -1,4 +1,4 @@
-"""MTN MoMo's collection, disbursement and remittance. docs/api/mtn.md says where this one differs."""
+"""MTN MoMo's collection, disbursement and remittance. docs/integrate/mtn.md says where this one differs."""
 
 from __future__ import annotations
 

@@ -108,7 +108,7 @@ def rows() -> dict[str, list[Any]]:
             alerts(),
             graph("Payments made", "ops", "Fewer than a week ago, without refusals: they do not reach us.",
                   ("now", rate(PAID)), ("a week ago", f"sum(rate({PAID}[$__rate_interval] offset 1w))")),
-            graph("Refused or waiting, by reason", "ops", "docs/outcomes.md lists the reasons.",
+            graph("Refused or waiting, by reason", "ops", "docs/reference/statuses.md lists the reasons.",
                   ("{{outcome}}", rate('kibubu_payments_total{outcome!="ok"}', "outcome"))),
             graph("Time by stage, p99", "s", "score: the sidecar. replicate: disk or network. Others: the processor.",
                   ("{{stage}}", p99("kibubu_commit_seconds", "stage"))),
@@ -147,7 +147,7 @@ def rows() -> dict[str, list[Any]]:
                   ("texts", "sum(kibubu_sms_queue_length)"), ("callbacks", "sum(kibubu_callback_queue_length)")),
         ],
         "What runs out?": [
-            graph("Free disk", "bytes", "A full disk refuses payments: docs/hosts/growth.md.",
+            graph("Free disk", "bytes", "A full disk refuses payments: docs/operate/hosts/growth.md.",
                   ("{{node}}", 'kibubu_storage_free_bytes{where="disk"}')),
             graph("Processor", "percentunit", "A process near 100 % is at its limit, whatever else is idle.",
                   ("{{job}} {{instance}}", rate(f"process_cpu_seconds_total{{{OURS}}}", "job, instance"))),

@@ -23,7 +23,7 @@ def test_the_panels_fill_the_page_and_none_covers_another() -> None:
 
 
 def test_every_alert_has_a_runbook_line_whose_commands_and_pages_exist() -> None:
-    commands = (PROJECT_ROOT / "docs" / "commands.md").read_text(encoding="utf-8")
+    commands = (PROJECT_ROOT / "docs" / "reference" / "commands.md").read_text(encoding="utf-8")
     for rule in filter(lambda rule: "alert" in rule, rules()):
         line = rule["annotations"].get("runbook", "")
         assert re.fullmatch(r"[^\n{}]{20,}", line), f"{rule['alert']} needs a runbook: one line, without templates"

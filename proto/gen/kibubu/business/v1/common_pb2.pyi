@@ -222,7 +222,7 @@ class Refusal(_message.Message):
     sentence: _builtins.str
     retry_after_s: _builtins.int
     rule: _builtins.str
-    """where a rule of payments refused: its status, as in docs/outcomes.md"""
+    """where a rule of payments refused: its status, as in docs/reference/statuses.md"""
     gsma_category: _builtins.str
     """beside `rule`, as in a payment's Outcome"""
     gsma_code: _builtins.str

@@ -63,7 +63,7 @@ class _RepeatsEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Repeats.Value
     """it is paid once the business has acknowledged the first result, and refused before that"""
 
 class Repeats(_Repeats, metaclass=_RepeatsEnumTypeWrapper):
-    """What happens to a request without an idempotency key that equals an earlier one. See docs/api/daraja.md."""
+    """What happens to a request without an idempotency key that equals an earlier one. See docs/integrate/daraja.md."""
 
 REPEATS_UNSPECIFIED: Repeats.ValueType  # 0
 """in a request: unchanged, or REFUSE for a new key"""

@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class OperationsServiceStub:
     """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/api/operations.md.
+    exactly once. See docs/integrate/operations.md.
     """
 
     def __init__(self, channel):
@@ -60,7 +60,7 @@ class OperationsServiceStub:
 
 class OperationsServiceServicer:
     """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/api/operations.md.
+    exactly once. See docs/integrate/operations.md.
     """
 
     def SubmitOperations(self, request, context):
@@ -122,7 +122,7 @@ def add_OperationsServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class OperationsService:
     """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/api/operations.md.
+    exactly once. See docs/integrate/operations.md.
     """
 
     @staticmethod

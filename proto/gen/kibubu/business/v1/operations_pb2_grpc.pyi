@@ -28,7 +28,7 @@ GRPC_VERSION: str
 
 class OperationsServiceStub:
     """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/api/operations.md.
+    exactly once. See docs/integrate/operations.md.
     """
 
     @_typing.overload
@@ -45,7 +45,7 @@ class OperationsServiceStub:
 @_typing.type_check_only
 class OperationsServiceAsyncStub(OperationsServiceStub):
     """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/api/operations.md.
+    exactly once. See docs/integrate/operations.md.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -58,7 +58,7 @@ class OperationsServiceAsyncStub(OperationsServiceStub):
 
 class OperationsServiceServicer(metaclass=_abc_1.ABCMeta):
     """An operation is whatever a business asks that changes something. It is in the log before it is answered, and it ends
-    exactly once. See docs/api/operations.md.
+    exactly once. See docs/integrate/operations.md.
     """
 
     @_abc_1.abstractmethod

@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class StaffServiceStub:
     """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/console.md.
+    call what, here and in the other services: docs/staff/console.md.
     """
 
     def __init__(self, channel):
@@ -55,7 +55,7 @@ class StaffServiceStub:
 
 class StaffServiceServicer:
     """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/console.md.
+    call what, here and in the other services: docs/staff/console.md.
     """
 
     def MoveFloat(self, request, context):
@@ -109,7 +109,7 @@ def add_StaffServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class StaffService:
     """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/console.md.
+    call what, here and in the other services: docs/staff/console.md.
     """
 
     @staticmethod

@@ -28,7 +28,7 @@ GRPC_VERSION: str
 
 class StaffServiceStub:
     """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/console.md.
+    call what, here and in the other services: docs/staff/console.md.
     """
 
     @_typing.overload
@@ -49,7 +49,7 @@ class StaffServiceStub:
 @_typing.type_check_only
 class StaffServiceAsyncStub(StaffServiceStub):
     """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/console.md.
+    call what, here and in the other services: docs/staff/console.md.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -66,7 +66,7 @@ class StaffServiceAsyncStub(StaffServiceStub):
 
 class StaffServiceServicer(metaclass=_abc_1.ABCMeta):
     """What the console's people do in place of raw transfers and documents, which only operators may send. Which role may
-    call what, here and in the other services: docs/console.md.
+    call what, here and in the other services: docs/staff/console.md.
     """
 
     @_abc_1.abstractmethod
