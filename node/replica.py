@@ -16,8 +16,8 @@ from node.consensus.peer_settings import PeerSettings
 from node.consensus.seams import ConsensusConfig, StateDiffersError, SystemClock, TlsFiles
 from node.consensus.transport import GrpcTransport
 from node.service.config import NodeConfig
-from node.service.documents.refused_certificates import RefusedCertificates
-from node.service.metrics import NodeMetrics
+from node.service.rpc.metrics import NodeMetrics
+from node.service.settings.revoked_certificates import RefusedCertificates
 from node.storage.books.row_shelf import StaleRowError
 from node.storage.data_folder import DataFolder
 from node.storage.disk.damage import DAMAGE, mark_damaged

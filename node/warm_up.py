@@ -26,8 +26,8 @@ from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import TransferCode
 from node.payments import by_column, pin_columns
 from node.payments.limits import limit_broken
-from node.service.calls.packing import packed_items
 from node.service.payments.usage import usage_of
+from node.service.rpc.packing import packed_items
 from node.storage.books import id_kernels, row_shelf
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 

@@ -46,63 +46,63 @@ from node.ledger.ruleset import UnknownRulesError
 from node.ledger.statuses import TransferCode
 from node.payments.tariffs import TariffError, load_tariffs
 from node.replica import build_engine, die
-from node.service.admin_servicer import AdminServicer
-from node.service.audit.servicer import AuditServicer
-from node.service.bulk.batches import Batches
-from node.service.bulk.servicer import BulkServicer
-from node.service.business.wiring import Business
-from node.service.calls.admission import Admission
-from node.service.calls.applied import AppliedSignal
-from node.service.calls.auth import RoleChecks, server_options
-from node.service.calls.edge_watch import EdgeWatch
-from node.service.calls.guard import Guard
-from node.service.calls.leadership import transfer_leadership
-from node.service.calls.reads import ReadBarrier
-from node.service.calls.reports import ReportThreads
-from node.service.calls.tls import load_server_credentials
+from node.service import background
+from node.service.business_wiring import Business
 from node.service.config import NodeConfig
-from node.service.customers.servicer import CustomersServicer
-from node.service.documents.pin_key import KeyFile, KeyFileError, PinKeyRunner, PinKeyWatch
-from node.service.documents.rate_ages import RateAges
-from node.service.documents.refused_certificates import RefusedCertificates
-from node.service.documents.same_settings import PIN_KEY, SettingsCollector, settings_of
-from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffsInForce
-from node.service.feed.events import FeedReader
-from node.service.feed.outbox_lease import OutboxServicer
-from node.service.feed.servicer import FeedServicer
 from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import rules_in_force
 from node.service.fraud.thresholds import Thresholds, thresholds_in_force
+from node.service.jobs.archiving import Archiver
+from node.service.jobs.expiry import Expiry
+from node.service.jobs.rules import RulesRunner
+from node.service.jobs.scrubbing import ScrubThread
 from node.service.limits import (
     FEED_FOLLOWERS_MAX,
     HELD_ENDING_S,
     QUEUED_PAYMENTS_MAX,
     QUEUED_TRANSFERS_MAX,
 )
-from node.service.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
+from node.service.outputs.audit.servicer import AuditServicer
+from node.service.outputs.feed.events import FeedReader
+from node.service.outputs.feed.outbox_lease import OutboxServicer
+from node.service.outputs.feed.servicer import FeedServicer
+from node.service.payments.health import PaymentsLook
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.prospects import PaymentsLook
-from node.service.payments.providers import PROVIDERS
-from node.service.payments.requests_servicer import PayRequestsServicer
-from node.service.payments.servicer import PaymentsServicer
+from node.service.payments.stop_window_job import StopRunner
 from node.service.payments.view import LedgerView
-from node.service.review.labels import Labels
-from node.service.review.queue import ReviewQueue
-from node.service.review.servicer import ReviewServicer
-from node.service.review.verdicts import Verdicts
-from node.service.runners import background
-from node.service.runners.airtime import AirtimeRunner
-from node.service.runners.archiving import Archiver
-from node.service.runners.expiry import Expiry
-from node.service.runners.rules import RulesRunner
-from node.service.runners.scrubbing import ScrubThread
-from node.service.runners.stops import StopRunner
-from node.service.screens.servicer import ScreenReadsServicer
-from node.service.staff.servicer import StaffServicer
+from node.service.products.airtime.delivery import AirtimeRunner
+from node.service.products.airtime.providers import PROVIDERS
+from node.service.products.bulk.batches import Batches
+from node.service.products.bulk.servicer import BulkServicer
+from node.service.products.customers.servicer import CustomersServicer
+from node.service.products.fraud_review.labels import Labels
+from node.service.products.fraud_review.queue import ReviewQueue
+from node.service.products.fraud_review.verdicts import Verdicts
+from node.service.products.pay_requests.servicer import PayRequestsServicer
+from node.service.products.remittances.rate_ages import RateAges
+from node.service.rpc.admission import Admission
+from node.service.rpc.applied import AppliedSignal
+from node.service.rpc.auth import RoleChecks, server_options
+from node.service.rpc.edge_limits import EdgeWatch
+from node.service.rpc.guard import Guard
+from node.service.rpc.leadership import transfer_leadership
+from node.service.rpc.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.report_threads import ReportThreads
+from node.service.rpc.tls import load_server_credentials
+from node.service.servicers.admin import AdminServicer
+from node.service.servicers.config import ConfigServicer
+from node.service.servicers.ledger import LedgerServicer
+from node.service.servicers.payments import PaymentsServicer
+from node.service.servicers.review import ReviewServicer
+from node.service.servicers.screens.servicer import ScreenReadsServicer
+from node.service.servicers.staff import StaffServicer
+from node.service.setting_digests import PIN_KEY, SettingsCollector, settings_of
+from node.service.settings.pin_key import KeyFile, KeyFileError, PinKeyRunner, PinKeyWatch
+from node.service.settings.revoked_certificates import RefusedCertificates
+from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
-from node.service.transfers.servicer import LedgerServicer
 from node.storage.books.checkpoint_times import turn_of
 from node.storage.books.day_maker import BYTES_PER_S, PASS_S_MIN, DayMaker
 from node.storage.books.ledger_db import ForeignDataError

@@ -1,6 +1,7 @@
 """`kibubu host begin`: nodes that have never had a ledger get their votes, and the ledger its system accounts.
 
-Every node must first give a ticket, which only one without a ledger does (node/service/beginning.py). The tickets are
+Every node must first give a ticket, which only one without a ledger does (node/service/servicers/bootstrap.py). The
+tickets are
 written down before any is used, so a beginning that broke off goes on where it was.
 """
 

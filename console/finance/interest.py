@@ -55,7 +55,7 @@ class Shares:
         return [self.rows[at : at + INTEREST_PAGE_ROWS] for at in range(0, len(self.rows), INTEREST_PAGE_ROWS)]
 
     def document(self) -> str:
-        """As node/service/staff/interest.py reads it."""
+        """As node/service/products/treasury/interest.py reads it."""
         terms = self.terms
         head = {
             "last_day": terms.last_day,

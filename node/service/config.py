@@ -10,9 +10,9 @@ from msgspec.structs import asdict
 
 from kibubu_process.config import ConfigError, reading
 from kibubu_process.settings import TlsPaths
-from node.service.calls.edge_watch import EdgeLimits
 from node.service.config_file import Airtime, Fraud, Ledger, NodeFile, Peer, Rules, Storage
 from node.service.fraud.rules import NO_LISTS, FraudRules, RulesError, rules_from
+from node.service.rpc.edge_limits import EdgeLimits
 
 _AIRTIME, _FRAUD, _LEDGER, _STORAGE = Airtime(), Fraud(), Ledger(), Storage()  # with their defaults
 

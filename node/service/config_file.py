@@ -12,9 +12,9 @@ from kibubu_process.settings import FilePath, Log, TlsPaths, Traces, between, ho
 from node.consensus.seams import ConsensusConfig
 from node.ledger.scoring import SCORED_CODES_MAX
 from node.ledger.statuses import TransferCode
-from node.service.calls.edge_watch import EdgeLimits
 from node.service.fraud.rules import LISTED_MAX, NO_LISTS
-from node.service.payments.providers import PROVIDERS
+from node.service.products.airtime.providers import PROVIDERS
+from node.service.rpc.edge_limits import EdgeLimits
 from node.storage.disk.room import MAP_GIB_DEFAULT
 
 

@@ -10,7 +10,7 @@ that was lost.
 
 A node that finds no journal and no `new-cluster` had one before: it joins as a node that may not vote until it has
 caught up. `kibubu up` leaves `new-cluster` in the folders of a cluster that it makes, and never again; a restored
-backup brings its own. On an operator's hosts `kibubu host begin` gives the votes (node/service/beginning.py).
+backup brings its own. On an operator's hosts `kibubu host begin` gives the votes (node/service/servicers/bootstrap.py).
 """
 
 from __future__ import annotations

@@ -26,17 +26,17 @@ from api_edge.wiring import build_app
 from kibubu_client import Client, TlsFiles
 from kibubu_process.http import WholeAnswers
 from node.ledger.columns import AccountKind
-from node.service.business.wiring import Business
-from node.service.calls.auth import RoleChecks, server_options
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.calls.tls import load_server_credentials
-from node.service.payments.requests_servicer import PayRequestsServicer
-from node.service.payments.servicer import PaymentsServicer
+from node.service.business_wiring import Business
+from node.service.products.pay_requests.servicer import PayRequestsServicer
+from node.service.rpc.auth import RoleChecks, server_options
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.tls import load_server_credentials
+from node.service.servicers.ledger import LedgerServicer
+from node.service.servicers.payments import PaymentsServicer
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
-from node.service.transfers.servicer import LedgerServicer
 from tests.consensus.certs import Authority
-from tests.service.keys.made import put_key
+from tests.service.api_keys.made import put_key
 from tests.service.one_node import PIN_KEY
 from tests.service.town import Party, Town
 

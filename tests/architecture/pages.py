@@ -12,7 +12,7 @@ from cluster.setup.grafana import DASHBOARD
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import CommandStatus, PaymentStatus, Status
 from node.payments.gsma import GSMA
-from node.service.customers.statuses import CustomerStatus
+from node.service.rpc.customer_statuses import CustomerStatus
 from tests.architecture.settings_tables import for_hosts, with_fresh_tables
 from tests.cluster.grafana import dashboard
 from ussd_edge.menu import texts

@@ -18,9 +18,9 @@ import ussd_edge.config
 import ussd_edge.smpp.config
 import ussd_edge.sms.config
 from kibubu_process.config import reading
-from node.service.calls.edge_watch import EdgeLimits
 from node.service.config_file import EdgeAllowance, Rules
 from node.service.fraud.rules import FraudRules
+from node.service.rpc.edge_limits import EdgeLimits
 from tests.architecture.pages import DOCS
 from tests.architecture.settings_tables import DECLARED, rows_of, with_fresh_tables
 

@@ -14,7 +14,7 @@ from node.backups.__main__ import run_timed_backup
 from node.backups.catalog import LATEST, Catalog, Copy, Restore, Retention, Upload, damage_tag_of, tag_of
 from node.backups.damage import check_store, is_check_due, repair_store
 from node.backups.restic import Restic, StoreLockedError
-from node.service.metrics import StorageCollector
+from node.service.rpc.metrics import StorageCollector
 from node.storage.disk.room import Free, Room
 from node.storage.manifest import BackupError
 from tests.backups.sites import empty_site, go_on, running, site_with_people, stored

@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 
 from node.backups.catalog import Retention
 from node.backups.storing import remove_outdated, store_copy
-from node.service.metrics import StorageCollector
+from node.service.rpc.metrics import StorageCollector
 from node.storage.books.verify import VerifyReport
 from node.storage.disk.room import Free, Room
 from node.storage.manifest import BackupError

@@ -17,18 +17,18 @@ from prometheus_client import CollectorRegistry
 from cluster.layout import Layout, free_port_base
 from cluster.setup.certificates import ensure_certificates, tls_paths
 from node.payments.tariffs import load_tariffs
-from node.service.audit.servicer import AuditServicer
-from node.service.calls.admission import Admission
-from node.service.calls.auth import RoleChecks, server_options
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.calls.reports import ReportThreads
-from node.service.calls.tls import load_server_credentials
-from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffsInForce
-from node.service.metrics import NodeMetrics
+from node.service.outputs.audit.servicer import AuditServicer
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import RoleChecks, server_options
+from node.service.rpc.guard import Guard
+from node.service.rpc.metrics import NodeMetrics
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.report_threads import ReportThreads
+from node.service.rpc.tls import load_server_credentials
+from node.service.servicers.config import ConfigServicer
+from node.service.servicers.ledger import LedgerServicer
+from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
-from node.service.transfers.servicer import LedgerServicer
 from tests.service.one_node import PIN_KEY, START_NS, OneNode
 
 

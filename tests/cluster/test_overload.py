@@ -30,8 +30,8 @@ from cluster.setup.config_files import OPERATOR
 from cluster.vocabulary import CODE_ISSUE
 from kibubu_client.attempts import NOT_APPLIED_KEY, trailers_of
 from kibubu_client.channels import COMMAND_TO_NODE, Shown
-from node.service.calls.auth import STREAMS_PER_CONNECTION_MAX
 from node.service.limits import ENTRIES_IN_FLIGHT_MAX, QUEUED_TRANSFERS_MAX, TRANSFERS_IN_CALL_MAX
+from node.service.rpc.auth import STREAMS_PER_CONNECTION_MAX
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 WAIT_S = 30.0

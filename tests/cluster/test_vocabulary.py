@@ -6,7 +6,7 @@ from cluster import vocabulary
 from cluster.operations import accounts
 from node.ledger import columns, statuses
 from node.ledger.columns import AccountFlag
-from node.service.calls import codec
+from node.service.rpc import codec
 
 
 def test_the_numbers_are_the_ledgers() -> None:

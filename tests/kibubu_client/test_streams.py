@@ -18,7 +18,7 @@ from cluster.setup.certificates import ensure_certificates, tls_paths
 from kibubu_client import Client, InvalidRequestError, NotAppliedError, TlsFiles, UnknownOutcomeError, streams
 from kibubu_client.channels import server_credentials
 from kibubu_client.reasons import reason
-from node.service.calls.auth import STREAMED, RoleChecks
+from node.service.rpc.auth import STREAMED, RoleChecks
 from tests.kibubu_client.conftest import PATIENCE_S, connected
 from tests.kibubu_client.scripted import FULL, INVALID, NOT_LEADER, OK, ScriptedNode, packed, payment
 

@@ -19,27 +19,27 @@ from kibubu_client import Client, TlsFiles
 from node.consensus.contract import LogEntry
 from node.ledger.generation import Generation, entry_of
 from node.payments.tariffs import load_tariffs
-from node.service.bulk.batches import Batches
-from node.service.bulk.servicer import BulkServicer
-from node.service.calls.admission import Admission
-from node.service.calls.applied import AppliedSignal
-from node.service.calls.auth import RoleChecks, server_options
-from node.service.calls.edge_watch import EdgeWatch
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.calls.tls import load_server_credentials
-from node.service.documents.refused_certificates import RefusedCertificates
-from node.service.feed.events import FeedReader
-from node.service.feed.outbox_lease import OutboxServicer
-from node.service.feed.servicer import FeedServicer
-from node.service.metrics import NodeMetrics
+from node.service.outputs.feed.events import FeedReader
+from node.service.outputs.feed.outbox_lease import OutboxServicer
+from node.service.outputs.feed.servicer import FeedServicer
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.requests_servicer import PayRequestsServicer
-from node.service.payments.servicer import PaymentsServicer
 from node.service.payments.stages.who import order_of
 from node.service.payments.view import LedgerView
+from node.service.products.bulk.batches import Batches
+from node.service.products.bulk.servicer import BulkServicer
+from node.service.products.pay_requests.servicer import PayRequestsServicer
+from node.service.rpc.admission import Admission
+from node.service.rpc.applied import AppliedSignal
+from node.service.rpc.auth import RoleChecks, server_options
+from node.service.rpc.edge_limits import EdgeWatch
+from node.service.rpc.guard import Guard
+from node.service.rpc.metrics import NodeMetrics
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.tls import load_server_credentials
+from node.service.servicers.ledger import LedgerServicer
+from node.service.servicers.payments import PaymentsServicer
+from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
-from node.service.transfers.servicer import LedgerServicer
 from node.storage.books.ledger_store import EntryResult
 from node.warm_up import warm_up
 from tests.consensus.certs import Authority

@@ -12,14 +12,14 @@ from prometheus_client import CollectorRegistry
 from node.ledger.columns import Column
 from node.ledger.statuses import FraudDecision, PaymentStatus
 from node.payments.tariffs import SAMPLE_FOLDER, DatedTariffs, Tariffs, tariff_of
-from node.service.calls.admission import Admission
 from node.service.fraud.client import Scores
-from node.service.metrics import NodeMetrics
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.quotes import quote_of
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.who import order_of
 from node.service.payments.view import LedgerView
+from node.service.rpc.admission import Admission
+from node.service.rpc.metrics import NodeMetrics
 from tests.service.one_node import PIN, PIN_KEY, START_NS, OneNode
 
 SENT = {

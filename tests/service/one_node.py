@@ -22,7 +22,7 @@ from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER
 from node.payments import keyed_receipts
 from node.payments import pin as pin_rules
-from node.service.runners.rules import receipt_key_command
+from node.service.jobs.rules import receipt_key_command
 from node.storage.books.ledger_store import EntryResult, LedgerStore, StoreConfig
 
 PIN_KEY = b"k" * 32

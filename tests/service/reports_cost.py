@@ -23,8 +23,8 @@ from node.ledger.columns import COLUMN_COUNT, Column
 from node.ledger.entry import encode_entry, timestamp_of
 from node.ledger.records import TRANSFER, Records
 from node.ledger.rows import Rows
-from node.service.transfers.statements import balance_at, statement_page
-from node.service.transfers.trial_balance import first_page, next_page, parse_parts
+from node.service.statements.periods import balance_at, statement_page
+from node.service.statements.trial_balance import first_page, next_page, parse_parts
 from node.storage.books import closings
 from node.storage.books.closings import NAME
 from node.storage.books.day_maker import DayMaker

@@ -14,7 +14,7 @@ import grpc
 import pytest
 
 from kibubu_process import memory as process
-from node.service.calls.auth import CALLS_ARRIVED_MAX, STREAMS_PER_CONNECTION_MAX, server_options
+from node.service.rpc.auth import CALLS_ARRIVED_MAX, STREAMS_PER_CONNECTION_MAX, server_options
 
 
 def is_open(connection: socket.socket) -> bool:
@@ -45,7 +45,7 @@ async def test_so_many_calls_wait_for_a_blocked_loop_and_further_ones_are_cancel
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     assert CALLS_ARRIVED_MAX >= STREAMS_PER_CONNECTION_MAX
-    monkeypatch.setattr("node.service.calls.auth.CALLS_ARRIVED_MAX", calls_max := 1_400)  # well above gRPC's own
+    monkeypatch.setattr("node.service.rpc.auth.CALLS_ARRIVED_MAX", calls_max := 1_400)  # well above gRPC's own
     server, beyond = grpc.aio.server(options=server_options()), 10
     address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     await server.start()

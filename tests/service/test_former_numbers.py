@@ -7,7 +7,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.ruleset import FIRST, RETURNS_AND_NUMBERS
-from node.service.calls.errors import InvalidRequestError
+from node.service.rpc.errors import InvalidRequestError
 from node.service.transfers.accounts import known_to_all
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, OneNode

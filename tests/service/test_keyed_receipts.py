@@ -20,7 +20,7 @@ from node.ledger.history import Document
 from node.ledger.records import PAYMENT
 from node.payments.keyed_receipts import KEY, KIND, Receipts, key_body
 from node.payments.receipts import CODES, POSITIONS, place_of, unkeyed_receipt
-from node.service.payments.past import receipt_text
+from node.service.payments.history import receipt_text
 from node.storage.books.ledger_store import LedgerStore
 from tests.service.one_node import START_NS, OneNode
 

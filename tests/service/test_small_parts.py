@@ -11,11 +11,11 @@ from prometheus_client import CollectorRegistry
 from kibubu_process.config import ConfigError
 from node.consensus.contract import ProposalStatus
 from node.ledger.scoring import SCORED_CODES_MAX
-from node.service.calls.auth import role_of
-from node.service.calls.guard import Guard
 from node.service.config import load_config
-from node.service.metrics import NodeMetrics
-from node.service.runners.expiry import Expiry
+from node.service.jobs.expiry import Expiry
+from node.service.rpc.auth import role_of
+from node.service.rpc.guard import Guard
+from node.service.rpc.metrics import NodeMetrics
 from node.storage.disk.checked import DamagedDataError
 from tests.service.hand_driven import HandDriven
 

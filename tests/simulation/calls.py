@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 import grpc
 
-from node.service.calls.errors import LEADER_ADDRESS_KEY, NOT_APPLIED_KEY
+from node.service.rpc.errors import LEADER_ADDRESS_KEY, NOT_APPLIED_KEY
 from tests.simulation.clock import Timeline
 from tests.simulation.loop import SimLoop
 

@@ -22,8 +22,8 @@ from node.consensus.seams import RaftLog as RaftLogSeam
 from node.ledger import retries, ruleset, usage
 from node.ledger.state import LedgerState
 from node.ledger.tiers import Tiers
-from node.service.calls.admission import Admission
-from node.service.calls.reads import ReadBarrier
+from node.service.rpc.admission import Admission
+from node.service.rpc.read_barrier import ReadBarrier
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.scrub import Scrubber

@@ -15,23 +15,23 @@ from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
 from node.consensus.seams import InstallSnapshotNow
 from node.payments.tariffs import load_tariffs
-from node.service.calls.admission import Admission
-from node.service.calls.errors import ServiceError
-from node.service.calls.guard import Guard
-from node.service.calls.leadership import transfer_leadership
-from node.service.calls.reads import ReadBarrier
-from node.service.calls.reports import ReportThreads
-from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffsInForce
 from node.service.fraud.in_flight import InFlight
-from node.service.metrics import NodeMetrics
+from node.service.jobs.expiry import Expiry
+from node.service.jobs.rules import RulesRunner
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.servicer import PaymentsServicer
 from node.service.payments.view import LedgerView
-from node.service.runners.expiry import Expiry
-from node.service.runners.rules import RulesRunner
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import ServiceError
+from node.service.rpc.guard import Guard
+from node.service.rpc.leadership import transfer_leadership
+from node.service.rpc.metrics import NodeMetrics
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.report_threads import ReportThreads
+from node.service.servicers.config import ConfigServicer
+from node.service.servicers.ledger import LedgerServicer
+from node.service.servicers.payments import PaymentsServicer
+from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
-from node.service.transfers.servicer import LedgerServicer
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.scrub import Scrubber
 from node.storage.disk.damage import DAMAGE

@@ -18,7 +18,7 @@ from node.ledger.features import FEATURE_SCHEMA
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.client import REASONS_PER_ROW, Breaker, FraudClient, Scores
 from node.service.fraud.thresholds import thresholds_in_force
-from node.service.metrics import NodeMetrics
+from node.service.rpc.metrics import NodeMetrics
 
 if TYPE_CHECKING:
     from tests.simulation.process import Process

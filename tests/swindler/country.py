@@ -21,7 +21,7 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.entry import encode_entry
 from node.ledger.statuses import FraudDecision
 from node.payments.tariffs import SAMPLE_FOLDER
-from node.service.feed.events import FeedReader
+from node.service.outputs.feed.events import FeedReader
 from node.storage.books.ledger_store import EntryResult
 from tests.service.every_kind.by_key import KeyHolders
 from tests.service.one_node import PIN, START_NS

@@ -11,10 +11,10 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.billers import BEARERS
-from node.service.payments.kinds.reversals import propose_reversal
-from tests.service.business.instruments import CODE, MANDATE
+from node.service.products.reversals.orders import propose_reversal
 from tests.service.every_kind.ways import signed_by
 from tests.service.one_node import raw
+from tests.service.operations.instruments import CODE, MANDATE
 from tests.service.town import CURRENCY
 from tests.swindler.acts import BUSINESS, Act
 from tests.swindler.country import Cast, Country

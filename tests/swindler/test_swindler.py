@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.service.business import stored
+from node.service.operations import stored
 from node.warm_up import warm_up
 from tests.swindler import working_time
 from tests.swindler.__main__ import story

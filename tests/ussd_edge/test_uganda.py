@@ -6,7 +6,7 @@ import pytest
 
 from node.ledger.columns import AccountKind
 from node.payments.tariffs import SAMPLE_FOLDER, DatedTariffs, tariff_of
-from node.service.feed.events import FeedReader
+from node.service.outputs.feed.events import FeedReader
 from tests.service.leader import Leader
 from tests.service.one_node import PIN
 from tests.ussd_edge.streets import Streets

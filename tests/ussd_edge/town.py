@@ -15,17 +15,17 @@ from cluster.setup.demo import CUSTOMERS_FILE, TIERS_FILE
 from kibubu_client import KibubuError
 from kibubu_client.screen_reads import answers_in
 from node.payments.pin import verifier
-from node.service.business.consents.servicer import ConsentsServicer
-from node.service.business.operations import Operations
-from node.service.calls.edge_watch import EdgeWatch
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.customers.servicer import CustomersServicer
-from node.service.keys.keys import Keys
-from node.service.payments.requests_servicer import PayRequestsServicer
-from node.service.payments.servicer import PaymentsServicer
-from node.service.runners.stops import StopRunner
-from node.service.screens.servicer import ScreenReadsServicer
+from node.service.api_keys.keys import Keys
+from node.service.operations.operations import Operations
+from node.service.payments.stop_window_job import StopRunner
+from node.service.products.customers.servicer import CustomersServicer
+from node.service.products.mandates.servicer import ConsentsServicer
+from node.service.products.pay_requests.servicer import PayRequestsServicer
+from node.service.rpc.edge_limits import EdgeWatch
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.servicers.payments import PaymentsServicer
+from node.service.servicers.screens.servicer import ScreenReadsServicer
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, PIN_KEY, OneNode
 

@@ -1,4 +1,4 @@
-"""An outbox's side of the lease (node/service/feed/outbox_lease.py): its calls, and until when it may send."""
+"""An outbox's side of the lease (node/service/outputs/feed/outbox_lease.py): its calls, and until when it may send."""
 
 from __future__ import annotations
 

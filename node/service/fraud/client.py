@@ -26,7 +26,7 @@ from node.ledger import features
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.score_stream import ScoreStream
 from node.service.fraud.thresholds import Thresholds
-from node.service.metrics import NodeMetrics
+from node.service.rpc.metrics import NodeMetrics
 
 MISSES_TO_OPEN = 5
 OPEN_S = 1.0  # then one call tries again

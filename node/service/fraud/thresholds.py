@@ -15,9 +15,9 @@ from typing import Any
 from node.ledger.doubts import REMEMBERED_S
 from node.ledger.fraud_costs import FIRST_COSTS, Costs, costs_from
 from node.ledger.statuses import Answer
-from node.service.documents.in_force import InForce
 from node.service.fraud import mode
 from node.service.fraud.rules import FraudRules
+from node.service.settings.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "fraud_thresholds", "all"

@@ -10,11 +10,11 @@ from typing import Any
 
 from kibubu.payments.v1 import payments_pb2
 
-from node.service.audit.actors import current_actor
-from node.service.calls.errors import ServiceError, UnknownOutcomeError
 from node.service.limits import OUTCOME_WAIT_S
-from node.service.payments.columns.cleared import Packed
+from node.service.payments.fast_path.cleared import Packed
 from node.service.payments.retries import Result
+from node.service.rpc.actors import current_actor
+from node.service.rpc.errors import ServiceError, UnknownOutcomeError
 
 Asked = tuple[payments_pb2.MakePaymentRequest, payments_pb2.Payment]  # protobuf makes a field anew whenever it is read
 Answer = Result | Packed

@@ -20,9 +20,9 @@ from node.ledger.statuses import TransferCode
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_IN
 from node.payments.tariffs import Fee, Tariff
-from node.service.customers.records import Customer, read
+from node.service.accounts.customer_records import Customer, read
+from node.service.payments.history import payment_id_of
 from node.service.payments.order import Order
-from node.service.payments.past import payment_id_of
 from node.service.payments.view import LedgerView
 
 WALK_MAX = 200  # of one account's transfers of the day: each takes the leader a tenth of a millisecond

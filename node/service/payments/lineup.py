@@ -7,13 +7,13 @@ from __future__ import annotations
 from collections import deque
 
 from node.service.limits import WAITING_PER_ACCOUNT_MAX
-from node.service.metrics import NodeMetrics
 from node.service.payments.calls import Answer
 from node.service.payments.claims import Claims
-from node.service.payments.columns.cleared import unpacked
+from node.service.payments.fast_path.cleared import unpacked
 from node.service.payments.members import Job, Row
 from node.service.payments.repeats import RepeatKey
 from node.service.payments.retries import Result
+from node.service.rpc.metrics import NodeMetrics
 
 
 class Lineup:

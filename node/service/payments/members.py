@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from kibubu.payments.v1 import payments_pb2
 from msgspec import Struct
 
-from node.service.audit.actors import Actor, Divide, by_payment_id
-from node.service.calls.revocations import Watch
 from node.service.payments.calls import Seat
-from node.service.payments.columns.cleared import Cleared
+from node.service.payments.fast_path.cleared import Cleared
 from node.service.payments.order import Order
 from node.service.payments.repeats import RepeatKey
 from node.service.payments.retries import Listener, Result
 from node.service.payments.turn import Turn
+from node.service.rpc.actors import Actor, Divide, by_payment_id
+from node.service.rpc.revocations import Watch
 
 
 @dataclass(slots=True)

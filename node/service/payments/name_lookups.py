@@ -21,10 +21,10 @@ from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_OUT
 from node.payments.kinds import KINDS, KindTerms
 from node.payments.tariffs import Tariffs
-from node.service.calls.admission import Admission
-from node.service.documents.puts import Puts
 from node.service.limits import NAME_LOOKUPS_DAY_MAX, NAME_LOOKUPS_OF_BUSINESS_DAY_MAX, RECENT_WALK_MAX
 from node.service.payments.parties import PaymentParties
+from node.service.records.puts import Puts
+from node.service.rpc.admission import Admission
 from node.storage.books.ledger_store import LedgerStore
 
 KIND = "name-lookups"  # a record for each payer's account: JSON of the time of each look-up, by phone number

@@ -21,34 +21,34 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu_process.trail import TRAIL
 from node.ledger.statuses import PaymentStatus
 from node.payments.by_column import PAYEE
-from node.service.audit.actors import for_same_actor, write_for
-from node.service.calls.admission import Admission
-from node.service.calls.errors import ServiceError, UnknownOutcomeError
-from node.service.calls.revocations import Watch
 from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import PAYMENTS_IN_CALL_MAX, PAYMENTS_IN_SCORE_MAX, QUEUED_PAYMENTS_MAX
-from node.service.metrics import NodeMetrics
 from node.service.payments.calls import Answer, Arrived, Asked, Call, Seat, response_of
-from node.service.payments.columns.cleared import Cleared
-from node.service.payments.columns.reading import Reader
-from node.service.payments.kinds.own_account import pin_of_retry
+from node.service.payments.fast_path.cleared import Cleared
+from node.service.payments.fast_path.reading import Reader
 from node.service.payments.lineup import Lineup
 from node.service.payments.members import Job, Members, Row
 from node.service.payments.order import Order
 from node.service.payments.pace import Pace
 from node.service.payments.payee_check import REFUSED_BY_PAYEE, NoPayeeCheck, PayeeCheck
+from node.service.payments.pin_orders import pin_of_retry
 from node.service.payments.retries import Listener, Result, Retry, needs_pin
 from node.service.payments.rounds import OvertakenError, Rounds
 from node.service.payments.stages.clearance import dry_run
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stages.risk import RiskCheck
 from node.service.payments.stages.who import order_or_result
-from node.service.payments.steps import Origins, origins_of
 from node.service.payments.stored import StoredPayments
+from node.service.payments.tracing import Origins, origins_of
 from node.service.payments.view import LedgerView
+from node.service.rpc.actors import for_same_actor, write_for
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import ServiceError, UnknownOutcomeError
+from node.service.rpc.metrics import NodeMetrics
+from node.service.rpc.revocations import Watch
 from node.storage.disk.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")

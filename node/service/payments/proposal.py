@@ -14,13 +14,13 @@ from node.ledger.records import PAYMENT, TRANSFER
 from node.ledger.statuses import PaymentStatus
 from node.payments.by_column import FIRST_TRANSFER
 from node.payments.plan import derived_id
-from node.service.business.bills.keys import BillNotes
-from node.service.customers.notices import notice_command
-from node.service.customers.pin_origin import note_of_change
+from node.service.accounts.notices import notice_command
+from node.service.accounts.pin_origin import note_of_change
 from node.service.payments.order import OK
 from node.service.payments.stages.clearance import Clearance
 from node.service.payments.stages.legs import NOT_LOGGED, Chain, command_of, record_of
 from node.service.payments.stages.risk import NOT_SCORED, Risk
+from node.service.products.bills.keys import BillNotes
 from node.storage.books.ledger_store import LedgerStore
 
 NO_CHAIN, _NO_LEGS = Chain(OK), slice(0, 0)

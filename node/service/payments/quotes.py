@@ -10,8 +10,7 @@ from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
 from node.payments.gsma import gsma_error
 from node.payments.kinds import REVERSAL_BY_PAYER
-from node.service.business import stored
-from node.service.payments.kinds.remittances import rate_text
+from node.service.operations import stored
 from node.service.payments.order import OK, Order
 from node.service.payments.stages.clearance import refusal_before_pin
 from node.service.payments.stages.outcome import add_request_kind
@@ -19,6 +18,7 @@ from node.service.payments.stages.price import price_all
 from node.service.payments.stages.who import order_to_quote
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
+from node.service.products.remittances.orders import rate_text
 
 
 def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:

@@ -20,10 +20,10 @@ from node.ledger.records import asked_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
 from node.ledger.usage import LAST_OUT
-from node.service.bulk.references import whole_reference
 from node.service.limits import NAMES_REMEMBERED_MAX, REPEAT_WALK_MAX, REPEAT_WINDOW_S, REPEAT_WINDOW_S_MAX
+from node.service.payments.history import PaymentPast, id_of, receipt_text
+from node.service.payments.long_references import whole_reference
 from node.service.payments.order import Order
-from node.service.payments.past import PaymentPast, id_of, receipt_text
 from node.service.payments.repeat_index import RepeatIndex
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 

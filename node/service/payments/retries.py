@@ -13,9 +13,9 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import CHECK_BALANCE
-from node.service.audit.actors import Actor
-from node.service.calls.errors import ServiceError
 from node.service.payments.order import Order
+from node.service.rpc.actors import Actor
+from node.service.rpc.errors import ServiceError
 
 Result = payments_pb2.Outcome | ServiceError
 _OK = int(PaymentStatus.OK)

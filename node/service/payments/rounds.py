@@ -17,27 +17,27 @@ from node.ledger.history import Int64s
 from node.ledger.overlay import Payments
 from node.ledger.records import PAYMENT, TRANSFER
 from node.ledger.statuses import PaymentKind, PaymentStatus, PinVerdict
-from node.service.business.bills.keys import BillNotes
-from node.service.calls.admission import Admission, Applied
-from node.service.calls.revocations import Watch
 from node.service.fraud.client import SCORED_STEPS
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
-from node.service.metrics import NodeMetrics
-from node.service.payments.columns.cleared import Packed
+from node.service.payments.challenges import without_second_guess
+from node.service.payments.fast_path.cleared import Packed
 from node.service.payments.order import OK, Order
 from node.service.payments.proposal import NO_CHAIN, Proposal, Staged
-from node.service.payments.questions import without_second_guess
 from node.service.payments.stages.clearance import clear_all
 from node.service.payments.stages.legs import chain_of
 from node.service.payments.stages.outcome import Legs, outcome_of, refusal
 from node.service.payments.stages.price import price_all
 from node.service.payments.stages.risk import NOT_SCORED, RiskCheck, Scored
-from node.service.payments.steps import Steps
 from node.service.payments.stored import StoredPayments
+from node.service.payments.tracing import Steps
 from node.service.payments.turn import NO_ROWS, Columns, Turn, in_order, to_score
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
+from node.service.products.bills.keys import BillNotes
+from node.service.rpc.admission import Admission, Applied
+from node.service.rpc.metrics import NodeMetrics
+from node.service.rpc.revocations import Watch
 
 _OPERATOR_LACKS_MONEY = PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY.name.lower()
 

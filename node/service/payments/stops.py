@@ -15,11 +15,11 @@ from node.ledger.records import OutcomeFlag, asked_id
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.gsma import gsma_error
 from node.payments.plan import pack_stop_end, stop_end_id
-from node.service.calls.admission import Admission
-from node.service.calls.errors import NotAppliedError
 from node.service.limits import STOPPABLE_SHOWN_MAX
-from node.service.payments.past import id_of, payment_id_of, receipt_text
+from node.service.payments.history import id_of, payment_id_of, receipt_text
 from node.service.payments.view import LedgerView
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import NotAppliedError
 from node.storage.books.ledger_store import StoredPayment
 
 _Response = payments_pb2.StopPaymentResponse

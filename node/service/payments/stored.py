@@ -15,11 +15,10 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCod
 from node.payments.kinds import KINDS, Agent, KindTerms, Signer, terms_of
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.receipts import Place
-from node.service.bulk.references import whole_reference
+from node.service.payments.history import id_of, original_of, reference_text
+from node.service.payments.long_references import whole_reference
 from node.service.payments.order import Order
-from node.service.payments.past import id_of, original_of, reference_text
 from node.service.payments.repeats import RECORDED_AS, REPEATED
-from node.service.payments.requests import PayRequests
 from node.service.payments.stages.outcome import (
     Legs,
     add_details,
@@ -33,6 +32,7 @@ from node.service.payments.stages.outcome import (
 from node.service.payments.stops import PaymentStops
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
+from node.service.products.pay_requests.requests import PayRequests
 from node.storage.books.ledger_store import StoredPayment
 
 _ENDS = {

@@ -12,11 +12,11 @@ from node.ledger.history import Int64s
 from node.ledger.overlay import Payments
 from node.ledger.statuses import FraudDecision
 from node.payments.by_column import PAYER
-from node.service.calls.revocations import ANY_KEY
-from node.service.payments.columns.cleared import Cleared
+from node.service.payments.fast_path.cleared import Cleared
 from node.service.payments.order import Order
 from node.service.payments.proposal import Staged
 from node.service.payments.stages.risk import Passed, as_payments
+from node.service.rpc.revocations import ANY_KEY
 
 NO_ROWS: Int64s = np.zeros(0, np.int64)
 

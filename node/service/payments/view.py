@@ -7,14 +7,14 @@ from collections.abc import Callable
 
 from node.ledger.currencies import CURRENCIES
 from node.payments.tariffs import Tariffs
-from node.service.customers.settings import KIND, NOTHING_OFFERED, settings_from
-from node.service.documents.in_force import InForce
-from node.service.documents.key_ring import KeyRing, KeySource
+from node.service.accounts.customer_settings import KIND, NOTHING_OFFERED, settings_from
 from node.service.payments.cap_probes import CapProbes
+from node.service.payments.history import PaymentPast
 from node.service.payments.name_lookups import NameLookups
 from node.service.payments.parties import PaymentParties
-from node.service.payments.past import PaymentPast
 from node.service.payments.repeats import Repeats
+from node.service.settings.in_force import InForce
+from node.service.settings.key_ring import KeyRing, KeySource
 from node.storage.books.ledger_store import LedgerStore
 
 

@@ -13,9 +13,9 @@ from node.ledger import layout
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KindTerms, terms_of
-from node.service.audit.manual_debits import ManualReceipts
-from node.service.bulk.references import whole_reference
-from node.service.payments.past import PaymentPast, receipt_text, reference_as_id
+from node.service.payments.history import PaymentPast, receipt_text, reference_as_id
+from node.service.payments.long_references import whole_reference
+from node.service.payments.manual_debits import ManualReceipts
 from node.service.statements.moves import Move
 from node.service.statements.names import Names, Party
 from node.storage.books.ledger_store import LedgerStore, StoredPayment

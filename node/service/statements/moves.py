@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from node.ledger.records import TransferFlag, reference_of
-from node.service.payments.past import payment_id_of
+from node.service.payments.history import payment_id_of
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)

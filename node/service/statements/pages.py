@@ -8,13 +8,13 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from node.ledger.columns import Column
 from node.ledger.records import reference_of
-from node.service.calls.errors import InvalidRequestError
-from node.service.calls.reports import IsOver
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.report_threads import IsOver
 from node.service.statements.lines import Lines
 from node.service.statements.moves import Move, Moves
 from node.service.statements.names import NUMBER_KEYS, Names
+from node.service.statements.periods import page_start
 from node.service.statements.style import StatementStyle
-from node.service.transfers.statements import page_start
 from node.storage.books.ledger_store import LedgerStore
 
 

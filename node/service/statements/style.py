@@ -6,8 +6,8 @@ import tomllib
 
 import msgspec
 
-from node.service.documents.in_force import InForce
 from node.service.limits import STATEMENT_ISSUER_CHARACTERS_MAX
+from node.service.settings.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "statements", "all"

@@ -10,9 +10,9 @@ from kibubu_client.phones import MsisdnError, normalise
 from node.ledger.columns import AccountFlag
 from node.ledger.ruleset import RETURNS_AND_NUMBERS
 from node.payments import pin as pin_rules
-from node.service.calls.codec import id_from_bytes
-from node.service.calls.errors import InvalidRequestError
 from node.service.limits import NAME_BYTES_MAX
+from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.errors import InvalidRequestError
 
 
 def creating(account: ledger_pb2.NewAccount, field: str) -> raft_pb2.Command:

@@ -14,8 +14,8 @@ import numpy as np
 
 from node.ledger.history import Int64s
 from node.ledger.records import OFFSET_BITS, TRANSFER, TRANSFER_WORDS, Records, TransferFlag
-from node.service.calls.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from node.service.limits import ARCHIVED_ENTRIES_MAX
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 from node.storage.books.ledger_store import LedgerStore
 
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)

@@ -28,9 +28,6 @@ from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import FraudDecision, Status
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import HOLD_TIMEOUT_S
-from node.service.audit.actors import Actor, by_transfers, current_actor, write_for
-from node.service.calls.admission import Admission
-from node.service.calls.errors import UnknownOutcomeError
 from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.policy import decisions_without_score
@@ -42,9 +39,12 @@ from node.service.limits import (
     SCORED_ROUNDS_IN_FLIGHT_MAX,
     SCORING_ROUNDS_MAX,
 )
-from node.service.metrics import NodeMetrics
+from node.service.rpc.actors import Actor, by_transfers, current_actor, write_for
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import UnknownOutcomeError
+from node.service.rpc.metrics import NodeMetrics
 from node.service.transfers.archived_ids import ArchivedIds
-from node.service.transfers.ends import RawEnds, Statuses, may_be_refused, whole_chains
+from node.service.transfers.reservation_owners import RawEnds, Statuses, may_be_refused, whole_chains
 from node.storage.books.ledger_store import LedgerStore
 
 _SECOND_NS = 1_000_000_000

@@ -6,8 +6,8 @@ from kibubu.business.v1.accounts_pb2 import ListBillsRequest
 from kibubu.business.v1.operations_pb2 import Submission
 
 from tests.api_edge.running import Api
-from tests.service.business.instruments import order
-from tests.service.business.shop import named
+from tests.service.operations.instruments import order
+from tests.service.operations.shop import named
 
 
 async def test_a_bill_is_presented_and_withdrawn(api: Api) -> None:

@@ -20,7 +20,7 @@ from node.ledger.columns import AccountKind
 from tests.api_edge.own.test_approvals import large_pay_out
 from tests.api_edge.running import Api, running_api
 from tests.cluster.command import kibubu
-from tests.service.business.instruments import asking, batch, row
+from tests.service.operations.instruments import asking, batch, row
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ async def test_the_life_of_a_key(api: Api, monkeypatch: pytest.MonkeyPatch) -> N
     async def at_edge(output: str) -> dict[str, object]:
         return (await api.http.get("/kibubu/v1/key", auth=(key_id, shown("secret", output)))).json()
 
-    monkeypatch.setattr("node.service.keys.servicer.KEYS_PAGE", 1)
+    monkeypatch.setattr("node.service.servicers.api_keys.KEYS_PAGE", 1)
     made = await run(f"key create duka --holder Juma --account till:{api.shop.number} --right pay-out --daily-max 900")
     key_id = shown("key", made)
     assert "KES 900.00 a day, 100 requests a second" in made

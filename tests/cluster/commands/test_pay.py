@@ -13,15 +13,15 @@ from click.testing import CliRunner
 from kibubu.payments.v1 import payments_pb2
 
 from cluster.cli import main
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.payments.servicer import PaymentsServicer
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.servicers.payments import PaymentsServicer
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.cluster.test_command_tree import error_of
 from tests.cluster.test_without_cents import ID
-from tests.service.customers.counter import Context
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, PIN_KEY, OneNode
+from tests.service.products.customers.counter import Context
 
 
 class _InProcess(ScriptedCaller):

@@ -23,9 +23,9 @@ from cluster.setup.certificates import TlsPaths, ensure_certificates, make_seale
 from kibubu_client.tls_source import TlsFiles, TlsSource
 from kibubu_process.certificates import note_certificate
 from kibubu_process.reloading import Reloader
-from node.service.documents.pin_key import KeyFile, PinKeyWatch
-from tests.service.documents.test_key_ring import bring_into_force
+from node.service.settings.pin_key import KeyFile, PinKeyWatch
 from tests.service.one_node import OneNode
+from tests.service.settings.test_key_ring import bring_into_force
 
 HOSTS = ("n1", "n2", "n3")
 PLAN = 'cluster_id = "c"\ncurrency = "KES"\nstaff = ["amina", "baraka"]\n' + "".join(

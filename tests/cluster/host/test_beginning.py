@@ -22,9 +22,9 @@ from cluster.operations.accounts import find_account
 from cluster.operations.wellness import ailments
 from cluster.remote import RemoteLayout
 from cluster.setup.certificates import ensure_certificates
-from node.service.beginning import Beginning
-from node.service.calls.errors import InvalidRequestError
-from node.service.documents.two_persons import two_persons_from
+from node.service.approvals.maker_checker_rules import two_persons_from
+from node.service.rpc.errors import InvalidRequestError
+from node.service.servicers.bootstrap import Beginning
 from tests.cluster.one_node import served
 from tests.consensus.harness import Cluster
 

@@ -12,7 +12,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from cluster.setup import certificates
 from cluster.setup.certificates import ROLES, CertificateError, TlsPaths, ensure_certificates, ensure_pin_key, tls_paths
-from node.service.calls.auth import role_of
+from node.service.rpc.auth import role_of
 
 WANTED = [
     ("node", "n1"), ("edge", "edge"), ("operator", "anna"), ("fraud", "fraud"), ("prometheus", "prometheus"),

@@ -18,11 +18,11 @@ from cluster.setup import api_edge, config_files, sandbox
 from cluster.setup.first_accounts import FirstAccount, create_accounts
 from cluster.vocabulary import AccountKind
 from kibubu_process.config import ConfigError
-from node.service.calls.admission import Admission
-from node.service.calls.auth import RoleChecks
-from node.service.calls.reads import ReadBarrier
-from node.service.keys.keys import Keys
-from node.service.keys.servicer import KeysServicer
+from node.service.api_keys.keys import Keys
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import RoleChecks
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.servicers.api_keys import KeysServicer
 from tests.cluster.setup.test_system_accounts import Served, everybody
 from tests.service.one_node import PIN_KEY
 from tests.service.served import running

@@ -19,13 +19,13 @@ from cluster.setup.certificates import TlsPaths
 from cluster.setup.first_accounts import FirstAccount, create_accounts
 from cluster.vocabulary import AccountKind
 from node.payments.tariffs import load_tariffs
-from node.service.calls.admission import Admission
-from node.service.calls.auth import RoleChecks
-from node.service.calls.reads import ReadBarrier
-from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffsInForce
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import RoleChecks
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.servicers.config import ConfigServicer
+from node.service.servicers.ledger import LedgerServicer
+from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
-from node.service.transfers.servicer import LedgerServicer
 from tests.service.one_node import PIN_KEY
 from tests.service.served import ServedNode, running
 

@@ -17,12 +17,12 @@ from cluster.commands import person
 from cluster.operations import bulk_submit
 from cluster.setup.certificates import TlsPaths
 from node.payments.tariffs import load_tariffs
-from node.service.calls.auth import RoleChecks
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffsInForce
-from node.service.metrics import NodeMetrics
+from node.service.rpc.auth import RoleChecks
+from node.service.rpc.guard import Guard
+from node.service.rpc.metrics import NodeMetrics
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.servicers.config import ConfigServicer
+from node.service.settings.tariffs import TariffsInForce
 from tests.cluster.tables.test_documents import TARIFF, TIERS
 from tests.kibubu_tables.savings import saved
 from tests.service.books import Books, open_books

@@ -18,7 +18,7 @@ from console.web.refusals import RefusedError
 from node.ledger.currencies import CURRENCIES
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.records import BATCH_TRANSFERS_MAX
-from node.service.staff import interest as node
+from node.service.products.treasury import interest as node
 
 DAY = 20_700
 

@@ -13,7 +13,7 @@ from console.index import follower, queries, writer
 from console.index.file import IndexFile
 from kibubu_client import TlsFiles
 from kibubu_client.leader import LeaderCaller
-from node.service.feed import events, servicer
+from node.service.outputs.feed import events, servicer
 from tests.service.books import open_books
 from tests.service.one_node import START_NS
 

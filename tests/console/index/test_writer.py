@@ -16,8 +16,8 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind as Kind
 from node.ledger.statuses import TransferCode
 from node.payments.plan import Leg, pack_chain
-from node.service.feed import plain
-from node.service.staff.interest import CODE as INTEREST
+from node.service.outputs.feed import plain
+from node.service.products.treasury.interest import CODE as INTEREST
 from tests.console.index.watched import DAY_S, Watched, empty_index, take
 from tests.service.every_kind.test_every_kind import ROWS
 from tests.service.every_kind.ways import CUSTOMER

@@ -19,7 +19,7 @@ from node.service.fraud.thresholds import Thresholds
 from node.warm_up import warm_up
 from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.one_node import OneNode
-from tests.service.payments.test_asking import ANOTHER, ID_ENDING, Wanjiku
+from tests.service.payments.test_challenge_policy import ANOTHER, ID_ENDING, Wanjiku
 
 pytestmark = pytest.mark.timeout(400)
 LABELS = {(2).to_bytes(16, "big"): True}

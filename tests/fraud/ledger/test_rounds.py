@@ -22,7 +22,7 @@ from node.service.payments import pace
 from node.warm_up import warm_up
 from tests.fraud.ledger.test_replay import entries, facts_of
 from tests.service.one_node import PIN, OneNode
-from tests.service.payments.test_questions import Asking
+from tests.service.payments.test_challenges import Asking
 from tests.storage.stores import forged_row
 
 PHONES = [f"2547130000{number}" for number in range(10, 40)]

@@ -25,7 +25,7 @@ from node.ledger.statuses import FraudDecision, PaymentKind, Question, TransferC
 from node.payments.kinds import KINDS
 from node.service.fraud.rules import FraudRules
 from node.service.fraud.thresholds import Thresholds
-from node.service.payments import proofs
+from node.service.payments import challenge_secrets
 from node.service.payments.order import Signing
 from node.service.payments.stages.risk import Risk, RiskCheck
 
@@ -65,8 +65,8 @@ def of_a_node(columns: np.ndarray, payee: int, amount_minor: int, decision: Frau
 
 @pytest.mark.parametrize("proof", Proof)
 def test_it_decides_as_a_node(proof: Proof, monkeypatch: pytest.MonkeyPatch) -> None:
-    same = proofs.Proof(Question.ID_DIGITS, lifts_hold=proof is Proof.SECRET)
-    monkeypatch.setattr("node.service.payments.asking.proof_for", lambda *_: same)
+    same = challenge_secrets.Proof(Question.ID_DIGITS, lifts_hold=proof is Proof.SECRET)
+    monkeypatch.setattr("node.service.payments.challenge_policy.proof_for", lambda *_: same)
     decisions = (FraudDecision.ALLOW, FraudDecision.HOLD, FraudDecision.REFUSE)
     for past in itertools.product((1, 23, 25), ("none", "right", "wrong"), (0, 2, 23, 25, 73)):
         columns = accounts(*past)

@@ -8,12 +8,11 @@ from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import Signer
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.payments.kinds.reversals import propose_reversal
-from node.service.payments.servicer import PaymentsServicer
 from node.service.payments.stages.outcome import refusal
-from tests.service.business.instruments import CODE, MANDATE
+from node.service.products.reversals.orders import propose_reversal
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.servicers.payments import PaymentsServicer
 from tests.service.every_kind.by_key import ByKey
 from tests.service.every_kind.ways import (
     AGENT,
@@ -33,6 +32,7 @@ from tests.service.every_kind.ways import (
     signed_by,
 )
 from tests.service.one_node import PIN, PIN_KEY, raw
+from tests.service.operations.instruments import CODE, MANDATE
 from tests.service.town import CURRENCY
 
 

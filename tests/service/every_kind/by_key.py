@@ -8,21 +8,21 @@ from kibubu.consents.v1.consents_pb2 import ApproveConsentRequest
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.service.business import operation_ids, stored
-from node.service.business.consents.book import ConsentBook
-from node.service.business.operation_ids import IdSecret
-from node.service.business.wiring import Business
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.customers.records import encoded
+from node.service.accounts.customer_records import encoded
+from node.service.business_wiring import Business
+from node.service.operations import operation_ids, stored
+from node.service.operations.operation_ids import IdSecret
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.stored import StoredPayments
-from tests.service.business.instruments import asking
-from tests.service.business.shop import Context, by_phone, pay
+from node.service.products.mandates.store import ConsentBook
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from tests.service.api_keys.made import put_key
 from tests.service.every_kind.ways import CUSTOMER, Case, Outcome, Way
-from tests.service.keys.made import put_key
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, raw
+from tests.service.operations.instruments import asking
+from tests.service.operations.shop import Context, by_phone, pay
 from tests.service.town import CURRENCY, Party, Town
 
 BUSINESS, ID_SECRET = "duka", b"known to the test"

@@ -11,15 +11,23 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import Signer
-from node.service.bulk.batches import Batches
-from node.service.bulk.documents import decision_command, header_of, lines_of, part_commands, parts_of, put, rows_in
-from node.service.bulk.servicer import BulkServicer
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.payments.providers import SimulatedProvider
-from node.service.payments.requests import PayRequests
 from node.service.payments.stages.outcome import refusal
-from node.service.runners.airtime import AirtimeRunner
+from node.service.products.airtime.delivery import AirtimeRunner
+from node.service.products.airtime.providers import SimulatedProvider
+from node.service.products.bulk.batches import Batches
+from node.service.products.bulk.documents import (
+    decision_command,
+    header_of,
+    lines_of,
+    part_commands,
+    parts_of,
+    put,
+    rows_in,
+)
+from node.service.products.bulk.servicer import BulkServicer
+from node.service.products.pay_requests.requests import PayRequests
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
 from tests.service.leader import Leader
 from tests.service.one_node import PIN, raw
 from tests.service.town import CURRENCY, KES, MINOR, UGX, Party, Town

@@ -19,9 +19,9 @@ from node.ledger.usage import TIERS_MAX
 from node.payments.rates import AGE_S_MAX, DIGITS_MAX, VALID_S_MAX, RateError, parse_rate
 from node.service import limits
 from node.service.fraud.rules import LISTED_MAX, RulesError, rules_from
-from node.service.review.labels import COMMENT_LETTERS_MAX, check_document
+from node.service.products.fraud_review.labels import COMMENT_LETTERS_MAX, check_document
 from tests.ledger.building import command, commands_entry
-from tests.service.documents.test_proposals import Operators, _compiled, office
+from tests.service.approvals.test_proposals import Operators, _compiled, office
 from tests.service.limits.borders import at_most, text_of
 from tests.service.one_node import OneNode, raw
 

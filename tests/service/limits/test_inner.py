@@ -9,18 +9,18 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.records import REPLY
-from node.service.bulk import batches, problems
-from node.service.bulk.documents import StoredRow
-from node.service.calls import codec
-from node.service.documents import refused_certificates
-from node.service.feed import outbox_progress
-from node.service.keys import keys
-from node.service.transfers import trial_balance
+from node.service.api_keys import keys
+from node.service.outputs.feed import outbox_progress
+from node.service.products.bulk import batches, problems
+from node.service.products.bulk.documents import StoredRow
+from node.service.rpc import codec
+from node.service.settings import revoked_certificates
+from node.service.statements import trial_balance
 from node.storage.books import day_maker
-from tests.service.documents.test_refused_certificates import AFTER, BEFORE, withdraw
-from tests.service.keys.made import put_key
+from tests.service.api_keys.made import put_key
 from tests.service.limits.test_bulk import batch, stub  # noqa: F401 - a fixture
 from tests.service.one_node import PIN_KEY, START_NS
+from tests.service.settings.test_revoked_certificates import AFTER, BEFORE, withdraw
 
 ABOVE = pytest.mark.parametrize("above", [0, 1])
 
@@ -37,9 +37,9 @@ async def test_credentials_that_are_remembered(books, monkeypatch, above):
 
 @ABOVE
 async def test_certificates_whose_age_is_remembered(books, monkeypatch, above):
-    monkeypatch.setattr(refused_certificates, "_REMEMBERED_MAX", 2)
+    monkeypatch.setattr(revoked_certificates, "_REMEMBERED_MAX", 2)
     withdraw(books.node, "operator/amina")
-    is_refused = refused_certificates.RefusedCertificates(books.node.store)
+    is_refused = revoked_certificates.RefusedCertificates(books.node.store)
     times = (BEFORE, AFTER, BEFORE - datetime.timedelta(hours=1))[: 2 + above]
     pems = {issued: books.authority.issue("operator", "amina", issued).cert.read_bytes() for issued in times}
     for issued in 2 * times:

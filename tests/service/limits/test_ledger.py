@@ -18,11 +18,11 @@ from node.ledger.commands import HANDLES_MAX, LEDGER_MAX
 from node.ledger.entry import COMMANDS_BYTES_MAX
 from node.ledger.records import REPLY, TRANSFER
 from node.service import limits
-from node.service.calls.admission import Admission
-from node.service.calls.auth import MESSAGE_BYTES_MAX
-from node.service.calls.codec import pack_transfers
-from node.service.calls.errors import QueueFullError
-from node.service.metrics import NodeMetrics
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import MESSAGE_BYTES_MAX
+from node.service.rpc.codec import pack_transfers
+from node.service.rpc.errors import QueueFullError
+from node.service.rpc.metrics import NodeMetrics
 from tests.service.books import Books
 from tests.service.hand_driven import HandDriven
 from tests.service.limits.borders import at_most, text_of

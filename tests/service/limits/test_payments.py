@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.service import limits
-from node.service.calls.errors import QueueFullError
 from node.service.payments.stages.who import order_of
+from node.service.rpc.errors import QueueFullError
 from tests.service.books import Books
 from tests.service.leader import SENT
 from tests.service.limits.borders import at_most, text_of

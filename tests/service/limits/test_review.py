@@ -7,9 +7,9 @@ from kibubu.review.v1 import review_pb2 as pb
 
 from node.ledger.history import Document
 from node.service import limits
-from node.service.review.opinions import OPINIONS_MAX, Opinion, TooManyOpinionsError, command_for
+from node.service.products.fraud_review.opinions import OPINIONS_MAX, Opinion, TooManyOpinionsError, command_for
 from tests.service.limits.borders import at_most, text_of
-from tests.service.review.test_servicer import RELEASE, Office, certificates, office, warm
+from tests.service.products.fraud_review.test_servicer import RELEASE, Office, certificates, office, warm
 
 __all__ = ["certificates", "office", "warm"]  # fixtures
 pytestmark = pytest.mark.timeout(300)  # the first test of a machine waits for the compiler

@@ -10,12 +10,12 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentStatus
-from node.service.calls.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
 from node.service.limits import WAITING_PER_ACCOUNT_MAX
-from node.service.payments.kinds import own_account
+from node.service.payments import pin_orders
 from node.service.payments.quotes import quote_of
 from node.service.payments.stages.who import order_of
 from node.service.payments.stored import StoredPayments
+from node.service.rpc.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
 from tests.service.leader import Leader, available_minor, holding
 from tests.service.one_node import PIN, OneNode
 
@@ -180,14 +180,14 @@ async def test_an_id_keeps_its_first_outcome(node: OneNode, people: dict[str, in
 
 async def test_a_balance_check_counts_its_tries_too(node: OneNode, people: dict[str, int], leader: Leader) -> None:
     def order(number: int) -> Any:
-        return own_account.check_balance(leader.view, number, "0712000001", "KES")
+        return pin_orders.check_balance(leader.view, number, "0712000001", "KES")
 
     assert (await leader.pipeline.decide(order(1), PIN)).status_name == "ok"
     assert (await leader.pipeline.decide(order(2), "1357")).pin_tries_left == 2
     assert (await leader.pipeline.decide(order(2), "1357")).pin_tries_left == 2  # the same step is the same try
-    assert own_account.check_balance(leader.view, 3, "0712000099", "KES") is PaymentStatus.PAYER_NOT_FOUND
-    assert own_account.check_balance(leader.view, 0, "0712000001", "KES") is PaymentStatus.PAYMENT_ID_MUST_NOT_BE_ZERO
-    assert own_account.check_balance(leader.view, 3, "0712000001", "XXX") is PaymentStatus.CURRENCY_DIFFERS
+    assert pin_orders.check_balance(leader.view, 3, "0712000099", "KES") is PaymentStatus.PAYER_NOT_FOUND
+    assert pin_orders.check_balance(leader.view, 0, "0712000001", "KES") is PaymentStatus.PAYMENT_ID_MUST_NOT_BE_ZERO
+    assert pin_orders.check_balance(leader.view, 3, "0712000001", "XXX") is PaymentStatus.CURRENCY_DIFFERS
 
 
 async def test_a_held_payment_reserves_and_ends_by_itself(
@@ -265,7 +265,7 @@ async def test_a_balance_is_not_told_for_a_pin_that_was_right_once(
     node: OneNode, people: dict[str, int], leader: Leader
 ) -> None:
     async def check(pin: str) -> payments_pb2.Outcome:
-        order = own_account.check_balance(leader.view, 1, "0712000001", "KES")
+        order = pin_orders.check_balance(leader.view, 1, "0712000001", "KES")
         assert not isinstance(order, PaymentStatus)
         return await leader.pipeline.decide(order, pin)
 

@@ -14,13 +14,13 @@ from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag
 from node.payments.pin import verifier
-from node.service.customers.records import decoded, encoded
-from node.service.keys.records import StoredKey
+from node.service.accounts.customer_records import decoded, encoded
+from node.service.api_keys.records import StoredKey
 from node.service.payments.calls import response_of
 from node.service.payments.repeats import RULE
 from node.warm_up import warm_up
-from tests.service.business.shop import Shop, ending, pay
 from tests.service.one_node import PIN, PIN_KEY, raw
+from tests.service.operations.shop import Shop, ending, pay
 from tests.service.town import Party
 
 LOCKED, FROZEN, USUAL = int(AccountFlag.PIN_LOCKED), int(AccountFlag.FROZEN), 1

@@ -11,18 +11,18 @@ from kibubu.config.v1 import config_pb2
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.staff.v1 import staff_pb2
 
-from node.service.bulk.batches import Batches
-from node.service.bulk.servicer import BulkServicer
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
-from node.service.documents.servicer import ConfigServicer
-from node.service.documents.tariffs import TariffsInForce
-from node.service.feed.events import FeedReader
-from node.service.keys.keys import Keys
-from node.service.keys.servicer import KeysServicer
-from node.service.staff.servicer import StaffServicer
+from node.service.api_keys.keys import Keys
+from node.service.outputs.feed.events import FeedReader
+from node.service.products.bulk.batches import Batches
+from node.service.products.bulk.servicer import BulkServicer
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.servicers.api_keys import KeysServicer
+from node.service.servicers.config import ConfigServicer
+from node.service.servicers.ledger import LedgerServicer
+from node.service.servicers.staff import StaffServicer
+from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
-from node.service.transfers.servicer import LedgerServicer
 from tests.service.one_node import PIN_KEY
 from tests.service.street import Context, Street
 

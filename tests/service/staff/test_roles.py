@@ -10,8 +10,9 @@ import grpc
 import pytest
 
 from cluster import vocabulary
-from node.service.calls.auth import STREAMED, RoleChecks
-from node.service.staff import interest, roles
+from node.service.products.treasury import interest
+from node.service.rpc import roles
+from node.service.rpc.auth import STREAMED, RoleChecks
 from tests.service.street import AbortedError, Context
 
 PROTOS = Path(__file__).parents[3] / "proto"

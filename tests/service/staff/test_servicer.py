@@ -8,7 +8,7 @@ import pytest
 from kibubu.feed.v1 import feed_pb2
 
 from node.ledger.columns import AccountFlag, AccountKind
-from node.service.documents import proposals
+from node.service.approvals import proposals
 from node.service.limits import TEXT_COPIES_MAX
 from tests.service.one_node import PIN
 from tests.service.staff.desk import CARE, DAY_S, WAITS, Desk

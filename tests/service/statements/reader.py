@@ -11,8 +11,8 @@ from kibubu.ledger.v1 import ledger_pb2
 from cluster.operations.customer_statement.reading import CustomerStatement, Totals
 from node.ledger.columns import AccountKind
 from node.service.statements.pages import customer_page
+from node.service.statements.periods import balance_at
 from node.service.statements.style import style_of
-from node.service.transfers.statements import balance_at
 from tests.service.every_kind.all_ways import WAYS
 from tests.service.every_kind.circumstances import Scene
 from tests.service.every_kind.ways import Case

@@ -11,15 +11,15 @@ from kibubu.ledger.v1.ledger_pb2 import LookupTransfersRequest
 
 from node.ledger.records import OutcomeFlag, Records
 from node.ledger.statuses import Status
-from node.service.calls.errors import InvalidRequestError, UnknownOutcomeError
-from node.service.calls.guard import Guard
-from node.service.calls.reads import ReadBarrier
 from node.service.limits import ARCHIVED_ENTRIES_MAX
-from node.service.transfers.servicer import LedgerServicer
+from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.servicers.ledger import LedgerServicer
 from node.storage.archive.catalog import ArchiveError
 from tests.ledger.building import joined
 from tests.service.one_node import PIN_KEY, OneNode, raw
-from tests.service.transfers.test_ends import LINKED, OK, Bank, end
+from tests.service.transfers.test_reservation_owners import LINKED, OK, Bank, end
 from tests.storage.archive.moved import assert_proven, move, oldest_file
 
 OLD = range(100, 101 + ARCHIVED_ENTRIES_MAX)

@@ -21,15 +21,15 @@ from node.ledger.statuses import FraudDecision, PaymentKind, Status, TransferCod
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import HOLD_TIMEOUT_S
 from node.payments.tariffs import load_tariffs
-from node.service.calls.admission import Admission
-from node.service.calls.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
 from node.service.fraud.client import Scores
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds
 from node.service.limits import SCORING_ROUNDS_MAX
-from node.service.metrics import NodeMetrics
-from node.service.review.queue import ReviewQueue
-from node.service.review.verdicts import verdict_of
+from node.service.products.fraud_review.queue import ReviewQueue
+from node.service.products.fraud_review.verdicts import verdict_of
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
+from node.service.rpc.metrics import NodeMetrics
 from node.service.transfers import pipeline as transfer_desk
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.warm_up import warm_up

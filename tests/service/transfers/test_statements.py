@@ -16,8 +16,8 @@ from node.ledger.columns import AccountKind
 from node.ledger.entry import encode_entry
 from node.payments.plan import pack_verdict
 from tests.service.books import Books, open_books
-from tests.service.feed.test_servicer import held
 from tests.service.one_node import START_NS
+from tests.service.outputs.feed.test_servicer import held
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 
@@ -127,7 +127,7 @@ async def test_balances_at_any_moment_are_what_was_posted_before(books: Books) -
 
 async def test_the_trial_balance_of_any_span_balances(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.limits.REPORT_S_MAX", 0)  # a page for each entry
-    monkeypatch.setattr("node.service.transfers.trial_balance.STEP_BYTES", 1)
+    monkeypatch.setattr("node.service.statements.trial_balance.STEP_BYTES", 1)
     async with books.client() as client:
         for first, last in ((1, 2), (2, 5), (5, 8), (1, 0)):
             to_ns = START_NS + last * HOUR_NS if last else 0

@@ -13,10 +13,10 @@ from node.consensus.contract import LogEntry
 from node.ledger.generation import Generation, entry_of
 from node.ledger.records import TransferFlag
 from node.payments.receipts import place_of
-from node.service.feed.events import FeedReader
+from node.service.outputs.feed.events import FeedReader
 from node.service.payments.stored import StoredPayments
-from node.service.transfers import trial_balance
-from node.service.transfers.statements import balance_at, statement_page
+from node.service.statements import trial_balance
+from node.service.statements.periods import balance_at, statement_page
 from node.storage.archive.mover import DAY_NS, Cutoff
 from node.storage.books.ledger_store import LedgerStore
 from tests.ledger.building import START_NS, transfer, transfers_entry

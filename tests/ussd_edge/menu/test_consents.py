@@ -14,11 +14,11 @@ from kibubu.consents.v1.consents_pb2 import DUE_DAY_LAST_FRIDAY
 from prometheus_client import CollectorRegistry
 
 from node.ledger.columns import AccountKind
-from node.service.feed.events import FeedReader
+from node.service.outputs.feed.events import FeedReader
 from tests.api_edge.running import Api, running_api
-from tests.service.business.instruments import CODE, LINK, MANDATE, asking
-from tests.service.business.shop import pay
 from tests.service.one_node import PIN
+from tests.service.operations.instruments import CODE, LINK, MANDATE, asking
+from tests.service.operations.shop import pay
 from tests.service.town import UGX
 from tests.ussd_edge import wires
 from tests.ussd_edge.edge import KEY, OPEN, serving

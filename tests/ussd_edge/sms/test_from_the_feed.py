@@ -9,8 +9,8 @@ import pytest
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
-from tests.service.customers.counter import DAY_S, OWN_PIN, PHONE, Counter
 from tests.service.one_node import raw
+from tests.service.products.customers.counter import DAY_S, OWN_PIN, PHONE, Counter
 from tests.service.street import Street
 from tests.ussd_edge.sms.events import WITH_NUMBERS, WORDS_OF
 from ussd_edge.sms.texts import texts_of

@@ -16,11 +16,11 @@ from node.payments import pin as pin_rules
 from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import available_minor, limit_broken
 from node.payments.pin_tries import PIN_TRIES_MAX
-from node.service.customers import blocks
-from node.service.documents.key_ring import KeyRing
+from node.service.accounts import blocks
 from node.service.payments.order import OK, Order, first_broken
 from node.service.payments.stages.price import Price, price_all
 from node.service.payments.view import LedgerView
+from node.service.settings.key_ring import KeyRing
 
 # Plain numbers: an operation on an enum's flags costs more than the rule that it is for.
 _FROZEN, _CLOSED, _LOCKED = int(AccountFlag.FROZEN), int(AccountFlag.CLOSED), int(AccountFlag.PIN_LOCKED)

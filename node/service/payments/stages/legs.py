@@ -12,7 +12,7 @@ from node.ledger.statuses import Answer, PaymentStatus, PinVerdict, TransferCode
 from node.payments.kinds import Agent
 from node.payments.plan import HOLD_TIMEOUT_S, Leg, Parties, pack_chain, pack_legs
 from node.payments.tariffs import Fee
-from node.service.payments import questions
+from node.service.payments import challenges
 from node.service.payments.order import OK, Order
 from node.service.payments.parties import PaymentParties
 from node.service.payments.repeats import RECORDED_AS, REPEATED
@@ -85,4 +85,4 @@ def command_of(clearance: Clearance) -> raft_pb2.Command | None:
         return signing.if_right
     if signing.if_wrong is not None and clearance.refusal is PaymentStatus.PIN_WRONG:
         return signing.if_wrong
-    return questions.fraud_report(clearance.order) if signing.answer is _YES else None
+    return challenges.fraud_report(clearance.order) if signing.answer is _YES else None

@@ -17,13 +17,13 @@ from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import BY_TRANSFER_STATUS
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.questions import ANSWER_S
-from node.service.calls.admission import Applied
-from node.service.calls.codec import status_name
+from node.service.payments.history import PaymentPast
 from node.service.payments.order import Order
-from node.service.payments.past import PaymentPast
 from node.service.payments.stages.clearance import Clearance
 from node.service.payments.stages.legs import Chain
 from node.service.payments.stages.risk import Risk
+from node.service.rpc.admission import Applied
+from node.service.rpc.codec import status_name
 
 STATUS_NAMES = {status: status.name.lower() for status in PaymentStatus}
 _OK, _CHAIN_FAILED, _NO_FUNDS = (

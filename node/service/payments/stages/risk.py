@@ -24,11 +24,11 @@ from node.service.fraud.client import FraudClient, Scores
 from node.service.fraud.policy import decision_without_score
 from node.service.fraud.rules import RULE_REASON_FIRST, FraudRules, Listed, Rule
 from node.service.fraud.thresholds import Thresholds
-from node.service.metrics import NodeMetrics
-from node.service.payments import questions
-from node.service.payments.asking import Asking
+from node.service.payments import challenges
+from node.service.payments.challenge_policy import Asking
 from node.service.payments.order import OK, Order
 from node.service.payments.view import LedgerView
+from node.service.rpc.metrics import NodeMetrics
 
 _ALLOW, _CHALLENGE = FraudDecision.ALLOW, FraudDecision.CHALLENGE
 _OF_RULES = [int(Column.CREATED_NS), int(Column.PIN_SET_NS), int(Column.TIER)]
@@ -216,7 +216,7 @@ class RiskCheck:
         if not signing.answer:
             return risk
         self.metrics.fraud_answers.labels(signing.question.name.lower(), signing.answer.name.lower()).inc()
-        decision = questions.decided(signing.answer, risk.decision, self.thresholds())
+        decision = challenges.decided(signing.answer, risk.decision, self.thresholds())
         return replace(risk, decision=decision, question=Question.NONE)
 
     def _by_rules(
@@ -240,7 +240,7 @@ class RiskCheck:
         if risk.decision is FraudDecision.CHALLENGE and order.signing.is_authorised:  # nobody is there to answer
             risk = replace(risk, decision=FraudDecision.HOLD)
         if risk.decision is FraudDecision.CHALLENGE:
-            question = risk.question or questions.choose(self.view, order, risk.reasons)
+            question = risk.question or challenges.choose(self.view, order, risk.reasons)
             return replace(risk, status=PaymentStatus.PAYMENT_CHALLENGED, question=question)
         if risk.decision in _HOLDS and order.terms.may_be_held:
             return replace(risk, status=PaymentStatus.HELD_FOR_REVIEW)

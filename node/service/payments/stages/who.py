@@ -13,18 +13,22 @@ from msgspec.structs import replace
 from node.ledger.records import answered_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS
-from node.service.calls.codec import id_from_bytes
-from node.service.calls.errors import InvalidRequestError
-from node.service.payments import questions
-from node.service.payments.habits import billers
-from node.service.payments.kinds import airtime, pay_requests, plain, remittances, reversals, vouchers
+from node.service.payments import challenges, plain_orders
+from node.service.payments.history import id_of
 from node.service.payments.order import Order, Request, Signing
-from node.service.payments.past import id_of
+from node.service.payments.payees import saved_billers
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
+from node.service.products.airtime import orders
+from node.service.products.pay_requests import orders as pay_requests
+from node.service.products.remittances import orders as remittances
+from node.service.products.reversals import orders as reversals
+from node.service.products.vouchers import orders as vouchers
+from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.errors import InvalidRequestError
 
 _MAKERS: dict[PaymentKind, Callable[[LedgerView, Request], Order | PaymentStatus]] = {
-    PaymentKind.BUY_AIRTIME: airtime.buy,
+    PaymentKind.BUY_AIRTIME: orders.buy,
     PaymentKind.SEND_TO_UNREGISTERED: vouchers.issue,
     PaymentKind.REDEEM_VOUCHER: vouchers.redeem,
     PaymentKind.REMITTANCE: remittances.send,
@@ -65,7 +69,7 @@ def order_of(
         known_until_ns = (payment.as_of_ns or _FOR_EVER_NS) if payment.again else 0
         order = replace(order, refuses_repeat=payment.refuse_repeat, known_until_ns=known_until_ns)
     if order.terms.reference_needed and payment.save_biller and not order.refusal:
-        return billers.saving(view, order)
+        return saved_billers.saving(view, order)
     return order
 
 
@@ -84,7 +88,7 @@ def _by_kind(
         return PaymentStatus.KIND_UNKNOWN
     if terms.only_in_batch:
         return PaymentStatus.PAYMENT_ONLY_IN_A_BATCH
-    return _MAKERS.get(terms.kind, plain.pay)(view, Request(payment_id, terms, payment, secret, is_quote))
+    return _MAKERS.get(terms.kind, plain_orders.pay)(view, Request(payment_id, terms, payment, secret, is_quote))
 
 
 def _answered(view: LedgerView, payment_id: int, payment: payments_pb2.Payment, answer: str) -> Order | PaymentStatus:
@@ -93,13 +97,13 @@ def _answered(view: LedgerView, payment_id: int, payment: payments_pb2.Payment, 
     if stored is None:
         return PaymentStatus.QUESTION_NOT_ASKED
     waits = int(stored.record["status"]) == PaymentStatus.PAYMENT_CHALLENGED
-    if waits and questions.is_late(view, stored):
+    if waits and challenges.is_late(view, stored):
         return PaymentStatus.QUESTION_HAS_EXPIRED
     order = _by_kind(view, answered_id(payment_id) if waits else id_of(stored), payment)
     if isinstance(order, PaymentStatus):
         return order
     if not waits:
-        return replace(order, signing=Signing(answer=questions.earlier_answer(view, stored)))
+        return replace(order, signing=Signing(answer=challenges.earlier_answer(view, stored)))
     if order.content_hash != int(stored.record["content_hash"]):
         return PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT
-    return questions.with_answer(view, order, stored, answer)
+    return challenges.with_answer(view, order, stored, answer)

@@ -8,7 +8,7 @@ import httpx
 
 from api_edge.dialects.daraja.context import operation_id_in
 from kibubu_process.country_clock import HOME
-from node.service.business import stored
+from node.service.operations import stored
 from tests.api_edge.running import SETTINGS, auth_of
 from tests.api_edge.shop import Shop
 

@@ -13,7 +13,7 @@ from kibubu.raft.v1.raft_pb2 import AccountHandle, AddHandle, Command
 
 from api_edge.fields import time_text
 from node.ledger.columns import AccountKind
-from node.service.business import stored
+from node.service.operations import stored
 from tests.api_edge.dialects.gsma.caller import BASE, Caller, ids, named, patch, payment
 from tests.api_edge.running import auth_of
 from tests.api_edge.shop import Shop

@@ -1,0 +1,102 @@
+"""Who may register, and whether a forgotten PIN is reset by phone: the document `customers`, one for each currency
+(cluster/samples/customers.toml). Without it neither is offered."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from typing import Annotated
+
+import msgspec
+
+from kibubu_process.config import ConfigError, Table, table_of
+from kibubu_process.settings import between, one_of
+from node.ledger.currencies import CURRENCIES
+from node.ledger.tiers import Tiers
+from node.ledger.usage import TIERS_MAX
+from node.service.accounts.identity import ID_KINDS
+from node.service.products.customers.names import skeleton
+
+KIND = "customers"
+MARK_CHARACTERS_MAX = 12
+_LIMITS = ("payment_maximum_minor", "day_minor", "week_minor", "month_minor", "balance_maximum_minor")
+
+
+class CustomerSettings(Table, frozen=True, forbid_unknown_fields=True):
+    currency: Annotated[str, one_of(CURRENCIES)]
+    tier_by_id: dict[str, Annotated[int, between(1, TIERS_MAX - 1)]] = msgspec.field(default_factory=dict)
+    age_years_min: Annotated[int, between(0, 25)] = 18
+    agent_registrations_day_max: Annotated[int, between(0, 1_000)] = 50
+    self_registration_tier: Annotated[int, between(0, TIERS_MAX - 1)] = 0  # 0 = not offered
+    self_registrations_day_max: Annotated[int, between(1, 1_000_000)] = 1_000
+    pin_reset_wait_h: Annotated[int, between(0, 720)] = 0  # 0 = not offered
+    reserved_names: tuple[str, ...] = ("Kibubu", "Customer Care", "Customer Service")  # no name may contain one
+    unverified_mark: str = ""  # follows the name of an account whose ID nobody has seen
+    id_forms: dict[str, str] = msgspec.field(default_factory=dict)  # a regular expression for each kind of ID
+    pool_deposit_commissions: bool = False  # deposits to unproven accounts earn as one (payments/deposits.py)
+
+    def has_id_form(self, id_kind: str, id_number: str) -> bool:
+        """`id_number` is normalised. A kind of ID without a form takes any number."""
+        return re.fullmatch(self.id_forms.get(id_kind, ".+"), id_number) is not None
+
+    @property
+    def usual_id_kind(self) -> str:
+        return next(iter(self.tier_by_id), ID_KINDS[0])
+
+    def offers_registration(self, *, by_agent: bool) -> bool:
+        return bool(self.tier_by_id and (self.agent_registrations_day_max if by_agent else self.self_registration_tier))
+
+
+NOTHING_OFFERED = CustomerSettings("")  # in force without a document
+
+
+def settings_from(body: bytes) -> CustomerSettings:
+    """Raises ValueError with field and rule."""
+    try:
+        settings = table_of(tomllib.loads(body.decode()), CustomerSettings)
+    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+        raise ValueError(f"body: must be TOML: {error}") from error
+    except ConfigError as error:
+        raise ValueError(str(error)) from error
+    if unknown := settings.tier_by_id.keys() - ID_KINDS:
+        raise ValueError(f"tier_by_id.{min(unknown)[:40]}: unknown; there are {', '.join(ID_KINDS)}")
+    if settings.self_registration_tier and not settings.tier_by_id:
+        raise ValueError("self_registration_tier: needs a kind of ID in tier_by_id")
+    if not all(map(skeleton, settings.reserved_names)):
+        raise ValueError("reserved_names: each must contain a letter")
+    mark = settings.unverified_mark
+    if len(mark) > MARK_CHARACTERS_MAX or not (mark.isascii() and mark.isprintable()):
+        raise ValueError(f"unverified_mark: must be at most {MARK_CHARACTERS_MAX} printable ASCII characters")
+    for kind, form in settings.id_forms.items():
+        _check_id_form(kind, form)
+    return settings
+
+
+def _check_id_form(kind: str, form: str) -> None:
+    if kind not in ID_KINDS:
+        raise ValueError(f"id_forms.{kind[:40]}: unknown; there are {', '.join(ID_KINDS)}")
+    try:
+        re.compile(form)
+    except (re.error, OverflowError, RecursionError) as error:
+        raise ValueError(f"id_forms.{kind}: must be a regular expression: {error}") from error
+
+
+def check_document(key: str, body: bytes) -> str:
+    """The rule of this kind of document: its key. Raises ValueError."""
+    currency = settings_from(body).currency
+    if key not in ("", currency):
+        raise ValueError(f"key: it is filed under its currency, {currency}, not {key[:40]!r}")
+    return currency
+
+
+def check_tiers(settings: CustomerSettings, tiers: Tiers) -> None:
+    """Raises ValueError. Tiers are never taken away, so those that exist now will when an account opens."""
+    named = {f"tier_by_id.{kind}": number for kind, number in settings.tier_by_id.items()}
+    own = {number: one for number, one in tiers.by_number.items() if one.ledger == CURRENCIES[settings.currency].number}
+    for field, number in (named | {"self_registration_tier": settings.self_registration_tier}).items():
+        if number and number not in own:
+            raise ValueError(f"{field}: there is no tier {number} in {settings.currency}")
+    lowest = own.get(settings.self_registration_tier)
+    for field, number in named.items():
+        if lowest is not None and any(getattr(lowest, limit) > getattr(own[number], limit) for limit in _LIMITS):
+            raise ValueError(f"self_registration_tier: must be the lowest, and allows more than that of {field}")

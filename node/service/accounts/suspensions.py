@@ -1,0 +1,26 @@
+"""The ledger has one flag for a frozen account, whoever froze it. So when an operator touches that flag, a business
+that had frozen the account loses its say, and cannot thaw what the operator wants frozen."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import AccountFlag
+from node.payments.plan import derived_id
+from node.service.accounts.blocks import account_of
+from node.service.accounts.customer_records import Suspension
+from node.service.products.customers.decisions import putting
+from node.storage.books.ledger_store import LedgerStore
+
+
+def takeovers(store: LedgerStore, commands: Iterable[raft_pb2.Command]) -> Iterator[raft_pb2.Command]:
+    """To be logged with an operator's commands."""
+    for command in commands:
+        change, account = command.change_flags, account_of(command)
+        is_touched = command.HasField("set_flags") or (change.add | change.remove) & AccountFlag.FROZEN
+        if is_touched and store.document(Suspension.KIND, str(account)) is not None:
+            takeover = putting(account, Suspension())
+            takeover.request_id = derived_id(int.from_bytes(command.request_id, "big"), "takeover").to_bytes(16, "big")
+            yield takeover

@@ -1,0 +1,156 @@
+"""A change that an operator asks for: whether it is well formed, and whether it lets a key do more than before."""
+
+from __future__ import annotations
+
+from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutBusinessAccountRequest, PutKeyRequest, Repeats, Right
+from msgspec.structs import replace
+
+from node.ledger.currencies import CURRENCIES
+from node.service.api_keys import limits
+from node.service.api_keys.records import BoundAccount, BusinessAccount, StoredKey, hash_of
+from node.service.payments.parties import BUSINESS_KEYS
+from node.service.rpc.errors import InvalidRequestError
+from node.storage.books.ledger_store import LedgerStore
+
+_SPENDING = frozenset(map(Right.Name, (Right.RIGHT_COLLECT, Right.RIGHT_PAY_OUT, Right.RIGHT_REVERSE)))
+_NEW_KEY = StoredKey("", "", (), (), {}, 0, "", repeats="REPEATS_REFUSE", collects_from_own_accounts=False)
+
+
+def key_after(store: LedgerStore, request: PutKeyRequest, before: StoredKey | None, author: str) -> StoredKey:
+    """Raises InvalidRequestError."""
+    key = request.key
+    if before is not None and key.withdrawn:
+        return replace(before, withdrawn=True)
+    _check_form(key)
+    if before is not None and before.withdrawn:
+        raise InvalidRequestError("key_id: this key is withdrawn for ever; make another")
+    if before is not None and before.business != key.business:
+        raise InvalidRequestError(f"business: this key is of {before.business}, and stays so")
+    after = replace(
+        before or _NEW_KEY,
+        business=key.business,
+        holder=key.holder.strip(),
+        accounts=tuple(dict.fromkeys(bound_account(store, account) for account in key.accounts)),
+        rights=tuple(Right.Name(right) for right in sorted(set(key.rights))),
+        daily_max_minor=dict(key.daily_max_minor),
+        requests_per_s_max=key.requests_per_s_max or limits.REQUESTS_PER_S_DEFAULT,
+        withdrawn=key.withdrawn,
+    )
+    if key.repeats:
+        after = replace(after, repeats=Repeats.Name(key.repeats))
+    if key.HasField("collects_from_own_accounts"):
+        after = replace(after, collects_from_own_accounts=key.collects_from_own_accounts)
+    return _with_secret(after, request, author) if request.secret or before is None else after
+
+
+def _check_form(key: Key) -> None:
+    if not limits.KEY_ID_FORM.fullmatch(key.key_id):
+        raise InvalidRequestError("key_id: must be 8 to 64 letters, digits, _ and -")
+    _check_business(key.business)
+    if not (key.holder.isprintable() and 0 < len(key.holder.strip().encode()) <= limits.HOLDER_BYTES_MAX):
+        raise InvalidRequestError(f"holder: must be a person's name of 1 to {limits.HOLDER_BYTES_MAX} bytes")
+    if not 0 < len(key.accounts) <= limits.KEY_ACCOUNTS_MAX:
+        raise InvalidRequestError(f"accounts: must be 1 to {limits.KEY_ACCOUNTS_MAX}, are {len(key.accounts)}")
+    if not key.rights or not set(key.rights) <= set(Right.values()[1:]):
+        raise InvalidRequestError(f"rights: must be at least one of {', '.join(Right.keys()[1:])}")
+    if key.repeats not in Repeats.values():
+        raise InvalidRequestError(f"repeats: must be one of {', '.join(Repeats.keys()[1:])}")
+    if key.requests_per_s_max > limits.REQUESTS_PER_S_MAX:
+        raise InvalidRequestError(f"requests_per_s_max: must be at most {limits.REQUESTS_PER_S_MAX}")
+    if any(currency not in CURRENCIES or minor < 0 for currency, minor in key.daily_max_minor.items()):
+        raise InvalidRequestError("daily_max_minor: must be amounts of 0 or more, by known currencies")
+
+
+def _with_secret(key: StoredKey, request: PutKeyRequest, author: str) -> StoredKey:
+    secret_hash, lifetime_s = hash_of(request.secret), request.former_secret_lifetime_s
+    if not limits.SECRET_FORM.fullmatch(request.secret):
+        raise InvalidRequestError("secret: must be 16 to 128 visible ASCII characters")
+    if lifetime_s > limits.FORMER_SECRET_LIFETIME_S_MAX:
+        raise InvalidRequestError(f"former_secret_lifetime_s: must be at most {limits.FORMER_SECRET_LIFETIME_S_MAX}")
+    if secret_hash == key.secret_hash:
+        return key
+    return replace(
+        key, secret_hash=secret_hash, secret_version=request.key.version + 1,
+        former_secret_hash=key.secret_hash if lifetime_s else "", former_secret_lifetime_s=lifetime_s,
+        secret_makers=tuple(dict.fromkeys((*key.secret_makers, author))),
+    )  # fmt: skip
+
+
+def account_after(
+    account: BoundAccount, request: PutBusinessAccountRequest, before: BusinessAccount | None
+) -> BusinessAccount:
+    """Raises InvalidRequestError."""
+    business = request.business or (before.business if before is not None else "")
+    if not business:
+        raise InvalidRequestError(f"business: must be named, since {account.kind} {account.number} has none yet")
+    _check_business(business)
+    if request.account.approval_above_minor < 0:
+        raise InvalidRequestError("approval_above_minor: must be 0 or more")
+    is_limited = request.account.HasField("approval_above_minor")
+    has_validation = before.has_validation if before is not None and before.business == business else False
+    return BusinessAccount(
+        account, business, request.account.approval_above_minor if is_limited else None, has_validation
+    )
+
+
+def _check_business(name: str) -> None:
+    if not limits.BUSINESS_FORM.fullmatch(name):
+        raise InvalidRequestError("business: must be 2 to 32 small letters, digits and -, as mama-mboga")
+
+
+def bound_account(store: LedgerStore, account: KeyAccount) -> BoundAccount:
+    """Raises InvalidRequestError."""
+    kind, number, currency = account.kind, account.number[:65], account.currency
+    if kind not in BUSINESS_KEYS:
+        raise InvalidRequestError(f"account: must be one of {', '.join(BUSINESS_KEYS)}, is {kind[:40]!r}")
+    if currency not in CURRENCIES:
+        raise InvalidRequestError(f"currency: must be one of {', '.join(CURRENCIES)}, is {currency[:40]!r}")
+    account_number = store.account_by_handle(CURRENCIES[currency].number, kind, number)
+    if not account_number:
+        raise InvalidRequestError(f"account: there is no {kind} {number} in {currency}")
+    return BoundAccount(kind, number, currency, account_number)
+
+
+def widens_key(before: StoredKey | None, after: StoredKey) -> bool:
+    """A new secret counts, because the operator who sets it knows it. So does another holder, who could approve what
+    the former one has asked for."""
+    return (
+        before is None
+        or (after.secret_hash, after.holder) != (before.secret_hash, before.holder)
+        or not set(after.accounts) <= set(before.accounts)
+        or not set(after.rights) <= set(before.rights)
+        or after.collects_from_own_accounts > before.collects_from_own_accounts
+        or (after.repeats == "REPEATS_PAY" and before.repeats != after.repeats)
+        or any(_is_raised(minor, after.daily_max_minor.get(name)) for name, minor in before.daily_max_minor.items())
+    )
+
+
+def is_within(key: StoredKey, own: Key) -> bool:
+    """Whether it has only accounts and rights of the other one, and may spend no more in a day."""
+    spends = not _SPENDING.isdisjoint(key.rights)
+    limited = {one.currency for one in key.accounts if spends and one.currency in own.daily_max_minor}
+    return (
+        key.business == own.business
+        and {one.account_number for one in key.accounts} <= {one.account_number for one in own.accounts}
+        and set(key.rights) <= set(map(Right.Name, own.rights))
+        and not any(_is_raised(own.daily_max_minor[one], key.daily_max_minor.get(one)) for one in limited)
+    )
+
+
+def check_power(own: Key, key: StoredKey) -> None:
+    """Of a business's person over another key. Raises InvalidRequestError."""
+    if Right.RIGHT_APPROVE not in own.rights:
+        raise InvalidRequestError("credential: who changes keys needs the right to approve")
+    if not is_within(key, own):
+        raise InvalidRequestError("key: must be of the caller's business, and able to do no more than the caller")
+
+
+def widens_account(before: BusinessAccount | None, after: BusinessAccount) -> bool:
+    return before is not None and (
+        after.business != before.business or _is_raised(before.approval_above_minor, after.approval_above_minor)
+    )
+
+
+def _is_raised(before_minor: int | None, after_minor: int | None) -> bool:
+    """None is no limit."""
+    return before_minor is not None and (after_minor is None or after_minor > before_minor)

@@ -1,0 +1,155 @@
+"""Which key a credential proves, by the documents that this node has applied.
+
+A token is stored nowhere. It names its key and its end, and is signed together with the hash of the secret that it
+was issued for. So every node can check it, and it ends with that secret or with the key.
+"""
+
+from __future__ import annotations
+
+import hmac
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import msgspec
+from kibubu.business.v1.common_pb2 import Credential
+from kibubu.business.v1.keys_pb2 import Key, Repeats, Right
+
+from node.ledger.currencies import CURRENCIES
+from node.ledger.history import Document
+from node.service.accounts.customer_records import decoded, read
+from node.service.api_keys.limits import CREDENTIALS_REMEMBERED_MAX, KEY_ID_FORM, TOKEN_LIFETIME_S
+from node.service.api_keys.records import BusinessAccount, SecretOwner, StoredKey, hash_of
+from node.service.settings.key_ring import KIND as PIN_KEY_KIND
+from node.service.settings.key_ring import KeyRing, KeySource
+from node.storage.books.ledger_store import LedgerStore
+
+_TOKEN = re.compile(rf"({KEY_ID_FORM.pattern})\.([0-9]{{1,12}})\.[0-9a-f]{{40}}")
+_OF_KEY = "key/"  # no name in a certificate has a slash
+_NS = 1_000_000_000
+_NEVER_NS = 1 << 63
+
+
+@dataclass(frozen=True, slots=True)
+class _Proof:
+    key: Key
+    end_ns: int
+
+
+class Keys:
+    """The keys that it returns are shared: nobody changes them."""
+
+    def __init__(self, store: LedgerStore, pin_key: KeySource | bytes, time_ns: Callable[[], int]) -> None:
+        self._store, self._time_ns = store, time_ns
+        self.key_ring = KeyRing(store, pin_key)
+        self._proofs: dict[tuple[str, str, str], _Proof] = {}
+        self._keys: dict[str, Key] = {}
+        self._versions = (-1, -1)  # both are remembered for as long as no key, account or handle has changed
+
+    def check(self, credential: Credential) -> Key | None:
+        """None = it is wrong, has ended, or its key is withdrawn."""
+        self._forget_if_stale()
+        shown = (credential.key_id, credential.secret, credential.token)
+        proof = self._proofs.get(shown)
+        if proof is None:
+            proof = self._of_token(credential.token) if credential.token else self._of_secret(credential)
+            if proof is None:
+                return None
+            self._proofs[shown] = proof
+        return proof.key if self._time_ns() < proof.end_ns else None
+
+    def find(self, key_id: str) -> Key | None:
+        """None = there is none, or it is withdrawn."""
+        self._forget_if_stale()
+        key = self._keys.get(key_id)
+        if key is None:
+            document = self.document(key_id)
+            if document is None:
+                return None
+            key = self._keys[key_id] = self.described(document)
+        return None if key.withdrawn else key
+
+    def business_of(self, account_number: int) -> str:
+        """Empty if the account belongs to none."""
+        owned = read(self._store, BusinessAccount, account_number)
+        return owned.business if owned is not None else ""
+
+    def business_account(self, account_number: int) -> BusinessAccount | None:
+        return read(self._store, BusinessAccount, account_number)
+
+    def secret_makers(self, key_id: str) -> tuple[str, ...]:
+        stored = read(self._store, StoredKey, key_id)
+        return stored.secret_makers if stored is not None else ()
+
+    def hands_on(self, key_id: str) -> set[str]:
+        """The key, and the keys of a business's people who made one of its secrets. Where two keys have one of these
+        in common, one person can use both, whoever is named as their holders."""
+        return {_OF_KEY + key_id, *(one for one in self.secret_makers(key_id) if one.startswith(_OF_KEY))}
+
+    def new_token(self, key_id: str, secret: str) -> str:
+        """For a secret that `check` has accepted."""
+        return _token(self.key_ring.current, key_id, self._time_ns() // _NS + TOKEN_LIFETIME_S, hash_of(secret))
+
+    def document(self, key_id: str) -> Document | None:
+        return self._store.document(StoredKey.KIND, key_id) if KEY_ID_FORM.fullmatch(key_id) else None
+
+    def described(self, document: Document) -> Key:
+        """Without the accounts that have since gone to another business, or lost their number."""
+        stored = decoded(document.body, StoredKey)
+        key = Key(
+            key_id=document.key, business=stored.business, holder=stored.holder, withdrawn=stored.withdrawn,
+            rights=[right for name, right in Right.items() if name in stored.rights],
+            daily_max_minor=stored.daily_max_minor, requests_per_s_max=stored.requests_per_s_max,
+            version=document.version, author=document.author, update_time_ns=document.timestamp_ns,
+            repeats=Repeats.Value(stored.repeats), collects_from_own_accounts=stored.collects_from_own_accounts,
+        )  # fmt: skip
+        for bound in stored.accounts:
+            owned = read(self._store, BusinessAccount, bound.account_number)
+            numbered = self._store.account_by_handle(CURRENCIES[bound.currency].number, bound.kind, bound.number)
+            if owned is not None and owned.business == stored.business and numbered == bound.account_number:
+                key.accounts.add(**msgspec.structs.asdict(bound), approval_above_minor=owned.approval_above_minor)
+        return key
+
+    def _forget_if_stale(self) -> None:
+        of_kind = self._store.kind_version
+        versions = (
+            of_kind(StoredKey.KIND) + of_kind(BusinessAccount.KIND) + of_kind(PIN_KEY_KIND),
+            self._store.handles_version,
+        )
+        if versions != self._versions or len(self._proofs) + len(self._keys) >= CREDENTIALS_REMEMBERED_MAX:
+            self._versions, self._proofs, self._keys = versions, {}, {}
+
+    def _of_secret(self, credential: Credential) -> _Proof | None:
+        secret_hash = hash_of(credential.secret)
+        owner = read(self._store, SecretOwner, secret_hash)
+        if owner is None or credential.key_id not in ("", owner.key_id) or (key := self.find(owner.key_id)) is None:
+            return None
+        return _Proof(key, self._secret_ends_ns(key.key_id).get(secret_hash, 0))
+
+    def _of_token(self, token: str) -> _Proof | None:
+        parts = _TOKEN.fullmatch(token)
+        if parts is None or (key := self.find(parts[1])) is None:
+            return None
+        end_s = int(parts[2])
+        for secret_hash, end_ns in self._secret_ends_ns(key.key_id).items():
+            for pin_key, key_end_ns in self.key_ring.ends_ns(TOKEN_LIFETIME_S).items():
+                if hmac.compare_digest(token, _token(pin_key, key.key_id, end_s, secret_hash)):
+                    return _Proof(key, min(end_ns, end_s * _NS, key_end_ns))
+        return None
+
+    def _secret_ends_ns(self, key_id: str) -> dict[str, int]:
+        """By the hashes of the key's secrets."""
+        stored = read(self._store, StoredKey, key_id)
+        if stored is None:
+            return {}
+        ends_ns = {stored.secret_hash: _NEVER_NS}
+        if stored.former_secret_hash:
+            (rotation,) = self._store.document_versions(StoredKey.KIND, key_id, stored.secret_version + 1, 1)
+            ends_ns[stored.former_secret_hash] = rotation.timestamp_ns + stored.former_secret_lifetime_s * _NS
+        return ends_ns
+
+
+def _token(pin_key: bytes, key_id: str, end_s: int, secret_hash: str) -> str:
+    token_key = hmac.digest(pin_key, b"kibubu api tokens", "sha256")
+    signature = hmac.digest(token_key, f"{key_id}.{end_s}.{secret_hash}".encode(), "sha256")
+    return f"{key_id}.{end_s}.{signature[:20].hex()}"

@@ -1,0 +1,149 @@
+"""What one person may not do alone: the document `two_persons` (TOML) names it, and only two persons take anything out
+of it. Where there is none, that is only the amount above which held payments need two analysts: raising it needs two.
+
+    documents = ["tariff", "fraud_rules"]   kinds of documents
+    accounts = ["overdraft", "pin", "number"]   letting an account owe more; setting a PIN that is not its first;
+                                                taking off the number by which it is paid
+    transfers = ["issue", "other"]          raw ones out of accounts that may owe without limit; all others
+"""
+
+from __future__ import annotations
+
+import tomllib
+from dataclasses import dataclass
+
+import numpy as np
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.documents import KIND_FORM
+from node.ledger.records import TRANSFER, TransferFlag
+from node.service.fraud import mode as fraud_mode
+from node.service.fraud import thresholds as fraud_thresholds
+from node.service.fraud.thresholds import thresholds_from, thresholds_in_force
+from node.service.settings.in_force import InForce
+from node.service.transfers.reservation_owners import Marks, whole_chains
+from node.storage.books.ledger_store import LedgerStore
+
+KIND, KEY = "two_persons", "all"
+OVERDRAFT, PIN, NUMBER = "overdraft", "pin", "number"
+ISSUE, OTHER = "issue", "other"
+_NAMES = {"accounts": (OVERDRAFT, PIN, NUMBER), "transfers": (ISSUE, OTHER)}
+_MOVE_MONEY = ("allowances", "interest")  # as keys do
+_BOUNDED, _LOCKED = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS), int(AccountFlag.PIN_LOCKED)
+_ENDS = int(TransferFlag.POST | TransferFlag.VOID)
+
+
+@dataclass(frozen=True, slots=True)
+class TwoPersons:
+    documents: frozenset[str] = frozenset()
+    accounts: frozenset[str] = frozenset()
+    transfers: frozenset[str] = frozenset()
+
+    def asks_less_than(self, other: TwoPersons) -> bool:
+        return not (
+            self.documents >= other.documents and self.accounts >= other.accounts and self.transfers >= other.transfers
+        )
+
+
+def two_persons_from(body: bytes) -> TwoPersons:
+    """Raises ValueError with field and rule."""
+    try:
+        table = tomllib.loads(body.decode())
+    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+        raise ValueError(f"body: must be TOML: {error}") from error
+    found = {}
+    for name, values in table.items():
+        if name not in ("documents", *_NAMES):
+            raise ValueError(f"{name}: unknown; there are documents, accounts and transfers")
+        if not isinstance(values, list) or not all(isinstance(value, str) for value in values):
+            raise ValueError(f"{name}: must be a list of texts")
+        for value in values:
+            if name != "documents" and value not in _NAMES[name]:
+                raise ValueError(f"{name}: must be of {', '.join(_NAMES[name])}, is {value[:40]!r}")
+            if name == "documents" and not KIND_FORM.fullmatch(value):
+                raise ValueError(f"documents: must be kinds of documents, is {value[:40]!r}")
+        found[name] = frozenset(values)
+    return TwoPersons(**found)
+
+
+def check_document(key: str, body: bytes, kinds: frozenset[str]) -> str:
+    """The rule of this kind of document: its key. Raises ValueError. `kinds`: those that there are."""
+    if key not in ("", KEY):
+        raise ValueError(f"key: must be {KEY}, is {key[:40]!r}")
+    unknown = two_persons_from(body).documents - kinds
+    if unknown:
+        raise ValueError(f"documents: must be of {', '.join(sorted(kinds))}, is {min(unknown)!r}")
+    return KEY
+
+
+class TwoPersonRules:
+    """Judges by what is applied; the leader asks before it proposes anything."""
+
+    def __init__(self, store: LedgerStore) -> None:
+        self._store = store
+        self._in_force = InForce(store, KIND, KEY, lambda one: two_persons_from(one.body), TwoPersons())
+        self._thresholds = thresholds_in_force(store)
+
+    def of_document(self, put: raft_pb2.PutDocument) -> bool:
+        if put.kind == KIND:
+            return two_persons_from(put.body).asks_less_than(self._in_force())
+        if put.kind in self._in_force().documents:
+            return True
+        if put.kind in _MOVE_MONEY:
+            return self.of_api_key()
+        if put.kind == fraud_mode.KIND:  # watching lifts every threshold
+            return fraud_thresholds.KIND in self._in_force().documents
+        if put.kind != fraud_thresholds.KIND:
+            return False
+        return thresholds_from(put.body).two_person_above_minor > self._thresholds().two_person_above_minor
+
+    def of_api_key(self) -> bool:
+        """A key moves a business's money, so it needs two wherever anything does. It has no name in the document,
+        which nodes of an older release would refuse to read."""
+        return self._in_force() != TwoPersons()
+
+    def of_new_account(self, new: ledger_pb2.NewAccount) -> bool:
+        may_owe = new.overdraft_limit_minor > 0 or not new.flags & _BOUNDED
+        return may_owe and OVERDRAFT in self._in_force().accounts
+
+    def of_update(self, update: ledger_pb2.AccountUpdate) -> bool:
+        policy = self._in_force().accounts
+        if not policy or not 0 < update.account_number <= self._store.accounts_total:
+            return False
+        row, change = self._store.columns[update.account_number], update.WhichOneof("change")
+        cleared = 0
+        if change == "set_flags":
+            cleared = int(row[Column.FLAGS]) & ~update.set_flags
+        elif change == "change_flags":
+            cleared = int(row[Column.FLAGS]) & update.change_flags.remove
+        elif change == "remove_handle":
+            return NUMBER in policy
+        if OVERDRAFT in policy and (
+            cleared & _BOUNDED or update.set_overdraft_limit_minor > int(row[Column.OVERDRAFT_LIMIT])
+        ):
+            return True
+        # Who may try three more PINs as often as needed finds the right one.
+        sets_pin = change in ("set_pin", "reset_pin") and not self.has_no_past(update.account_number)
+        return PIN in policy and (sets_pin or bool(cleared & _LOCKED))
+
+    def of_later_pin(self, number: int) -> bool:
+        """Of an account that was there before the request that brings its PIN."""
+        return PIN in self._in_force().accounts and not self.has_no_past(number)
+
+    def has_no_past(self, number: int) -> bool:
+        """No PIN yet, and no money ever: nothing can be taken with a first PIN."""
+        row = self._store.columns[number]
+        return not row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1].any() and not int(row[Column.LAST_REFERENCE])
+
+    def of_transfers(self, packed: bytes) -> Marks | None:
+        """Which of them, with all that are linked to them; None = none."""
+        policy = self._in_force().transfers
+        if not policy:
+            return None
+        transfers = np.frombuffer(packed, TRANSFER)
+        debits = np.minimum(transfers["debit_account"], self._store.accounts_total).astype(np.int64)
+        may_owe = self._store.columns[debits, Column.FLAGS] & _BOUNDED == 0
+        marked = np.where(may_owe, ISSUE in policy, OTHER in policy) & (transfers["flags"] & _ENDS == 0)
+        return whole_chains(marked, transfers["flags"]) if marked.any() else None

@@ -1,0 +1,94 @@
+"""What the console's people may ask of the methods that they share with operators. Each check raises
+InvalidRequestError."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.currencies import BY_NUMBER
+from node.ledger.ruleset import RELATIONS
+from node.service.api_keys.records import BusinessAccount, StoredKey
+from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.records.puts import Puts
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.roles import CARE, STAFF
+from node.storage.books.ledger_store import LedgerStore
+
+DOCUMENTS = ("tariff", "tiers", "rates", "allowances", "interest")  # that they read, and put with a second person
+_OF_KEYS = (StoredKey.KIND, BusinessAccount.KIND)
+CHANGES = "staff_changes"
+OUTLETS = (AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
+HOLDERS = (AccountKind.CUSTOMER, *OUTLETS)
+_FROZEN, _LOCKED = int(AccountFlag.FROZEN), int(AccountFlag.PIN_LOCKED)
+
+
+def kind_of(store: LedgerStore, account: int) -> int:
+    """0 = there is no such account."""
+    return int(store.columns[account, Column.KIND]) if 0 < account <= store.accounts_total else 0
+
+
+def check_document(role: str, kind: str) -> None:
+    if role in STAFF and kind not in DOCUMENTS:
+        raise InvalidRequestError(f"kind: the role {role} has only {', '.join(DOCUMENTS)}")
+
+
+def check_second_person(role: str, proposed: raft_pb2.Proposed) -> None:
+    """The rules themselves, as who needs a second person or what the fraud check holds, stay with operators."""
+    for command in proposed.commands:
+        if command.HasField("put_document") and command.put_document.kind not in _OF_KEYS:
+            check_document(role, command.put_document.kind)
+
+
+def check_update(store: LedgerStore, role: str, update: ledger_pb2.AccountUpdate) -> None:
+    if kind_of(store, update.account_number) not in HOLDERS:
+        raise InvalidRequestError("account_number: must be a customer's, an agent's or a business's")
+    change, flags = update.WhichOneof("change"), update.change_flags
+    may_remove = _FROZEN | _LOCKED if role == CARE else _FROZEN
+    is_of_flags = change == "change_flags" and not flags.add & ~_FROZEN and not flags.remove & ~may_remove
+    if not is_of_flags and (role != CARE or change not in ("reset_pin", "block", "set_tier")):
+        raise InvalidRequestError(f"{change}: the role {role} may not ask for this change")
+    if change == "set_tier":
+        check_upgraded(store)
+
+
+def needs_two(two_persons: TwoPersonRules, update: ledger_pb2.AccountUpdate) -> bool:
+    """Beyond what operators need two for. Unlocking counts also where the account is not locked now: a block just
+    before it, in the same call or another, would let one person wipe out the wrong tries as often as needed."""
+    unlocks = bool(update.change_flags.remove & _LOCKED)
+    return update.HasField("set_tier") or (unlocks and two_persons.of_later_pin(update.account_number))
+
+
+def signatures(updates: Iterable[ledger_pb2.AccountUpdate], person: str, now_ns: int) -> list[raft_pb2.Command]:
+    """A change of an account names nobody, so a document in the same entry does: its key is the account's number.
+    Their ids are random, since a caller could use up beforehand one that follows from the request."""
+    puts = Puts(person, now_ns)
+    for update in updates:
+        change = str(update.WhichOneof("change"))
+        if change == "change_flags":
+            change += f" +{update.change_flags.add} -{update.change_flags.remove}"
+        puts.add(CHANGES, str(update.account_number), change.encode())
+    return puts.commands
+
+
+def check_new_account(store: LedgerStore, new: ledger_pb2.NewAccount) -> None:
+    may_owe = new.overdraft_limit_minor or new.flags != AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS
+    if new.kind not in OUTLETS or may_owe or new.pin:
+        raise InvalidRequestError("accounts: must be tills, paybills or agents that may owe nothing and have no PIN")
+    # The second person knows its kind by its number, and reads a line for each fact.
+    if {handle.key for handle in new.handles} - {"msisdn"} != {AccountKind(new.kind).name.lower()}:
+        raise InvalidRequestError("handles: must be its own number, and at most a phone's besides")
+    if not new.name.isprintable():
+        raise InvalidRequestError("name: must be characters that can be printed")
+    if new.ledger not in BY_NUMBER:
+        raise InvalidRequestError("ledger: must be a currency's number")
+    check_upgraded(store)
+
+
+def check_upgraded(store: LedgerStore) -> None:
+    """An older leader could not show such a proposal."""
+    if store.rules < RELATIONS:
+        raise InvalidRequestError("some node still runs an older release: upgrade it first")

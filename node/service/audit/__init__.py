@@ -1,1 +1,0 @@
-"""The audit log: who changed the ledger, by which method and why."""

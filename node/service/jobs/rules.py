@@ -1,0 +1,96 @@
+"""Brings new rules of the ledger into force: the leader writes their version into the log once every node of the
+cluster is connected and runs a program that knows it. Until then all of them decide by the rules of before.
+Version 4 is followed by the key of the receipts, which older nodes would ignore."""
+
+from __future__ import annotations
+
+import hmac
+import logging
+from collections.abc import Callable
+from itertools import count
+
+from kibubu.raft.v1 import raft_pb2
+
+from node.consensus.contract import Consensus
+from node.ledger import ruleset
+from node.ledger.statuses import CommandStatus
+from node.payments import keyed_receipts
+from node.payments.plan import derived_id
+from node.service.background import repeat
+from node.service.fraud import mode
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import ServiceError
+from node.storage.books.ledger_store import LedgerStore
+
+_log = logging.getLogger("kibubu.service")
+POLL_S = 1.0
+AUTHOR = "kibubu"
+
+
+class RulesRunner:
+    """`known`: the newest version that all nodes know, 0 = not all are connected. `pin_key`: the PIN key in force."""
+
+    def __init__(
+        self, consensus: Consensus, store: LedgerStore, admission: Admission, known: Callable[[], int],
+        pin_key: Callable[[], bytes],
+    ) -> None:  # fmt: skip
+        self._pin_key = pin_key
+        self._refused = ""  # the ledger remembers a refusal, so asking again would only fill the log
+        self._consensus, self._store, self._admission, self._known = consensus, store, admission, known
+
+    async def run(self) -> None:
+        await repeat(self._catch_up, POLL_S)
+
+    async def _catch_up(self) -> None:
+        while await self.look():
+            pass
+
+    async def look(self) -> bool:
+        """Take the next step, if one is due. Returns True if the ledger has accepted it."""
+        store, version = self._store, self._store.rules + 1
+        if not self._consensus.status().ready:
+            return False
+        if store.rules >= ruleset.SAFEGUARDS and store.document(keyed_receipts.KIND, keyed_receipts.KEY) is None:
+            return await self._write([receipt_key_command(store, self._pin_key())], "the key of the receipts")
+        if version > self._known():
+            return False
+        put = raft_pb2.PutDocument(kind=ruleset.KIND, key=ruleset.KEY, body=str(version).encode(), author=AUTHOR)
+        # Every leader uses the same ID for a version, and skips IDs that other commands have taken.
+        ids = (derived_id(version, "rules", number).to_bytes(16, "big") for number in count())
+        request_id = next(one for one in ids if store.remembered(one) is None)
+        commands = [raft_pb2.Command(request_id=request_id, put_document=put)]
+        if not self._store.accounts_total:
+            commands.append(_begin_by_watching())
+        return await self._write(commands, f"version {version} of the ledger's rules")
+
+    async def _write(self, commands: list[raft_pb2.Command], subject: str) -> bool:
+        if subject == self._refused:
+            return False
+        try:
+            status = CommandStatus((await self._admission.submit(commands=commands)).commands[0].status)
+        except ServiceError as error:
+            _log.warning("%s waits on: %s", subject, type(error).__name__)
+            return False
+        if status not in (CommandStatus.OK, CommandStatus.EXISTS):
+            self._refused = subject
+            _log.error("the ledger refused %s: %s", subject, status.name.lower())
+            return False
+        _log.info("%s is in force: every node knows it", subject)
+        return True
+
+
+def receipt_key_command(store: LedgerStore, pin_key: bytes) -> raft_pb2.Command:
+    """The key is derived, so that a backup from before it was written gets the same one again."""
+    key = hmac.digest(pin_key, b"kibubu receipts", "sha256")
+    unkeyed_from = store.position_at(max(store.last_timestamp_ns - keyed_receipts.DATE_LASTS_NS, 0))
+    body = keyed_receipts.key_body(key, unkeyed_from)
+    put = raft_pb2.PutDocument(
+        kind=keyed_receipts.KIND, key=keyed_receipts.KEY, body=body, author=AUTHOR, replaces_version=0
+    )
+    return raft_pb2.Command(request_id=hmac.digest(key, body, "sha256")[:16], put_document=put)
+
+
+def _begin_by_watching() -> raft_pb2.Command:
+    """A ledger without accounts is a new operator's, whose customers no model has seen. What was set already stays."""
+    put = raft_pb2.PutDocument(kind=mode.KIND, key=mode.KEY, body=mode.WATCH, author=AUTHOR, replaces_version=0)
+    return raft_pb2.Command(request_id=derived_id(1, "fraud mode").to_bytes(16, "big"), put_document=put)

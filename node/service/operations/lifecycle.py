@@ -1,0 +1,141 @@
+"""The life of an operation of any kind: it is created, perhaps approved, advanced by its kind, and ended once. Nothing
+here waits: each step writes to the draft of a round."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1.keys_pb2 import Key
+from kibubu.business.v1.operations_pb2 import Operation
+
+from node.service.operations import approvals, parties, spending, stored
+from node.service.operations.draft import Draft
+from node.service.operations.kinds import Next, OrderKind
+from node.service.operations.refusals import RefusedError
+from node.storage.books.ledger_store import LedgerStore
+
+_NOTHING = Next()
+_PASSING = frozenset({common.REASON_RATE_LIMITED, common.REASON_UNAVAILABLE})
+_MALFORMED = frozenset({common.REASON_INVALID, common.REASON_MISSING, common.REASON_TOO_LARGE, common.REASON_FORBIDDEN})
+
+
+class Round(Draft):
+    """A draft with what it does to operations."""
+
+    def __init__(self, store: LedgerStore, now_ns: int, claims: set[int], open_before: Container[bytes]) -> None:
+        super().__init__(store, now_ns, claims)
+        self.created: dict[tuple[str, int], list[bytes]] = {}  # by business and account
+        self.opened: dict[bytes, None] = {}
+        self.ended: set[bytes] = set()
+        self.steps: dict[bytes, tuple[str, Next]] = {}  # each with its business
+        self._open_before = open_before
+
+    def may_be_open(self, operation_id: bytes) -> bool:
+        return operation_id in self._open_before or operation_id in self.opened
+
+
+class Life:
+    def __init__(self, kinds: Mapping[str, OrderKind]) -> None:
+        self._kinds = kinds
+
+    def kind_of(self, operation: Operation) -> OrderKind:
+        return self._kinds[operation.order.WhichOneof("kind") or ""]
+
+    def create(self, draft: Round, key: Key, operation: Operation, *, keeps_refusals: bool) -> None:
+        """Raises RefusedError where nothing is stored, so that the idempotency key stays free."""
+        operation.create_time_ns, operation.state = draft.now_ns, pb.STATE_PENDING
+        mark, step = draft.mark(), _NOTHING
+        try:
+            step = self._begin(draft, key, operation)
+        except RefusedError as error:
+            reason, is_of_key = error.refusal.reason, error.refusal.field == parties.CREDENTIAL
+            if is_of_key or reason in _PASSING or (reason in _MALFORMED and not keeps_refusals):
+                raise
+            draft.undo(mark)
+            error.record(draft)
+            _fail(operation, error)
+        operation_id, is_final = operation.operation_id, stored.is_final(operation)
+        if is_final:
+            operation.ended_at_once, operation.end_time_ns, operation.wait = True, draft.now_ns, pb.WAIT_UNSPECIFIED
+        draft.put(stored.KIND, operation_id.hex(), operation.SerializeToString())
+        draft.created.setdefault((key.business, operation.account_number), []).append(operation_id)
+        if not is_final:
+            draft.opened[operation_id] = None
+            draft.steps[operation_id] = key.business, step
+
+    def _begin(self, draft: Round, key: Key, operation: Operation) -> Next:
+        kind = self.kind_of(operation)
+        step = kind.begin(draft, key, operation)
+        spends = operation.HasField("spending")
+        if spends:
+            spending.count(draft, key, operation)
+        if stored.is_final(operation):
+            return _NOTHING
+        if operation.wait == pb.WAIT_APPROVAL or (spends and approvals.is_needed(key, operation)):
+            approvals.add(draft, operation)
+            return Next(operation.expire_time_ns)
+        return step or kind.advance(draft, operation) or _NOTHING
+
+    def advance(self, draft: Round, operation: Operation) -> None:
+        """Of a pending operation whose payment is not being decided."""
+        mark, counted_minor = draft.mark(), operation.spending.amount_minor
+        try:
+            if operation.wait != pb.WAIT_APPROVAL:
+                step = self.kind_of(operation).advance(draft, operation) or _NOTHING
+            elif draft.now_ns < operation.expire_time_ns:
+                step = Next(operation.expire_time_ns)
+            else:
+                raise RefusedError(common.REASON_EXPIRED, "", "no second person decided in time")
+        except RefusedError as error:
+            draft.undo(mark)
+            self._end_as_failed(draft, operation, error, counted_minor)
+        else:
+            _save(draft, operation, step, counted_minor)
+
+    def decide(self, draft: Round, operation: Operation, decision: pb.Decision.ValueType, person: str) -> None:
+        """Of a pending operation that was advanced just now. Where it waits for no such decision, nothing changes."""
+        is_cancelled = decision == pb.DECISION_CANCEL
+        if operation.wait != pb.WAIT_APPROVAL and not (is_cancelled and self.kind_of(operation).may_cancel(operation)):
+            return
+        operation.decision, operation.checker = decision, operation.checker or person  # an approver stays on record
+        if is_cancelled:
+            operation.canceller = person
+            error = RefusedError(common.REASON_CANCELLED, "", "it was cancelled")
+        elif decision == pb.DECISION_REJECT:
+            error = RefusedError(common.REASON_REJECTED, "", "the second person rejected it")
+        else:
+            approvals.remove(draft, operation)
+            operation.wait, operation.expire_time_ns = pb.WAIT_UNSPECIFIED, 0
+            self.advance(draft, operation)
+            return
+        self._end_as_failed(draft, operation, error, operation.spending.amount_minor)
+
+    def _end_as_failed(self, draft: Round, operation: Operation, error: RefusedError, counted_minor: int) -> None:
+        if operation.wait == pb.WAIT_APPROVAL:
+            approvals.remove(draft, operation)
+        self.kind_of(operation).release(draft, operation)
+        _fail(operation, error)
+        _save(draft, operation, _NOTHING, counted_minor)
+
+
+def _fail(operation: Operation, error: RefusedError) -> None:
+    operation.state = pb.STATE_FAILED
+    operation.refusal.CopyFrom(error.refusal)
+    if operation.HasField("spending"):
+        operation.spending.amount_minor = 0
+
+
+def _save(draft: Round, operation: Operation, step: Next, counted_minor: int) -> None:
+    operation_id, is_final = operation.operation_id, stored.is_final(operation)
+    if unspent_minor := counted_minor - operation.spending.amount_minor:
+        spending.give_back(draft, operation, unspent_minor)
+    if is_final:
+        operation.end_time_ns, operation.wait = draft.now_ns, pb.WAIT_UNSPECIFIED
+    if (body := operation.SerializeToString()) != draft.read(stored.KIND, operation_id.hex()):
+        draft.put(stored.KIND, operation_id.hex(), body)
+    if is_final:
+        draft.claim(stored.number_of(operation_id))  # nobody begins to pay it while its end is on the way to the log
+        draft.ended.add(operation_id)
+    draft.steps[operation_id] = operation.business, _NOTHING if is_final else step

@@ -1,0 +1,53 @@
+"""The operations of an account in the order of time: a document with a version for each round that created some. Each
+knows how many came before it, so a moment or an offset is found by halving."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+
+from kibubu.business.v1.operations_pb2 import AccountOperationsPage as Page
+
+from node.service.operations.draft import Draft
+from node.storage.books.ledger_store import LedgerStore
+
+KIND = "operations-of-account"
+
+
+def _total(page: Page) -> int:
+    return page.earlier + len(page.operation_ids)
+
+
+def add(draft: Draft, business: str, account: int, operation_ids: Sequence[bytes]) -> None:
+    key = f"{business}/{account}"
+    last = Page.FromString(draft.read(KIND, key) or b"")
+    time_ns = max(draft.now_ns, last.create_time_ns)  # a new leader's clock may be a little behind
+    page = Page(operation_ids=operation_ids, earlier=_total(last), create_time_ns=time_ns)
+    draft.append(KIND, key, page.SerializeToString())
+
+
+class Listing:
+    def __init__(self, store: LedgerStore, business: str, account: int) -> None:
+        self._store, self._key = store, f"{business}/{account}"
+        newest = store.document(KIND, self._key)
+        self._versions = range(1, newest.version + 1 if newest is not None else 1)
+
+    def between(self, from_ns: int, to_ns: int, offset: int, count: int) -> tuple[list[bytes], int]:
+        """Ids, newest first, and how many there are in that time."""
+        first, end = self._count_before(from_ns), self._count_before(to_ns)
+        high = end - offset
+        low, ids = max(first, high - count), list[bytes]()
+        if low < high:
+            version = bisect_left(self._versions, high, key=lambda one: self._page(one).earlier)
+            while len(ids) < high - low:
+                page = self._page(version)
+                ids += reversed(page.operation_ids[max(low - page.earlier, 0) : high - page.earlier])
+                version -= 1
+        return ids, max(end - first, 0)
+
+    def _count_before(self, time_ns: int) -> int:
+        version = bisect_left(self._versions, time_ns, key=lambda one: self._page(one).create_time_ns)
+        return _total(self._page(version)) if version else 0
+
+    def _page(self, version: int) -> Page:
+        return Page.FromString(self._store.document_versions(KIND, self._key, version + 1, 1)[0].body)

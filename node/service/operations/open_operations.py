@@ -1,0 +1,68 @@
+"""Which operations are open, kept so that a new leader finds them without reading history.
+
+Each round adds a page with what it opened and ended. An operation that stays open for long is named again in a later
+page, so the pages that must be read hold a small multiple of what is open.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Collection, Iterator, Sequence
+
+from kibubu.business.v1.operations_pb2 import OpenOperationsPage
+
+from node.service.operations.draft import Draft
+from node.storage.books.ledger_store import LedgerStore
+
+KIND, KEY = "operations-open", "all"
+SPAN_FACTOR, SPAN_MIN = 4, 1_024  # ids in the pages to read: so many for each open one, and so many in any case
+_PAGES_READ_AT_ONCE = 256
+
+
+class OpenOperations:
+    def __init__(self) -> None:
+        # Oldest first: the version of the last page that names it, and how many ids all pages had by then.
+        self._named: OrderedDict[bytes, tuple[int, int]] = OrderedDict()
+        self._version = self._ids_total = 0
+
+    @classmethod
+    def load(cls, store: LedgerStore) -> OpenOperations:
+        loaded, newest = cls(), store.document(KIND, KEY)
+        if newest is not None:
+            loaded._version = OpenOperationsPage.FromString(newest.body).first_version - 1
+            while count := min(newest.version - loaded._version, _PAGES_READ_AT_ONCE):
+                for document in reversed(store.document_versions(KIND, KEY, loaded._version + count + 1, count)):
+                    loaded.apply(OpenOperationsPage.FromString(document.body))
+        return loaded
+
+    def __contains__(self, operation_id: object) -> bool:
+        return operation_id in self._named
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._named)
+
+    def write(self, draft: Draft, opened: Sequence[bytes], ended: Collection[bytes]) -> OpenOperationsPage:
+        """The next page, to be applied here once it is in the log."""
+        page = OpenOperationsPage(opened_ids=opened, ended_ids=ended, first_version=self._version + 1)
+        stale_before = self._ids_total - SPAN_FACTOR * len(self._named) - SPAN_MIN
+        room = len(opened) + len(ended)
+        for operation_id, (version, ids_total) in self._named.items():
+            if operation_id in ended:
+                continue
+            if ids_total >= stale_before or not room:
+                page.first_version = version
+                break
+            page.opened_ids.append(operation_id)
+            room -= 1
+        draft.put(KIND, KEY, page.SerializeToString())
+        return page
+
+    def apply(self, page: OpenOperationsPage) -> None:
+        self._version += 1
+        self._ids_total += len(page.opened_ids) + len(page.ended_ids)
+        place = self._version, self._ids_total
+        for operation_id in page.opened_ids:
+            self._named[operation_id] = place
+            self._named.move_to_end(operation_id)
+        for operation_id in page.ended_ids:
+            self._named.pop(operation_id, None)

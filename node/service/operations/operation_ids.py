@@ -1,0 +1,60 @@
+"""Derives an operation's ID from its idempotency key, in a way that outsiders cannot reproduce.
+
+Daraja receivers check no signature, so only the ID keeps a forged callback out. The hash is keyed with a random secret
+in the log. The PIN key would not do: it can be lost and replaced, and a retry must find its operation even then.
+
+Release 0.2.0 used an unkeyed hash, and its leaders would not find a keyed ID. So the secret is only made once every
+node runs a newer release, and operations from before that moment keep their IDs.
+"""
+
+from __future__ import annotations
+
+import os
+
+from node.ledger.ruleset import SAFEGUARDS
+from node.service.accounts.customer_records import Record, encoded, read
+from node.service.operations import stored
+from node.service.operations.draft import Draft
+from node.storage.books.ledger_store import LedgerStore
+
+KEY = "all"
+
+
+class IdSecret(Record, frozen=True):
+    """Written once and never changed."""
+
+    KIND = "operation_id_secret"
+    secret: bytes
+    has_unkeyed_ids: bool  # without any, a new operation saves one look-up
+
+
+class OperationIds:
+    def __init__(self, store: LedgerStore) -> None:
+        self._store = store
+        self._secret: IdSecret | None = None
+
+    def secret(self) -> IdSecret | None:
+        self._secret = self._secret or read(self._store, IdSecret, KEY)
+        return self._secret
+
+    def of(self, business: str, dialect: str, idempotency_key: str) -> bytes:
+        """Returns the ID that the operation has, or that it would get now."""
+        keyed = self.secret()
+        if keyed is None or keyed.has_unkeyed_ids:
+            unkeyed_id = stored.operation_id_of(business, dialect, idempotency_key)
+            if keyed is None or self._store.document(stored.KIND, unkeyed_id.hex()) is not None:
+                return unkeyed_id
+        return stored.operation_id_of(business, dialect, idempotency_key, keyed.secret)
+
+    def needs_secret(self) -> bool:
+        return self._secret is None and self._store.rules >= SAFEGUARDS and self.secret() is None
+
+    def make_secret(self, draft: Draft) -> None:
+        if not has_secret(draft):
+            # A mark above zero means that this round may have created an operation already.
+            has_unkeyed_ids = bool(draft.mark() or self._store.documents(stored.KIND, limit=1))
+            draft.put(IdSecret.KIND, KEY, encoded(IdSecret(os.urandom(32), has_unkeyed_ids)))
+
+
+def has_secret(draft: Draft) -> bool:
+    return draft.read(IdSecret.KIND, KEY) is not None

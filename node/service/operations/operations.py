@@ -1,0 +1,181 @@
+"""What callers change: they submit orders, once for each idempotency key, and decide about those that wait."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TypeVar
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
+from kibubu.business.v1.operations_pb2 import Answer, DecideOperationRequest, Decision, Operation, Submission
+
+from node.service.api_keys.keys import Keys
+from node.service.operations import approvals, parties, stored
+from node.service.operations import operation_limits as limits
+from node.service.operations.content_hashes import content_hash_of, is_repeat
+from node.service.operations.kinds import OrderKind
+from node.service.operations.lifecycle import Life, Round
+from node.service.operations.operation_ids import OperationIds, has_secret
+from node.service.operations.refusals import RefusedError
+from node.service.operations.rounds import Rounds
+from node.service.payments.claims import Claims
+from node.service.payments.view import LedgerView
+from node.service.products.mandates.store import shown_to
+from node.service.rpc.admission import Admission
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+
+T = TypeVar("T")
+_LENGTHS_MAX = (
+    ("dialect", limits.DIALECT_CHARACTERS_MAX),
+    ("idempotency_key", limits.IDEMPOTENCY_KEY_CHARACTERS_MAX),
+    ("callback_url", limits.CALLBACK_URL_CHARACTERS_MAX),
+    ("context", limits.CONTEXT_BYTES_MAX),
+    ("attempt_id", stored.ID_BYTES),
+    ("short_code", limits.NUMBER_CHARACTERS_MAX),
+)
+_FAULT = common.Refusal(reason=common.REASON_UNAVAILABLE, sentence="internal error; nothing was applied")
+
+
+class Operations:
+    def __init__(
+        self, view: LedgerView, keys: Keys, claims: Claims, admission: Admission, barrier: ReadBarrier, guard: Guard
+    ) -> None:
+        self.kinds: dict[str, OrderKind] = {}  # by the name of their field in Order
+        self._life = Life(self.kinds)
+        self.rounds = Rounds(view, self._life, claims, admission, barrier, guard)
+        self._store, self._keys = view.store, keys
+        self._key_ring, self._ids = view.key_ring, OperationIds(view.store)
+        claims.on_decided = lambda number: self.wake(number.to_bytes(stored.ID_BYTES, "big"))
+
+    def wake(self, operation_id: bytes) -> None:
+        """Has it advanced: something that it waits for may have happened."""
+        self.rounds.agenda.wake(operation_id)
+
+    async def write(self, change: Callable[[Round], T]) -> T:
+        """Runs the change in a round, and returns or raises what it did once that round is in the log."""
+        (result,) = await self.rounds.write_all([change])
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    def show(self, operation: Operation, key: Key | None = None) -> Operation:
+        """Makes a stored operation what its business gets."""
+        operation.ClearField("content_hash")
+        if key is not None and operation.transaction.HasField("balance_minor") and RIGHT_READ not in key.rights:
+            operation.transaction.ClearField("balance_minor")
+        if (kind := self.kinds.get(operation.order.WhichOneof("kind") or "")) is not None:
+            kind.show(operation)
+        if key is not None and operation.HasField("consent"):
+            shown_to(key, operation.consent)
+        return operation
+
+    async def submit_all(self, submissions: Sequence[Submission]) -> list[Answer]:
+        if self._ids.needs_secret():
+            await self.write(self._ids.make_secret)
+        changes: list[Callable[[Round], tuple[Key, Answer]]] = []
+        is_keyed = self._ids.secret() is not None
+        for submission in submissions:
+            try:
+                key = parties.key_of(self._keys, submission.credential)
+                answer = self._new(key, submission)
+                await self._prepare(key, answer.operation)
+                changes.append(partial(self._submit, key, answer, submission, is_keyed))
+            except RefusedError as error:
+                changes.append(partial(_refuse, error))
+        return [self._answer(result) for result in await self.rounds.write_all(changes)]
+
+    def _new(self, key: Key, submission: Submission) -> Answer:
+        for name, length_max in _LENGTHS_MAX:
+            if len(getattr(submission, name)) > length_max:
+                raise RefusedError(common.REASON_TOO_LARGE, name, f"its length is at most {length_max}")
+        order, dialect, idempotency_key = submission.order, submission.dialect, submission.idempotency_key
+        if not idempotency_key:
+            raise RefusedError(common.REASON_MISSING, "idempotency_key", "it is needed")
+        if order.WhichOneof("kind") not in self.kinds:
+            raise RefusedError(common.REASON_MISSING, "order", "it is of no kind that this node knows")
+        answer = Answer()
+        new = answer.operation
+        new.operation_id = self._ids.of(key.business, dialect, idempotency_key)
+        new.content_hash = content_hash_of(submission, self._key_ring.current)
+        new.business, new.key_id, new.maker, new.format = key.business, key.key_id, key.holder, stored.FORMAT
+        new.dialect, new.idempotency_key = dialect, idempotency_key
+        new.callback_url, new.context = submission.callback_url, submission.context
+        new.attempt_id, new.short_code = submission.attempt_id, submission.short_code
+        new.order.CopyFrom(order)
+        if submission.expire_s and order.HasField("pay"):
+            new.order.pay.expire_s = submission.expire_s
+        return answer
+
+    async def _prepare(self, key: Key, new: Operation) -> None:
+        """A refusal takes the order's place, so that it is stored or not by the same rules as any other."""
+        prepare = self._life.kind_of(new).prepare
+        if prepare is not None and stored.read(self._store, new.operation_id) is None:
+            try:
+                await prepare(key, new)
+            except RefusedError as error:
+                new.order.refused.CopyFrom(error.refusal)
+
+    def _submit(
+        self, key: Key, answer: Answer, submission: Submission, is_keyed: bool, draft: Round
+    ) -> tuple[Key, Answer]:
+        new = answer.operation
+        if (first := draft.operation(new.operation_id)) is not None:
+            if not is_repeat(self._key_ring, first, submission) or not parties.concerns(key, first):
+                raise RefusedError(common.REASON_DUPLICATE, "idempotency_key", "it was used for another request")
+            return key, Answer(operation=first, duplicate=True)
+        if not is_keyed and has_secret(draft):  # a retry may have been given the keyed ID meanwhile
+            sentence = "the cluster has just been upgraded; nothing was applied"
+            raise RefusedError(common.REASON_UNAVAILABLE, "idempotency_key", sentence, retry_after_s=1)
+        if submission.rights:
+            parties.require(key, *submission.rights)
+        if new.ByteSize() > limits.OPERATION_BYTES_MAX:
+            raise RefusedError(common.REASON_TOO_LARGE, "order", f"at most {limits.OPERATION_BYTES_MAX} bytes in all")
+        if self.rounds.agenda.backlog.get(key.business, 0) >= limits.BACKLOG_MAX:
+            sentence = "too many payments of this business wait for their turn"
+            raise RefusedError(common.REASON_RATE_LIMITED, "order", sentence, retry_after_s=1)
+        self._life.create(draft, key, new, keeps_refusals=submission.keeps_refusals)
+        return key, answer
+
+    async def decide(self, request: DecideOperationRequest, operator: str = "") -> Answer:
+        """`operator`: the name in an operator's certificate, which stands for the credential."""
+        (result,) = await self.rounds.write_all([partial(self._decide, request, operator)])
+        return self._answer(result)
+
+    def _decide(self, request: DecideOperationRequest, operator: str, draft: Round) -> tuple[Key | None, Answer]:
+        key = None if operator else parties.key_of(self._keys, request.credential)
+        person = operator if key is None else key.holder
+        return key, self.decide_in(draft, request.operation_id, request.decision, person, key)
+
+    def decide_in(
+        self, draft: Round, operation_id: bytes, decision: Decision.ValueType, person: str, key: Key | None
+    ) -> Answer:
+        if not decision or decision not in Decision.values():
+            raise RefusedError(common.REASON_INVALID, "decision", "it must be approve, reject or cancel")
+        operation = draft.operation(operation_id)
+        if operation is None or (key is not None and not parties.concerns(key, operation)):
+            raise RefusedError(common.REASON_NOT_FOUND, "operation_id", "there is no such operation")
+        approvals.check_person(self._keys, operation, decision, person, key)
+        if operation.decision == decision:
+            return Answer(operation=operation, duplicate=True)
+        if not stored.is_final(operation) and not self.rounds.is_busy(draft, operation.operation_id):
+            self._life.advance(draft, operation)  # it may have been paid, or have expired, a moment ago
+            if not stored.is_final(operation):
+                self._life.decide(draft, operation, decision, person)
+        if operation.decision == decision:
+            return Answer(operation=operation)
+        error = RefusedError(common.REASON_WRONG_STATE, "operation_id", "it does not wait for such a decision")
+        return Answer(refusal=error.refusal)  # raising it would undo the advance
+
+    def _answer(self, result: tuple[Key | None, Answer] | Exception) -> Answer:
+        if isinstance(result, Exception):
+            return Answer(refusal=result.refusal if isinstance(result, RefusedError) else _FAULT)
+        key, answer = result
+        if answer.HasField("operation"):
+            self.show(answer.operation, key)
+        return answer
+
+
+def _refuse(error: RefusedError, _: Round) -> tuple[Key, Answer]:
+    raise error

@@ -1,0 +1,102 @@
+"""Which account a caller means, and what a key may do and see."""
+
+from __future__ import annotations
+
+from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_UNAUTHENTICATED, Credential, Party
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_REVERSE, Key, KeyAccount, Right
+from kibubu.business.v1.operations_pb2 import Operation
+
+from kibubu_client.phones import normalised
+from node.ledger.currencies import CURRENCIES
+from node.service.api_keys.keys import Keys
+from node.service.operations.operation_limits import NUMBER_CHARACTERS_MAX
+from node.service.operations.refusals import RefusedError
+from node.service.payments.parties import BUSINESS_KEYS
+from node.service.payments.view import LedgerView
+
+CREDENTIAL = "credential"  # the field of every refusal that is about the key itself
+_SHOWN = (*BUSINESS_KEYS, "msisdn", "walletid")
+_HANDLES = {"short_code": BUSINESS_KEYS, **{kind: (kind,) for kind in _SHOWN}}
+
+
+def key_of(keys: Keys, credential: Credential) -> Key:
+    key = keys.check(credential)
+    if key is None:
+        raise RefusedError(REASON_UNAUTHENTICATED, CREDENTIAL, "it is wrong, has ended, or its key is withdrawn")
+    return key
+
+
+def require(key: Key, right: Right.ValueType, *instead: Right.ValueType) -> None:
+    """One of these rights."""
+    if right not in key.rights and not any(other in key.rights for other in instead):
+        names = (Right.Name(one).removeprefix("RIGHT_").lower().replace("_", " ") for one in (right, *instead))
+        raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, f"this key has no right to {' or '.join(names)}")
+
+
+def own_account(key: Key, account_number: int) -> KeyAccount | None:
+    for account in key.accounts[:]:  # protobuf is much quicker to slice than to iterate
+        if account.account_number == account_number:
+            return account
+    return None
+
+
+def is_still_allowed(keys: Keys, operation: Operation) -> bool:
+    """Whether the key that has ordered a payment could order it now."""
+    key, right = keys.find(operation.key_id), RIGHT_PAY_OUT
+    if operation.order.HasField("reverse"):
+        right = RIGHT_REVERSE
+    elif operation.spending.is_of_customer:
+        right = RIGHT_COLLECT
+    return key is not None and right in key.rights and own_account(key, operation.account_number) is not None
+
+
+def require_still_allowed(keys: Keys, operation: Operation) -> None:
+    if not is_still_allowed(keys, operation):
+        raise RefusedError(REASON_FORBIDDEN, "", "its key was withdrawn, or has lost the account or the right")
+
+
+def concerns(key: Key, operation: Operation) -> bool:
+    if operation.business != key.business:
+        return False
+    number = operation.account_number
+    return operation.key_id == key.key_id or not number or own_account(key, number) is not None
+
+
+def named_account(key: Key, party: Party, currency: str) -> KeyAccount | None:
+    """The first of the key's accounts that fits; what is left empty fits all."""
+    kind, number = party.kind, party.number
+    if kind != "msisdn":
+        for own in key.accounts[:]:
+            if number in ("", own.number) and kind in ("", "short_code", own.kind) and currency in ("", own.currency):
+                return own
+    return None
+
+
+def find(view: LedgerView, key: Key, party: Party, currency: str) -> Party:
+    """With its name and its account's number, which is 0 where there is no such account."""
+    kind, number, account = party.kind, party.number, 0
+    if (own := named_account(key, party, currency)) is not None:
+        kind, number, account = own.kind, own.number, own.account_number
+    elif currency in CURRENCIES and len(number) <= NUMBER_CHARACTERS_MAX:
+        number = (normalised(number, currency) or number) if kind == "msisdn" else number
+        for handle in _HANDLES.get(kind, ()):
+            if account := view.parties.account(CURRENCIES[currency].number, handle, number):
+                kind = handle
+                break
+    if party.also and not agree(view, key, party, currency, account):
+        account = 0
+    most = NUMBER_CHARACTERS_MAX
+    return Party(kind=kind[:most], number=number[:most], name=view.parties.name_of(account), account_number=account)
+
+
+def agree(view: LedgerView, key: Key, party: Party, currency: str, account: int) -> bool:
+    """Whether all further names of a party are this account's."""
+    return all(find(view, key, other, currency).account_number == account for other in party.also)
+
+
+def party_of(view: LedgerView, account: int) -> Party:
+    """A business goes by its short code, not by its phone. The operator's accounts have neither name nor number."""
+    for kind in _SHOWN:
+        if number := view.parties.handle_of(account, kind):
+            return Party(kind=kind, number=number, name=view.parties.name_of(account), account_number=account)
+    return Party(account_number=account)

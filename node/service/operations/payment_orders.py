@@ -1,0 +1,88 @@
+"""The payment of a business's operation, whether a key or the customer's PIN authorises it. Its first leg has the
+operation's id, so the ledger itself takes one payment for it, whoever tries and on whichever leader."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from kibubu.business.v1.operations_pb2 import Operation, Transaction
+from kibubu.payments.v1.payments_pb2 import Payment
+from msgspec.structs import replace
+
+from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.payments.kinds import KINDS, PAY_REQUEST_OF_BILLER, REMITTANCE, KindTerms
+from node.service.payments.long_references import beginning
+from node.service.payments.order import Order, Posting, Request
+from node.service.payments.view import LedgerView
+from node.service.products.pay_requests.requests import operation_hash
+from node.service.products.remittances import orders
+from node.service.products.reversals import orders as reversals
+
+
+def content_hash_of(operation: Operation) -> int:
+    if operation.request_number:  # as any request's, by which the feed finds what a refused payment was for
+        return operation_hash(operation)
+    return int.from_bytes(operation.operation_id[:8], "big")
+
+
+def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
+    transaction = operation.transaction
+    terms, payer_account = terms_of_transaction(transaction), transaction.payer.account_number
+    first_id, content_hash = int.from_bytes(operation.operation_id, "big"), content_hash_of(operation)
+    if terms.reference_is_payment or terms.ends_abroad:
+        order = (_remittance if terms.ends_abroad else _reversal)(view, operation, payment_id)
+        if isinstance(order, PaymentStatus):
+            return order
+        if order.payer_account != payer_account:
+            return PaymentStatus.PAYER_NOT_FOUND  # its number has gone to somebody else meanwhile
+        return replace(order, content_hash=content_hash, posting=replace(order.posting, first_id=first_id))
+    payee = transaction.payee
+    return Order(
+        payment_id=payment_id,
+        terms=terms,
+        ledger=view.tariffs.ledger_of(transaction.currency),
+        content_hash=content_hash,
+        signer_account=payer_account,
+        payer_account=payer_account,
+        payee_account=payee.account_number,
+        payee_name=payee.name,
+        amount_minor=transaction.amount_minor,
+        reference=beginning(transaction.reference).encode(),
+        posting=Posting(first_id=first_id),
+        whole_reference=transaction.reference,
+    )
+
+
+def terms_of_transaction(transaction: Transaction) -> KindTerms:
+    is_bill = transaction.kind == PaymentKind.PAY_REQUEST and transaction.payee.kind == "paybill"
+    return PAY_REQUEST_OF_BILLER if is_bill else KINDS[transaction.kind]
+
+
+def _remittance(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
+    """Without a quotation it takes the rate of the moment."""
+    transaction = operation.transaction
+    payment = Payment(
+        payer=transaction.payer.number, payee=f"+{transaction.payee.number}", amount_minor=transaction.amount_minor,
+        currency=transaction.currency, payee_currency=transaction.payee_currency, quote=transaction.quote,
+    )  # fmt: skip
+    terms = dataclasses.replace(REMITTANCE, payer_keys=(transaction.payer.kind,))
+    order = orders.send(view, Request(payment_id, terms, payment, is_quote=not transaction.quote))
+    quote = order.promise.quote if isinstance(order, Order) else None
+    if quote is not None and quote.payee_account != transaction.payee.account_number:
+        return PaymentStatus.PAYEE_NOT_FOUND
+    return order
+
+
+def _reversal(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
+    """Who asks money back and names no amount gets as much as the receiver still has."""
+    transaction = operation.transaction
+    gives_back = transaction.payer.account_number == operation.account_number
+    own = transaction.payer if gives_back else transaction.payee
+    payment = Payment(
+        payer=own.number, currency=transaction.currency, original_payment_id=transaction.original_payment_id,
+        amount_minor=transaction.amount_minor if gives_back else operation.order.reverse.amount_minor,
+    )  # fmt: skip
+    terms = dataclasses.replace(KINDS[transaction.kind], payer_keys=(own.kind,))
+    order = reversals.reverse(view, Request(payment_id, terms, payment))
+    is_foreign = isinstance(order, Order) and order.signer_account != operation.account_number
+    return PaymentStatus.PAYER_NOT_FOUND if is_foreign else order

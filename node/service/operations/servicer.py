@@ -1,0 +1,80 @@
+"""OperationsService. An edge's certificate lets a call in; what it may do, the credential in each item says."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1 import operations_pb2_grpc
+
+from node.service.api_keys.keys import Keys
+from node.service.operations.operation_limits import LOOKUPS_IN_CALL_MAX, SUBMISSIONS_IN_CALL_MAX
+from node.service.operations.operations import Operations
+from node.service.operations.parties import key_of
+from node.service.operations.reading import Reading
+from node.service.operations.refusals import RefusedError
+from node.service.rpc.auth import person_of, role_of
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+
+
+class OperationsServicer(operations_pb2_grpc.OperationsServiceServicer):
+    def __init__(
+        self, operations: Operations, reading: Reading, keys: Keys, barrier: ReadBarrier, guard: Guard
+    ) -> None:
+        self._operations, self._reading, self._keys = operations, reading, keys
+        self._barrier, self._guard = barrier, guard
+
+    async def SubmitOperations(  # noqa: N802
+        self, request: pb.SubmitOperationsRequest, context: Any
+    ) -> pb.SubmitOperationsResponse:
+        async with self._guard.call("SubmitOperations", context, leader_only=True):
+            _check_count("submissions", len(request.submissions), SUBMISSIONS_IN_CALL_MAX)
+            return pb.SubmitOperationsResponse(answers=await self._operations.submit_all(request.submissions))
+
+    async def GetOperations(  # noqa: N802
+        self, request: pb.GetOperationsRequest, context: Any
+    ) -> pb.GetOperationsResponse:
+        async with self._guard.call("GetOperations", context):
+            _check_count("lookups", len(request.lookups), LOOKUPS_IN_CALL_MAX)
+            await self._barrier()
+            return pb.GetOperationsResponse(answers=map(self._get, request.lookups))
+
+    def _get(self, lookup: pb.Lookup) -> pb.Answer:
+        try:
+            key = key_of(self._keys, lookup.credential)
+            return pb.Answer(operation=self._operations.show(self._reading.get(key, lookup), key))
+        except RefusedError as error:
+            return pb.Answer(refusal=error.refusal)
+
+    async def ListOperations(  # noqa: N802
+        self, request: pb.ListOperationsRequest, context: Any
+    ) -> pb.ListOperationsResponse:
+        async with self._guard.call("ListOperations", context):
+            await self._barrier()
+            try:
+                key = None if _operator(request, context) else key_of(self._keys, request.credential)
+                found, total = self._reading.page(key, request)
+            except RefusedError as error:
+                return pb.ListOperationsResponse(refusal=error.refusal)
+            return pb.ListOperationsResponse(operations=[self._operations.show(one, key) for one in found], total=total)
+
+    async def DecideOperation(  # noqa: N802
+        self, request: pb.DecideOperationRequest, context: Any
+    ) -> pb.DecideOperationResponse:
+        async with self._guard.call("DecideOperation", context, leader_only=True):
+            answer = await self._operations.decide(request, _operator(request, context))
+            return pb.DecideOperationResponse(answer=answer)
+
+
+def _operator(request: pb.ListOperationsRequest | pb.DecideOperationRequest, context: Any) -> str:
+    """The operator who calls in the own name; empty where a credential must say who calls."""
+    if request.HasField("credential") or role_of(context.auth_context()) != "operator":
+        return ""
+    return person_of(context.auth_context())
+
+
+def _check_count(field: str, count: int, count_max: int) -> None:
+    if count > count_max:
+        raise InvalidRequestError(f"{field}: at most {count_max} in one call, is {count}")

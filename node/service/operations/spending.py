@@ -1,0 +1,39 @@
+"""A key's amount a day: a document for each key, currency and day of that currency's country. An operation counts from
+the moment at which it is accepted, in the same log entry, and what it does not move in the end is given back."""
+
+from __future__ import annotations
+
+import hashlib
+
+from kibubu.business.v1.common_pb2 import REASON_RATE_LIMITED
+from kibubu.business.v1.keys_pb2 import Key
+from kibubu.business.v1.operations_pb2 import Operation
+
+from kibubu_process.country_clock import clock_of
+from node.ledger.tiers import NS
+from node.service.operations.draft import Draft
+from node.service.operations.refusals import RefusedError
+
+KIND = "api-key-spending"
+
+
+def _key_of(operation: Operation) -> str:
+    currency = operation.spending.currency
+    short_id = hashlib.blake2b(operation.key_id.encode(), digest_size=16).hexdigest()  # the id may fill a whole key
+    return f"{short_id}/{currency}/{clock_of(currency).day_number(operation.create_time_ns)}"
+
+
+def count(draft: Draft, key: Key, operation: Operation) -> None:
+    name, currency = _key_of(operation), operation.spending.currency
+    sum_minor = int(draft.read(KIND, name) or 0) + operation.spending.amount_minor
+    if currency in key.daily_max_minor and sum_minor > key.daily_max_minor[currency]:
+        wait_ns = clock_of(currency).midnight_ns(draft.now_ns, 1) - draft.now_ns
+        sentence = "it is more than is left of this key's amount a day"
+        raise RefusedError(REASON_RATE_LIMITED, "amount_minor", sentence, retry_after_s=-(-wait_ns // NS))
+    draft.put(KIND, name, b"%d" % sum_minor)
+
+
+def give_back(draft: Draft, operation: Operation, amount_minor: int) -> None:
+    """To the day on which it was counted."""
+    name = _key_of(operation)
+    draft.put(KIND, name, b"%d" % (int(draft.read(KIND, name) or 0) - amount_minor))

@@ -1,0 +1,136 @@
+"""What in an entry of the log causes a callback: an operation that has ended, and money that has reached a till or
+paybill with a registered address. Offsets follow from the entry alone, so a new leader can go on in its middle."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import numpy as np
+from kibubu.business.v1.callbacks_pb2 import Delivery, Incoming
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import AccountKind, Column
+from node.ledger.layout import O_CREDIT_BALANCE, O_DEBIT_BALANCE, O_ORIGINAL
+from node.ledger.records import TransferFlag, asked_id
+from node.ledger.statuses import CommandStatus, PaymentKind, TransferCode
+from node.service.operations import stored as operations
+from node.service.outputs.callbacks.records import VERDICT
+from node.service.outputs.callbacks.registrations import RETURNS, Registrations, incoming_between
+from node.service.payments.history import receipt_text
+from node.service.payments.long_references import whole_reference
+from node.service.payments.view import LedgerView
+from node.storage.books.batch_codec import OpenBatch
+from node.storage.books.ledger_store import StoredPayment
+from node.storage.books.replies import is_applied, stored_payment
+
+_OPERATION = raft_pb2.PutDocument(kind=operations.KIND).SerializeToString()  # as it stands among an entry's bytes
+_RELEASES = np.isin(np.arange(1 << 16), (TransferCode.VERDICT, TransferCode.STOP_END, TransferCode.REVERSAL_END))
+_WITHOUT_REFERENCE = (PaymentKind.REMITTANCE, PaymentKind.REDEEM_VOUCHER)  # their records hold something else there
+_TILL, _PAYBILL, _ABROAD = int(AccountKind.TILL), int(AccountKind.PAYBILL), int(PaymentKind.REMITTANCE)
+_LINKED = int(TransferFlag.LINKED)
+
+
+class Cause(NamedTuple):
+    offset: int  # payments first, then transfers, then commands
+    business: str
+    delivery: Delivery
+
+
+class Causes:
+    def __init__(self, view: LedgerView, registrations: Registrations) -> None:
+        self._view, self._store, self._registrations = view, view.store, registrations
+
+    def within(self, opened: OpenBatch) -> Iterator[Cause]:
+        if len(opened.entry.payments):
+            yield from self._paid(opened)
+        if len(opened.entry.transfers):
+            yield from self._released(opened)
+        if _OPERATION in opened.entry.commands:
+            yield from self._ended_operations(opened)
+
+    def _paid(self, opened: OpenBatch) -> Iterator[Cause]:
+        payments = opened.entry.payments
+        kinds = self._store.columns[payments["payee_account"], Column.KIND]
+        is_abroad = payments["kind"] == _ABROAD  # only its last leg names the payee
+        payees = np.unique(payments["payee_account"][(kinds == _TILL) | (kinds == _PAYBILL)]).tolist()
+        registered = [payee for payee in payees if self._registrations.of(payee, opened.batch.position)]
+        may_confirm = np.isin(payments["payee_account"], registered) | is_abroad if registered else is_abroad
+        for offset in np.flatnonzero(may_confirm).tolist():
+            record = payments[offset]
+            first = int(record["first_transfer"])
+            if not record["status"] and record["legs"] and is_applied(opened.batch.outcomes[first]):
+                yield from self._confirmation(offset, stored_payment(opened, offset), opened, first)
+
+    def _released(self, opened: OpenBatch) -> Iterator[Cause]:
+        """Each payment once: by the post of its first leg."""
+        transfers, outcomes = opened.entry.transfers, opened.batch.outcomes
+        for at in np.flatnonzero(_RELEASES[transfers["code"]]).tolist():
+            if transfers["flags"][at] & TransferFlag.POST and is_applied(outcomes[at]):
+                pending = self._store.transfer_at(int(outcomes[at, O_ORIGINAL]))
+                stored = self._view.past.payment_of(pending)
+                if stored is not None and stored.record["first_transfer"] == pending.offset:
+                    yield from self._confirmation(len(opened.entry.payments) + at, stored, opened, at)
+
+    def _confirmation(self, offset: int, stored: StoredPayment, opened: OpenBatch, first: int) -> Iterator[Cause]:
+        """`first`: where the transfers that moved its money begin."""
+        kind, batch = int(stored.record["kind"]), opened.batch
+        account = int(stored.transfers["credit_account"][-1] if kind == _ABROAD else stored.record["payee_account"])
+        registration = self._registrations.of(account, batch.position)
+        if kind in RETURNS or registration is None or not registration.confirmation_url:
+            return
+        incoming = self._incoming(stored, account)
+        incoming.time_ns, incoming.balance_minor = batch.timestamp_ns, self._balance_minor(account, opened, first)
+        delivery = Delivery(account_number=account)
+        event = delivery.event
+        event.id, event.create_time_ns = f"paid_{incoming.receipt}", batch.timestamp_ns
+        event.dialect, event.context = registration.dialect, registration.context
+        event.url = registration.confirmation_url
+        event.confirmation.CopyFrom(incoming)
+        yield Cause(offset, registration.business, delivery)
+
+    def _incoming(self, stored: StoredPayment, account: int) -> Incoming:
+        kind = int(stored.record["kind"])
+        incoming = incoming_between(self._view, int(self._view.past.paid_by(stored).record["payer_account"]), account)
+        incoming.payment_id = asked_id(stored.record).to_bytes(16, "big")
+        incoming.receipt = receipt_text(self._view.store, stored)
+        incoming.amount_minor = int((stored.transfers[-1] if kind == _ABROAD else stored.record)["amount_minor"])
+        incoming.reference = "" if kind in _WITHOUT_REFERENCE else whole_reference(self._store, stored)
+        incoming.payee_reference = VERDICT.read(self._store, incoming.payment_id.hex()).payee_reference
+        return incoming
+
+    def _balance_minor(self, account: int, opened: OpenBatch, first: int) -> int:
+        """After the last leg of the chain that the account is a party of: it may pay a share of the fee."""
+        transfers, outcomes, balance_minor = opened.entry.transfers, opened.batch.outcomes, 0
+        for at in range(first, len(transfers)):
+            leg, pending = transfers[at], outcomes.item(at, O_ORIGINAL)
+            parties = self._store.transfer_at(pending).record if pending else leg  # a post need not name them
+            if int(parties["credit_account"]) == account:
+                balance_minor = outcomes.item(at, O_CREDIT_BALANCE)
+            elif int(parties["debit_account"]) == account:
+                balance_minor = outcomes.item(at, O_DEBIT_BALANCE)
+            if not int(leg["flags"]) & _LINKED:
+                break
+        return balance_minor
+
+    def _ended_operations(self, opened: OpenBatch) -> Iterator[Cause]:
+        entry, batch = opened.entry, opened.batch
+        commands = raft_pb2.Commands.FromString(entry.commands).commands
+        for offset, command in enumerate(commands[:], len(entry.payments) + len(entry.transfers)):
+            put = command.put_document
+            if put.kind != operations.KIND:
+                continue
+            operation = operations.decoded(put.body)
+            if operation.callback_url and operations.is_final(operation) and self._took_effect(command, batch.position):
+                # After a restore it may end once more and otherwise, which a receiver must not take for a repeat.
+                delivery = Delivery()
+                delivery.account_number, delivery.key_id = operation.account_number, operation.key_id
+                event, operation_id = delivery.event, operation.operation_id
+                event.id = f"operation_{operation_id.hex()}_{operation.end_time_ns}"
+                event.dialect, event.url = operation.dialect, operation.callback_url
+                event.create_time_ns, event.operation.operation_id = batch.timestamp_ns, operation_id
+                yield Cause(offset, operation.business, delivery)
+
+    def _took_effect(self, command: raft_pb2.Command, position: int) -> bool:
+        found = self._store.remembered(command.request_id)
+        return found is not None and (found.outcome.position, found.outcome.status) == (position, CommandStatus.OK)

@@ -1,0 +1,49 @@
+"""CourierService: edges claim what is due, and report their attempts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from kibubu.business.v1 import callbacks_pb2 as pb
+from kibubu.business.v1 import callbacks_pb2_grpc
+
+from node.service.api_keys.limits import BUSINESS_FORM
+from node.service.outputs.callbacks.dispatch import Dispatch, Surroundings
+from node.service.outputs.callbacks.limits import CLAIM_WAIT_S
+from node.service.outputs.callbacks.validations import Validations
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Guard
+
+
+class CourierServicer(callbacks_pb2_grpc.CourierServiceServicer):
+    def __init__(
+        self, around: Surroundings, guard: Guard, dispatch: Callable[[], Dispatch], validations: Validations
+    ) -> None:
+        self._around, self._guard, self._dispatch, self._validations = around, guard, dispatch, validations
+
+    async def ClaimParcels(self, request: pb.ClaimParcelsRequest, context: Any) -> pb.ClaimParcelsResponse:  # noqa: N802
+        async with self._guard.call("ClaimParcels", context, leader_only=True):
+            self._around.metrics.claims.inc()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CLAIM_WAIT_S):
+                    while not (parcels := self._parcels(request)):
+                        self._around.has_news.clear()
+                        await self._around.has_news.wait()
+            return pb.ClaimParcelsResponse(parcels=parcels)
+
+    def _parcels(self, request: pb.ClaimParcelsRequest) -> list[pb.Parcel]:
+        deliveries = self._dispatch().parcels(request.room, request.room_for_slow)
+        return self._validations.parcels() + deliveries
+
+    async def ReportAttempts(self, request: pb.ReportAttemptsRequest, context: Any) -> pb.ReportAttemptsResponse:  # noqa: N802
+        async with self._guard.call("ReportAttempts", context, leader_only=True):
+            if not all(BUSINESS_FORM.fullmatch(report.ticket.business) for report in request.reports):
+                raise InvalidRequestError("ticket: must be that of a parcel")
+            dispatch = self._dispatch()
+            for report in request.reports:
+                (self._validations if report.ticket.validation_id else dispatch).report(report)
+            await dispatch.writer.flush()
+            return pb.ReportAttemptsResponse()

@@ -1,0 +1,151 @@
+"""The callbacks of one term of a leader: it hands out what is due, and notes what became of it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from functools import cache, partial
+
+from kibubu.business.v1 import callbacks_pb2 as pb
+from kibubu.business.v1.operations_pb2 import Operation
+
+from node.service.operations import stored as operations
+from node.service.outputs.callbacks import records
+from node.service.outputs.callbacks.causes import Causes
+from node.service.outputs.callbacks.draft import Draft, is_skipped, is_success, waits_for
+from node.service.outputs.callbacks.intake import Intake
+from node.service.outputs.callbacks.limits import ATTEMPT_S, CLAIM_BYTES_MAX, CLAIM_PARCELS_MAX, SLOW_MS
+from node.service.outputs.callbacks.metrics import CallbackMetrics
+from node.service.outputs.callbacks.queues import Item
+from node.service.outputs.callbacks.schedule import Schedule
+from node.service.outputs.callbacks.signing import signing_keys
+from node.service.outputs.callbacks.writer import Writer
+from node.service.payments.view import LedgerView
+from node.service.records.pages import pages_of
+from node.service.rpc.admission import Admission
+from node.service.rpc.applied import AppliedSignal
+from node.service.rpc.errors import NotAppliedError
+
+IDLE_S = 1.0  # between two looks at the clock, for retries and leases
+GATHER_S = 0.02  # between two looks at a busy log
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """What outlives a term."""
+
+    view: LedgerView
+    admission: Admission
+    applied: AppliedSignal
+    causes: Causes
+    show: Callable[[Operation], object]  # fills in what is not stored
+    metrics: CallbackMetrics
+    has_news: asyncio.Event  # wakes the claims that wait
+
+
+class Dispatch:
+    def __init__(self, around: Surroundings, term: int) -> None:
+        self._around, self._view, self._store = around, around.view, around.view.store
+        self._term = term
+        self.schedule = Schedule(self._store)
+        self.writer = Writer(around.view, around.admission, term, self._on_written)
+        self._intake = Intake(self._store, around.causes, self.schedule, self.writer)
+
+    def leads(self) -> bool:
+        return self._around.admission.ready_term == self._term
+
+    async def run(self) -> None:
+        """Ends with a group of ServiceErrors when the term does."""
+        async with asyncio.TaskGroup() as group:
+            for work in (self.writer.run(), self._load_outboxes(), self._follow()):
+                group.create_task(work)
+
+    async def _load_outboxes(self) -> None:
+        for page in pages_of(self._store, records.OUTBOX.name):
+            for document in page:
+                if records.OUTBOX.decoded(document.body).spans:
+                    self.schedule.outbox(document.key)
+            self._around.has_news.set()
+            await asyncio.sleep(0)
+
+    async def _follow(self) -> None:
+        while self.leads():
+            self.look()
+            if not self._intake.position:
+                await asyncio.sleep(IDLE_S)
+                continue
+            is_catching_up = self._intake.position < self._store.applied_position and not self.writer.is_behind
+            await asyncio.sleep(0 if is_catching_up else GATHER_S)
+            if self._intake.position > self._store.applied_position:
+                await self._around.applied.wait(self._intake.position, IDLE_S)
+        raise NotAppliedError("the term is over")
+
+    def look(self) -> None:
+        self._intake.look()
+        self.schedule.pass_time(self._view.time_ns())
+        self._announce()
+
+    def _on_written(self, draft: Draft) -> None:
+        for queue in draft.pages:
+            queue.stored_end_page = queue.end_page
+            self.schedule.line_up(queue.receiver)
+        self._around.metrics.count_ended(draft.ended)
+        self._announce()
+
+    def _announce(self) -> None:
+        if self.schedule.may_have_due:
+            self._around.has_news.set()
+
+    def parcels(self, room: int, room_for_slow: int) -> list[pb.Parcel]:
+        now_ns, size, parcels = self._view.time_ns(), 0, []
+        keys_of, is_off = cache(partial(signing_keys, self._view)), cache(partial(records.is_switched_off, self._store))
+        for item in self._due(now_ns, min(room, CLAIM_PARCELS_MAX), room_for_slow):
+            business = item.queue.receiver.outbox.business
+            delivery = records.DELIVERY.read(self._store, records.delivery_key(business, item.number))
+            if not waits_for(delivery, item.turn) or is_off(business, delivery.event.url):
+                self.writer.add(partial(Draft.withhold, item=item))
+                continue
+            parcel = self._parcel(self.schedule.lease(item, now_ns), delivery.event, keys_of(business))
+            parcels.append(parcel)
+            if (size := size + parcel.ByteSize()) >= CLAIM_BYTES_MAX:
+                break
+        return parcels
+
+    def _parcel(self, ticket: pb.Ticket, event: pb.Event, keys: Iterable[bytes]) -> pb.Parcel:
+        parcel = pb.Parcel(signing_keys=list(keys), timeout_ms=ATTEMPT_S * 1_000)
+        parcel.ticket.CopyFrom(ticket)  # a constructor would encode and decode them
+        parcel.event.CopyFrom(event)
+        if event.HasField("operation") and (operation := operations.read(self._store, event.operation.operation_id)):
+            self._around.show(operation)
+            parcel.event.operation.CopyFrom(operation)
+        return parcel
+
+    def _due(self, now_ns: int, room: int, room_for_slow: int) -> Iterator[Item]:
+        """Slow receivers go first, or a busy hour would starve them; their windows and their room are small."""
+        while room > 0 and not self.writer.is_behind:
+            item = self.schedule.take(now_ns, slow=True) if room_for_slow > 0 else None
+            item = item or self.schedule.take(now_ns, slow=False)
+            if item is None:
+                return
+            room, room_for_slow = room - 1, room_for_slow - 1
+            yield item
+
+    def report(self, report: pb.Report) -> None:
+        attempt = report.attempt
+        is_slow = attempt.duration_ms > SLOW_MS or not (is_success(attempt) or is_skipped(attempt))
+        item = self.schedule.release(report.ticket, is_slow=is_slow)
+        self.writer.add(partial(self._note, report, item), is_urgent=is_slow)  # nothing waits for a success
+        if not is_slow:  # after a 410, nothing more is to leave before the log has the switch
+            self._announce()
+
+    def _note(self, report: pb.Report, item: Item | None, draft: Draft) -> None:
+        draft.note_attempt(self.schedule.outbox(report.ticket.business), report.ticket, report.attempt)
+        if item is not None:
+            draft.settle(item)
+
+    def resend(self, business: str, number: int, url: str) -> None:
+        self.writer.add(partial(Draft.resend, outbox=self.schedule.outbox(business), number=number, url=url))
+
+    def keep(self, business: str, delivery: pb.Delivery) -> None:
+        self.writer.add(partial(Draft.add, outbox=self.schedule.outbox(business), delivery=delivery))

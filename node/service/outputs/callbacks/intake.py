@@ -1,0 +1,57 @@
+"""Follows the log and queues a delivery for each cause. How far it has come is written with those deliveries, so each
+cause gets exactly one, whoever leads."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from node.service.api_keys.records import BusinessAccount, StoredKey
+from node.service.outputs.callbacks.causes import Cause, Causes
+from node.service.outputs.callbacks.draft import Draft
+from node.service.outputs.callbacks.limits import LOOK_BYTES_MAX, LOOK_ENTRIES_MAX, UNMARKED_ENTRIES_MAX
+from node.service.outputs.callbacks.records import MARK, MARK_KEY
+from node.service.outputs.callbacks.schedule import Schedule
+from node.service.outputs.callbacks.writer import Writer
+from node.service.records.pages import pages_of
+from node.storage.books.batch_codec import open_batch
+from node.storage.books.ledger_store import LedgerStore
+
+
+class Intake:
+    def __init__(self, store: LedgerStore, causes: Causes, schedule: Schedule, writer: Writer) -> None:
+        self._store, self._causes, self._schedule, self._writer = store, causes, schedule, writer
+        mark = MARK.read(store, MARK_KEY)
+        self.position, self._offset = mark.position, mark.offset  # what is read next; 0 = there is no business yet
+        self._unmarked = 0
+
+    def look(self) -> None:
+        self.position = self.position or self._first_position()
+        if not self.position:
+            return
+        last = min(self._store.applied_position, self._store.stored_from(self.position) + LOOK_ENTRIES_MAX - 1)
+        for batch in self._store.export(self.position, last, LOOK_BYTES_MAX):
+            if self._writer.is_behind:
+                break
+            self._unmarked += 1
+            for cause in self._causes.within(open_batch(batch)) if batch.entry else ():
+                if cause.offset >= self._offset:
+                    self._writer.add(partial(self._queue, batch.position, cause))
+                    self._unmarked = 0
+            self.position, self._offset = batch.position + 1, 0
+        if self._unmarked > UNMARKED_ENTRIES_MAX:
+            self._writer.add(partial(Draft.mark, position=self.position))
+            self._unmarked = 0
+
+    def _queue(self, position: int, cause: Cause, draft: Draft) -> None:
+        draft.add(self._schedule.outbox(cause.business), cause.delivery)
+        draft.mark(position, cause.offset + 1)
+
+    def _first_position(self) -> int:
+        """Nothing before the first business can have caused a callback."""
+        firsts = (
+            self._store.document_versions(kind, document.key, before_version=2)[0].position
+            for kind in (StoredKey.KIND, BusinessAccount.KIND)
+            for page in pages_of(self._store, kind)
+            for document in page
+        )
+        return min(firsts, default=0)

@@ -1,0 +1,69 @@
+"""A business's signing secrets. They are derived from the nodes' PIN key, so neither the log nor a backup holds one.
+
+A secret follows from the key that was in force when its salt was written: a successor changes none of them.
+"""
+
+from __future__ import annotations
+
+import hmac
+from base64 import b64encode
+
+from kibubu.business.v1 import callbacks_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.tiers import NS
+from node.service.accounts.customer_records import decoded
+from node.service.api_keys.limits import KEYS_PAGE
+from node.service.api_keys.records import BusinessAccount, StoredKey
+from node.service.outputs.callbacks.records import SALTS
+from node.service.payments.view import LedgerView
+from node.service.settings.key_ring import KeyRing
+from node.storage.books.ledger_store import LedgerStore
+
+_PURPOSE = b"kibubu: signs callbacks\0"  # nothing else that is made with the key begins so
+
+
+def signing_keys(view: LedgerView, business: str) -> dict[bytes, int]:
+    """The keys that sign now, each with its end. The current one is first, and ends at 0."""
+    versions = view.store.document_versions(SALTS.name, business, limit=2)
+    salts = SALTS.decoded(versions[0].body) if versions else callbacks_pb2.SigningSalts()
+    current_ns, previous_ns, *_ = *(one.timestamp_ns for one in versions), 0, 0
+    start = _PURPOSE + business.encode() + b"\0"
+    ends_ns = {hmac.digest(view.key_ring.at(current_ns), start + salts.current, "sha256"): 0}
+    if view.time_ns() < (end_ns := salts.previous_expire_time_ns):
+        ends_ns[hmac.digest(view.key_ring.at(previous_ns), start + salts.previous, "sha256")] = end_ns
+    return ends_ns
+
+
+def first_salts(store: LedgerStore, ring: KeyRing, business: str) -> list[raft_pb2.Command]:
+    """What to write before a business is first named. Without salts its secret would follow from the first PIN key,
+    which may have been replaced because it was stolen."""
+    if ring.current == ring.all[0] or store.document(SALTS.name, business) is not None or _is_known(store, business):
+        return []
+    return [SALTS.put(business, callbacks_pb2.SigningSalts())]
+
+
+def _is_known(store: LedgerStore, business: str) -> bool:
+    kinds: tuple[type[BusinessAccount | StoredKey], ...] = (BusinessAccount, StoredKey)
+    for kind in kinds:
+        after = ""
+        while page := store.documents(kind.KIND, after, KEYS_PAGE):
+            if any(decoded(one.body, kind).business == business for one in page):
+                return True
+            after = page[-1].key
+    return False
+
+
+def signing_secrets(view: LedgerView, business: str) -> list[callbacks_pb2.SigningSecret]:
+    return [
+        callbacks_pb2.SigningSecret(secret="whsec_" + b64encode(key).decode(), expire_time_ns=end_ns)
+        for key, end_ns in signing_keys(view, business).items()
+    ]
+
+
+def next_salts(view: LedgerView, business: str, salt: bytes, overlap_s: int) -> callbacks_pb2.SigningSalts:
+    return callbacks_pb2.SigningSalts(
+        current=salt,
+        previous=SALTS.read(view.store, business).current,
+        previous_expire_time_ns=view.time_ns() + overlap_s * NS if overlap_s else 0,
+    )

@@ -1,0 +1,74 @@
+"""Puts a node's part of callbacks together, and runs it while the node leads."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from kibubu.business.v1 import callbacks_pb2_grpc
+from kibubu.business.v1.operations_pb2 import Operation
+
+from node.service.api_keys.keys import Keys
+from node.service.outputs.callbacks.causes import Causes
+from node.service.outputs.callbacks.courier_servicer import CourierServicer
+from node.service.outputs.callbacks.dispatch import Dispatch, Surroundings
+from node.service.outputs.callbacks.metrics import CallbackMetrics
+from node.service.outputs.callbacks.registrations import Registrations
+from node.service.outputs.callbacks.servicer import CallbacksServicer
+from node.service.outputs.callbacks.validations import Validations
+from node.service.payments.view import LedgerView
+from node.service.rpc.admission import Admission
+from node.service.rpc.applied import AppliedSignal
+from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+
+FOLLOWER_PAUSE_S = 0.25
+
+
+class Callbacks:
+    def __init__(
+        self, view: LedgerView, admission: Admission, barrier: ReadBarrier, guard: Guard, keys: Keys,
+        show: Callable[[Operation], object],
+    ) -> None:  # fmt: skip
+        self._guard = guard
+        applied = AppliedSignal(lambda: view.store.applied_position)
+        admission.on_applied = applied.wake
+        self._dispatch: Dispatch | None = None
+        registrations, metrics = Registrations(view, keys), CallbackMetrics(guard.registry)
+        metrics.pending.set_function(lambda: dispatch.schedule.pending if (dispatch := self._dispatch) else 0)
+        around = Surroundings(view, admission, applied, Causes(view, registrations), show, metrics, asyncio.Event())
+        self._around = around
+        self.validations = Validations(around, registrations, barrier, guard, self.dispatch)
+        self.courier = CourierServicer(around, guard, self.dispatch, self.validations)
+        self.servicer = CallbacksServicer(around, keys, registrations, barrier, guard, self.dispatch)
+
+    def add_to(self, server: Any) -> None:
+        callbacks_pb2_grpc.add_CourierServiceServicer_to_server(self.courier, server)
+        callbacks_pb2_grpc.add_CallbacksServiceServicer_to_server(self.servicer, server)
+
+    def dispatch(self) -> Dispatch:
+        """That of this term. Raises NotAppliedError."""
+        self._guard.check_leader()
+        if self._dispatch is None or not self._dispatch.leads():
+            raise NotAppliedError("the lead is changing; nothing was applied")
+        return self._dispatch
+
+    async def run(self) -> None:
+        while True:
+            if term := self._around.admission.ready_term:
+                await self._lead(term)
+            await asyncio.sleep(FOLLOWER_PAUSE_S)
+
+    async def _lead(self, term: int) -> None:
+        self._dispatch = Dispatch(self._around, term)
+        try:
+            await self._dispatch.run()
+        except ExceptionGroup as group:
+            _, others = group.split((NotAppliedError, UnknownOutcomeError))
+            if others is not None:
+                raise others.exceptions[0] from None  # the node tells damaged storage by the error's class
+        finally:
+            self._dispatch = None
+            self._around.has_news.set()

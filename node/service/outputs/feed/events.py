@@ -1,0 +1,337 @@
+"""Applied batches as events of the change feed. An event's offset follows from its batch alone, so it is the same on
+every node: payments first, then transfers, then the reservations that ended there, then notices."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+import numpy as np
+from kibubu.feed.v1 import feed_pb2
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.payments.v1 import payments_pb2
+
+from node.ledger.currencies import BY_NUMBER
+from node.ledger.history import AppliedBatch
+from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
+from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.payments.kinds import KINDS
+from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
+from node.service.outputs.feed import plain, whole
+from node.service.outputs.feed.allowance import can_send_minor
+from node.service.outputs.feed.notices import notices_in
+from node.service.outputs.feed.shards import WHOLE, Shard
+from node.service.payments import manual_debits
+from node.service.payments.history import id_of
+from node.service.payments.parties import BUSINESS_KEYS
+from node.service.payments.stops import number_of
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView
+from node.service.products.reversals.orders import decide_by_ns
+from node.service.rpc.codec import stored_message
+from node.storage.books.batch_codec import OpenBatch, open_batch
+from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
+from node.storage.books.replies import stored_payment, stored_transfer
+
+_NOT_APPLIED = 0xFFFF | int(OutcomeFlag.DUPLICATE) << 16  # in an outcome's first word: a status, or said before
+_ENDS = int(TransferFlag.POST | TransferFlag.VOID)
+_PAID = (feed_pb2.PAYMENT_STATE_DONE, feed_pb2.PAYMENT_STATE_HELD, feed_pb2.PAYMENT_STATE_RELEASED)
+
+
+@dataclass(slots=True)
+class Page:
+    """What fits one message, and where the next begins."""
+
+    position: int
+    offset: int
+    events: list[feed_pb2.Event] = field(default_factory=list)
+    rows: list[whole.Row] = field(default_factory=list)
+
+    @property
+    def room(self) -> int:
+        return FEED_EVENTS_IN_PAGE_MAX - len(self.events) - len(self.rows)
+
+    @property
+    def is_full(self) -> bool:
+        return self.room <= 0
+
+
+@dataclass(frozen=True, slots=True)
+class _Ended:
+    """A reservation that was posted, voided, or whose time was up (offset of the transfer -1)."""
+
+    pending: int  # its reference
+    offset: int
+    state: feed_pb2.PaymentState.ValueType
+
+
+class FeedReader:
+    """Holds nothing between pages; `read` runs in any thread."""
+
+    def __init__(self, store: LedgerStore, view: LedgerView) -> None:
+        self._store = store
+        self._view = view
+        self._stored = StoredPayments(view)
+
+    def read(
+        self, position: int, offset: int, last: int, *, payments: bool, transfers: bool, notices: bool = False,
+        brief: bool = False, in_columns: bool = False, shard: Shard = WHOLE,
+    ) -> Page:  # fmt: skip
+        """From event `offset` of `position` up to the end of `last`, as far as a page goes."""
+        page = Page(position, offset)
+        for batch in self._store.export(position, last, EXPORT_PAGE_BYTES_MAX):
+            if batch.entry:
+                opened = open_batch(batch)
+                if payments and in_columns:
+                    self._add_rows(page, opened, shard)
+                elif payments:
+                    self._add(page, self._payments(opened, page.offset, shard, brief=brief))
+                if transfers and not page.is_full:
+                    self._add(page, self._transfers(opened, page.offset))
+                if payments and not page.is_full:
+                    self._add(page, self._endings(opened, page.offset, shard, allowance=not in_columns))
+                if notices and not page.is_full:
+                    self._add(page, self._notices(opened, page.offset))
+            if page.is_full:
+                break  # the batch may hold more; if not, the next page goes on behind it
+            page.position, page.offset = batch.position + 1, 0
+        return page
+
+    def payment_at(self, position: int, offset: int) -> feed_pb2.Event | None:
+        """The event of a payment, or of the end of its reservation; None = there is none at this place."""
+        if not 0 < position <= self._store.applied_position:
+            return None
+        for batch in self._store.export(position, position, EXPORT_PAGE_BYTES_MAX):
+            if batch.entry:
+                opened = open_batch(batch)
+                events = self._payments if offset < len(opened.entry.payments) else self._endings
+                event = next(events(opened, offset), None)
+                return event if event is not None and event.offset == offset else None
+        return None
+
+    @staticmethod
+    def _add(page: Page, events: Iterator[feed_pb2.Event]) -> None:
+        for event in events:
+            page.events.append(event)
+            page.offset = event.offset + 1
+            if page.is_full:
+                return
+
+    def _payments(
+        self, opened: OpenBatch, first: int, shard: Shard = WHOLE, *, brief: bool = False
+    ) -> Iterator[feed_pb2.Event]:
+        offsets = shard.payments_in(opened.entry.payments, first)[:FEED_EVENTS_IN_PAGE_MAX]
+        if not offsets:
+            return
+        quick = (
+            plain.brief_payments(self._store, opened, offsets) if brief else whole.payments(self._view, opened, offsets)
+        )
+        for offset, made in zip(offsets, quick, strict=True):
+            event = made if made is not None else self._special_payment(opened, offset)
+            if made is None or not brief:
+                self._add_allowance(event.payment, opened.batch)
+            yield event
+
+    def _add_rows(self, page: Page, opened: OpenBatch, shard: Shard) -> None:
+        offsets = shard.payments_in(opened.entry.payments, page.offset)[: page.room]
+        if not offsets:
+            return
+        for offset, row in zip(offsets, whole.rows(self._view, opened, offsets), strict=True):
+            if row is None:
+                page.events.append(self._special_payment(opened, offset))
+            else:
+                page.rows.append(row)
+        page.offset = offsets[-1] + 1
+
+    def _special_payment(self, opened: OpenBatch, offset: int) -> feed_pb2.Event:
+        stored = stored_payment(opened, offset)
+        event = self._payment(stored)
+        number = int(stored.record["id_hi"]) << 64 | int(stored.record["id_lo"])
+        if self._store.payment_reference(number) != reference_of(stored.position, offset):
+            event.outcome.duplicate = True
+        event.state = _state_of(event.outcome, stored)
+        for transfer, leg in zip(stored.transfers, stored.legs, strict=True):
+            _note_balances(event, transfer, leg)
+        return _event(opened.batch, offset, payment=event)
+
+    def _transfers(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
+        base, kinds = len(opened.entry.payments), _kinds_of_legs(opened)
+        begin = max(first - base, 0)
+        for offset, message in enumerate(plain.transfers(opened, begin), begin):
+            kind = kinds.get(offset, 0)
+            if message is None:
+                message, kind = self._special(stored_transfer(opened, offset), kind)
+            event = _event(opened.batch, base + offset, transfer=message)
+            event.payment_kind = kind
+            yield event
+
+    def _special(self, stored: StoredTransfer, kind: int) -> tuple[ledger_pb2.StoredTransfer, int]:
+        """With the kind of its payment, which for the end of a reservation is that of the one that has reserved."""
+        if not int(stored.outcome["flags"]) & OutcomeFlag.DUPLICATE:
+            stored = self._store.filled(stored)
+            if int(stored.record["flags"]) & _ENDS and (pending := int(stored.outcome["original"])):
+                reserver = self._view.past.payment_of(self._store.transfer_at(pending))
+                kind = int(reserver.record["kind"]) if reserver is not None else 0
+        return stored_message(stored), kind
+
+    def _endings(
+        self, opened: OpenBatch, first: int, shard: Shard = WHOLE, *, allowance: bool = True
+    ) -> Iterator[feed_pb2.Event]:
+        """Of what was only reserved, once for each payment: by its first leg."""
+        base = len(opened.entry.payments) + len(opened.batch.outcomes)
+        for number, ended in enumerate(_ended_in(opened)):
+            if base + number < first:
+                continue
+            pending = self._store.transfer_at(ended.pending)
+            stored = self._held_payment(pending)
+            if stored is None or not shard.may_concern(stored.record):
+                continue
+            event = self._payment(stored)
+            event.state = ended.state
+            if ended.offset >= 0:
+                self._add_balances(event, opened, ended)
+            if allowance:
+                self._add_allowance(event, opened.batch)
+            yield _event(opened.batch, base + number, payment=event)
+
+    def _notices(self, opened: OpenBatch, first: int) -> Iterator[feed_pb2.Event]:
+        if not opened.entry.commands:
+            return
+        base = len(opened.entry.payments) + len(opened.batch.outcomes) + sum(1 for _ in _ended_in(opened))
+        entry_notices = notices_in(opened, self._store, self._view)
+        for offset, notice in enumerate(entry_notices, base):
+            if offset < first:
+                continue
+            if isinstance(notice, feed_pb2.AccountEvent) and notice.change >= feed_pb2.ACCOUNT_CHANGE_REGISTERED:
+                event = _event(opened.batch, offset)
+                event.customer.CopyFrom(notice)
+                yield event
+            elif isinstance(notice, feed_pb2.AccountEvent):
+                yield _event(opened.batch, offset, account=notice)
+            elif isinstance(notice, feed_pb2.ConsentEvent):
+                event = _event(opened.batch, offset)
+                event.consent.CopyFrom(notice)
+                yield event
+            elif isinstance(notice, feed_pb2.TextCopy):
+                event = _event(opened.batch, offset)
+                event.copy.CopyFrom(notice)
+                if original := self.payment_at(notice.original.position, notice.original.offset):
+                    event.copy.original.CopyFrom(original)
+                yield event
+            elif isinstance(notice, manual_debits.ManualDebit):
+                event = _event(opened.batch, offset)
+                event.manual_debit.CopyFrom(manual_debits.event_of(self._view, notice))
+                yield event
+            elif isinstance(notice, StoredPayment):
+                event = _event(opened.batch, offset)
+                event.dispute.CopyFrom(self._payment(notice))
+                event.dispute.state = feed_pb2.PAYMENT_STATE_HELD
+                yield event
+            else:
+                yield _event(opened.batch, offset, pay_request=notice)
+
+    def _add_allowance(self, event: feed_pb2.PaymentEvent, batch: AppliedBatch) -> None:
+        if event.state in _PAID:
+            left_minor = can_send_minor(self._store, event.payer_account, batch.position, batch.timestamp_ns)
+            if left_minor is not None:
+                event.payer_can_send_today_minor = left_minor
+
+    def _held_payment(self, pending: StoredTransfer) -> StoredPayment | None:
+        """Whose first leg this is; None = another leg, or no payment's."""
+        record = pending.record
+        number = int(record["group_id_hi"]) << 64 | int(record["group_id_lo"])
+        stored = self._store.lookup_payment(number) if number else None
+        if stored is None or stored.position != pending.position:
+            return None
+        return stored if int(stored.record["first_transfer"]) == pending.offset else None
+
+    def _add_balances(self, event: feed_pb2.PaymentEvent, opened: OpenBatch, ended: _Ended) -> None:
+        """After the last leg, of the chain that ended it, that each is a party of."""
+        transfers, at = opened.entry.transfers, ended.offset
+        while at < len(transfers):
+            leg = self._store.filled(stored_transfer(opened, at))
+            _note_balances(event, leg.record, leg.outcome)
+            if not int(transfers["flags"][at]) & TransferFlag.LINKED:
+                return
+            at += 1
+
+    def _payment(self, stored: StoredPayment) -> feed_pb2.PaymentEvent:
+        found = self._stored.described(stored)
+        payer, payee = int(stored.record["payer_account"]), int(stored.record["payee_account"])
+        terms = KINDS.get(int(stored.record["kind"]))
+        if terms is not None and terms.ends_abroad and len(stored.transfers):
+            payee = int(
+                stored.transfers["credit_account"][-1]
+            )  # the record names the account where it left the country
+            found.outcome.payee_name = self._view.parties.name_of(payee)
+        got = stored.transfers[stored.transfers["credit_account"] == payee]
+        is_return = int(stored.record["kind"]) in (PaymentKind.REVERSAL, PaymentKind.REFUND)
+        return feed_pb2.PaymentEvent(
+            payment=found.payment,
+            outcome=found.outcome,
+            payer_account=payer,
+            payee_account=payee,
+            payer_name=self._view.parties.name_of(payer),
+            payer_language=self._view.parties.language_of(payer),
+            payee_msisdn=self._view.parties.handle_of(payee, "msisdn"),
+            payee_language=self._view.parties.language_of(payee),
+            payee_amount_minor=int(got["amount_minor"].sum()),
+            payee_currency=BY_NUMBER[int(got["ledger"][0])].letters if len(got) else "",
+            payer_left_today_minor=found.outcome.payer_left_today_minor,
+            return_number=number_of(id_of(stored)) if int(stored.record["kind"]) == PaymentKind.REVERSAL else 0,
+            decide_by_time_ns=decide_by_ns(stored),
+            payee_business_number=self._view.parties.handle_of(payee, *BUSINESS_KEYS) if is_return else "",
+        )
+
+
+def _kinds_of_legs(opened: OpenBatch) -> dict[int, int]:
+    """By the transfer's offset."""
+    columns = (opened.entry.payments[name].tolist() for name in ("first_transfer", "legs", "kind"))
+    return {first + leg: kind for first, legs, kind in zip(*columns, strict=True) for leg in range(legs)}
+
+
+def _note_balances(event: feed_pb2.PaymentEvent, transfer: Records, leg: Records) -> None:
+    """Each party's own, whoever entered the PIN; leg by leg, so the last that it is a party of counts."""
+    for side in ("debit", "credit"):
+        account, available_minor = int(transfer[f"{side}_account"]), int(leg[f"{side}_available_minor"])
+        if account == event.payer_account:
+            event.payer_available_minor = available_minor
+        if account == event.payee_account:
+            event.payee_balance_minor = int(leg[f"{side}_balance_minor"])
+            event.payee_available_minor = available_minor
+
+
+def _state_of(outcome: payments_pb2.Outcome, stored: StoredPayment) -> feed_pb2.PaymentState.ValueType:
+    if outcome.status == PaymentStatus.PAYMENT_CHALLENGED:
+        return feed_pb2.PAYMENT_STATE_CHALLENGED
+    if outcome.status == PaymentStatus.OK:
+        only_ends = len(stored.transfers) > 0 and bool(np.all(stored.transfers["flags"] & _ENDS))
+        return feed_pb2.PAYMENT_STATE_DECIDED if only_ends else feed_pb2.PAYMENT_STATE_DONE
+    return feed_pb2.PAYMENT_STATE_REFUSED if outcome.gsma_code else feed_pb2.PAYMENT_STATE_HELD
+
+
+def _ended_in(opened: OpenBatch) -> Iterator[_Ended]:
+    flags, outcomes = opened.entry.transfers["flags"], opened.batch.outcomes
+    for offset in np.flatnonzero((flags & _ENDS != 0) & (outcomes[:, 0] & _NOT_APPLIED == 0)).tolist():
+        posted = int(flags[offset]) & TransferFlag.POST
+        state = feed_pb2.PAYMENT_STATE_RELEASED if posted else feed_pb2.PAYMENT_STATE_CANCELLED
+        yield _Ended(int(outcomes[offset, 7]), offset, state)
+    for reference in opened.batch.expired:
+        yield _Ended(reference, -1, feed_pb2.PAYMENT_STATE_EXPIRED)
+
+
+def _event(
+    batch: AppliedBatch, offset: int, *, payment: feed_pb2.PaymentEvent | None = None, transfer: object = None,
+    pay_request: feed_pb2.PayRequestEvent | None = None, account: feed_pb2.AccountEvent | None = None,
+    customer: feed_pb2.AccountEvent | None = None,
+) -> feed_pb2.Event:  # fmt: skip
+    return feed_pb2.Event(
+        position=batch.position,
+        offset=offset,
+        timestamp_ns=batch.timestamp_ns,
+        payment=payment,
+        transfer=transfer,  # type: ignore[arg-type]
+        pay_request=pay_request,
+        account=account,
+        customer=customer,
+    )

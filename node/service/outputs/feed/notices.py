@@ -1,0 +1,94 @@
+"""What people are told that is no payment: that a business asks them to pay, that their PIN is another one, that their
+account is blocked, that a reversal is disputed, that an operator has debited them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kibubu.feed.v1 import feed_pb2
+from kibubu.payments.v1 import payments_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import Column
+from node.ledger.currencies import BY_NUMBER
+from node.ledger.statuses import CommandStatus
+from node.service.accounts.customer_records import Answer
+from node.service.accounts.notices import customer_notice
+from node.service.operations import stored
+from node.service.payments.manual_debits import ManualDebit, debits_in
+from node.service.payments.view import LedgerView
+from node.service.products.mandates.notices import CONSENT, consent_notice
+from node.service.products.pay_requests.requests import REQUEST, PayRequests, request_of
+from node.service.products.reversals import disputes
+from node.storage.books.batch_codec import OpenBatch
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+TEXT_COPY = "text_copy"  # a document without a body, whose key is the text's id: position.offset.party
+Notice = (
+    StoredPayment
+    | ManualDebit
+    | feed_pb2.PayRequestEvent
+    | feed_pb2.AccountEvent
+    | feed_pb2.ConsentEvent
+    | feed_pb2.TextCopy
+)
+_LATER = {Answer.KIND: 1, disputes.KIND: 1, stored.KIND: 2, CONSENT: 2, TEXT_COPY: 3}
+
+
+def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Iterator[Notice]:
+    """In order; not of a command that was refused there, or said before."""
+    payments, position = opened.entry.payments, opened.batch.position
+    ids = zip(payments["id_hi"].tolist(), payments["id_lo"].tolist(), strict=True)
+    by_pin = {high << 64 | low for high, low in ids}
+    commands = raft_pb2.Commands.FromString(opened.entry.commands).commands
+    # Those that older nodes do not tell come last, so that all nodes give the others the same offsets.
+    for command in sorted(commands, key=lambda one: _LATER.get(one.put_document.kind, 0)):
+        notice = _notice(command, view, by_owner=int.from_bytes(command.request_id, "big") in by_pin)
+        if notice is not None:
+            remembered = store.remembered(command.request_id)
+            outcome = remembered.outcome if remembered is not None else None
+            if outcome is not None and (outcome.position, outcome.status) == (position, CommandStatus.OK):
+                yield notice
+    yield from debits_in(store, opened)
+
+
+def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> Notice | None:
+    """`by_owner`: logged with the verdict on a PIN. An operator's that is not temporary is an account's first."""
+    if (disputed := disputes.reversal_of(view.store, command.put_document)) is not None:
+        return disputed
+    if (request := _request_in(command.put_document)) is not None:
+        request.merchant_name = PayRequests(view).merchant_name(request)
+        payer = PayRequests(view).account_of(request)
+        return feed_pb2.PayRequestEvent(
+            request=request, payer_language=view.parties.language_of(payer), payer_account=payer
+        )
+    if command.put_document.kind == Answer.KIND:
+        return customer_notice(command.put_document, view)
+    if command.put_document.kind == CONSENT:
+        return consent_notice(command.put_document.body, view)
+    if command.put_document.kind == TEXT_COPY:
+        position, offset, party = command.put_document.key.split(".")
+        original = feed_pb2.Event(position=int(position), offset=int(offset))
+        return feed_pb2.TextCopy(original=original, party=party, author=command.put_document.author)
+    is_temporary = command.set_pin_verifier.temporary
+    if command.HasField("set_pin_verifier") and (by_owner or is_temporary):
+        change = feed_pb2.ACCOUNT_CHANGE_PIN_RESET if is_temporary else feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED
+        return _account(command.set_pin_verifier.account_number, change, view)
+    if command.HasField("block_account"):
+        return _account(command.block_account.account_number, feed_pb2.ACCOUNT_CHANGE_BLOCKED, view)
+    return None
+
+
+def _request_in(put: raft_pb2.PutDocument) -> payments_pb2.PayRequest | None:
+    if put.kind == stored.KIND and not put.replaces_version:
+        operation = stored.decoded(put.body)
+        return request_of(operation) if operation.request_number and not stored.is_final(operation) else None
+    return payments_pb2.PayRequest.FromString(put.body) if put.kind == REQUEST else None
+
+
+def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: LedgerView) -> feed_pb2.AccountEvent:
+    msisdn, language = view.parties.handle_of(number, "msisdn"), view.parties.language_of(number)
+    event = feed_pb2.AccountEvent(account_number=number, change=change, msisdn=msisdn, language=language)
+    if msisdn and (currency := BY_NUMBER.get(int(view.store.columns[number, Column.LEDGER]))):
+        event.currency = currency.letters
+    return event

@@ -1,0 +1,152 @@
+"""OutboxService: for each shard of the texts one SMS outbox holds the lease, and reports how far it is.
+
+The log says who holds it. When the holder last called is only in the leader's memory, so renewing writes nothing. A new
+leader counts from its own beginning, which is later than any renewal that a former one has granted."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import Callable
+from typing import Any
+
+from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
+from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxProgress
+
+from node.ledger.documents import AUTHOR_BYTES_MAX
+from node.ledger.history import Document
+from node.service.limits import OUTBOX_LEASE_S, OUTBOX_SHARDS_MAX, OUTBOX_WAITING_MAX
+from node.service.outputs.feed.outbox_progress import KIND, StoredProgress
+from node.service.outputs.feed.outbox_shares import Shares
+from node.service.outputs.feed.shards import Shard, shard_of
+from node.service.records.puts import Puts
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import person_of
+from node.service.rpc.codec import id_from_bytes
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.storage.books.ledger_store import LedgerStore
+
+KEY = "holder"  # its body is the holder's id in hex, or empty once the lease is given up
+_LEASES_MAX = sum(range(OUTBOX_SHARDS_MAX + 1))  # of all counts that there may ever have been
+_TEXT_ID = re.compile(r"[0-9]{1,15}\.[0-9]{1,7}\.[a-z_]{1,12}")
+
+
+class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
+    def __init__(
+        self, store: LedgerStore, admission: Admission, barrier: ReadBarrier, guard: Guard,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:  # fmt: skip
+        self._store, self._admission, self._barrier, self._guard = store, admission, barrier, guard
+        self._monotonic = monotonic
+        self._progress: dict[Shard, StoredProgress] = {}
+        self._turn = asyncio.Lock()
+        self._writing: asyncio.Task[Any] | None = None
+        self._term, self._shares = 0, Shares(monotonic())
+        self._sequences: dict[Shard, int] = {}
+
+    async def HoldLease(self, request: HoldLeaseRequest, context: Any) -> HoldLeaseResponse:  # noqa: N802
+        async with self._guard.call("HoldLease", context, leader_only=True), self._turn:
+            _check(request)
+            shard = shard_of(request.shard)
+            if self._writing is not None:
+                await asyncio.wait([self._writing])  # its caller may have gone, and it may yet change the holder
+            term = self._admission.ready_term
+            await self._barrier()
+            if term != self._barrier.term:
+                raise NotAppliedError("the leader has changed; nothing was applied")
+            if term != self._term:
+                self._term, self._shares, self._sequences = term, Shares(self._monotonic()), {}
+            name = person_of(context.auth_context()).encode()[:AUTHOR_BYTES_MAX].decode(errors="ignore")
+            return await self._answer(request, shard, name)
+
+    async def GetProgress(  # noqa: N802
+        self, request: feed_pb2.GetProgressRequest, context: Any
+    ) -> feed_pb2.GetProgressResponse:
+        async with self._guard.call("GetProgress", context, leader_only=True):
+            shard = shard_of(request.shard)
+            await self._barrier()
+            return feed_pb2.GetProgressResponse(progress=StoredProgress(self._store, shard).read())
+
+    async def _answer(self, request: HoldLeaseRequest, shard: Shard, name: str) -> HoldLeaseResponse:
+        leases, caller, now_s = self._leases(), request.holder_id.hex().encode(), self._monotonic()
+        holders = {one: lease.body for one, lease in leases.items()}
+        puts = Puts(name, self._store.last_timestamp_ns)
+        self._shares.hear(caller, shard.count, now_s)
+        if holders.get(shard) == caller:
+            if request.sequence < self._sequences.get(shard, 0):
+                raise NotAppliedError("a later call has overtaken this one; nothing was applied")
+            self._add_news(puts, request, shard)
+        elif request.takes and self._shares.may_take(caller, shard, holders, now_s, has_begun=request.has_begun):
+            puts.add(KIND, shard.key(KEY), caller)
+        else:
+            return HoldLeaseResponse(holder_name=leases[shard].author if holders.get(shard) else "")
+        if request.takes:
+            # Whoever held a shard of another count must not go on by renewing it: its file is behind from now on.
+            for other in (one for one, holder in holders.items() if holder and one.count != shard.count):
+                puts.add(KIND, other.key(KEY), b"")
+        self._shares.renew(shard, now_s)
+        self._sequences[shard] = 0 if request.takes else request.sequence
+        await self._write(puts)
+        if request.gives_up:
+            self._shares.forget(caller)
+            return HoldLeaseResponse()
+        response = HoldLeaseResponse(lease_ms=int(OUTBOX_LEASE_S * 1_000), holder_name=name)
+        if not request.takes:
+            response.is_wanted_by_another = self._shares.is_one_too_many(caller, shard, holders, now_s)
+            return response
+        if (progress := self._progress_of(shard).read()) is not None:
+            response.progress.CopyFrom(progress)
+        response.of_other_counts.extend(self._further([one for one in leases if one.count != shard.count], progress))
+        return response
+
+    def _leases(self) -> dict[Shard, Document]:
+        """Of every shard that was ever held. Their keys come before those of the progress."""
+        found: dict[Shard, Document] = {}
+        for document in self._store.documents(KIND, "", _LEASES_MAX):
+            if document.key.startswith(KEY):
+                found[Shard.of_key(document.key)] = document
+        return found
+
+    def _progress_of(self, shard: Shard) -> StoredProgress:
+        return self._progress.setdefault(shard, StoredProgress(self._store, shard))
+
+    def _further(self, others: list[Shard], own: OutboxProgress | None) -> list[feed_pb2.Shard]:
+        """Without those that are behind every text that this shard still has to send."""
+        positions = [own.next_position, *(int(one.partition(".")[0]) for one in own.waiting_ids)] if own else [0]
+        first = min(positions)
+        return [
+            shard.message()
+            for shard in others
+            if (progress := StoredProgress(self._store, shard).read()) is not None and progress.next_position >= first
+        ]
+
+    def _add_news(self, puts: Puts, request: HoldLeaseRequest, shard: Shard) -> None:
+        if request.HasField("progress"):
+            stored = self._progress_of(shard)
+            for body, replaced in stored.versions_for(request.progress):
+                puts.add(KIND, stored.key, body, replaced)
+        if request.gives_up:
+            puts.add(KIND, shard.key(KEY), b"")
+
+    async def _write(self, puts: Puts) -> None:
+        if not puts.commands:
+            return
+        submitting = self._admission.submit(commands=puts.commands, wait_s=None, term=self._term)
+        self._writing = asyncio.create_task(submitting)
+        applied = await asyncio.shield(self._writing)
+        if any(outcome.status for outcome in applied.commands):
+            raise UnknownOutcomeError("the ledger refused a document of the outbox; ask again")
+
+
+def _check(request: HoldLeaseRequest) -> None:
+    id_from_bytes(request.holder_id, "holder_id")
+    ids = request.progress.waiting_ids
+    if request.takes and (request.gives_up or request.HasField("progress")):
+        raise InvalidRequestError("takes: goes with neither progress nor gives_up")
+    if len(ids) > OUTBOX_WAITING_MAX:
+        raise InvalidRequestError(f"progress.waiting_ids: at most {OUTBOX_WAITING_MAX}, are {len(ids)}")
+    if not all(map(_TEXT_ID.fullmatch, ids)):
+        raise InvalidRequestError("progress.waiting_ids: each must be position.offset.party")

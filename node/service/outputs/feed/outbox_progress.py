@@ -1,0 +1,74 @@
+"""How far a shard of the texts is, as versions of one document. It names texts, and holds no phone and no word of them.
+
+A version says only what has changed, so a text that waits for a day is not written down every second. Once the changes
+outweigh what still waits, all of that is written anew, and a reader need go back no further."""
+
+from __future__ import annotations
+
+import msgspec
+from kibubu.feed.v1.feed_pb2 import OutboxProgress
+
+from node.service.outputs.feed.shards import WHOLE, Shard
+from node.storage.books.ledger_store import LedgerStore
+
+KIND, KEY = "outbox", "progress-1"  # the key names the version of the format
+IDS_IN_VERSION_MAX = 700  # of each of its two lists, so that it fits a document
+_VERSION_WEIGHT = 20  # reading a version costs about as much as so many ids
+_VERSIONS_IN_READ = 32
+
+
+class _Change(msgspec.Struct, frozen=True, array_like=True):
+    position: int
+    offset: int
+    begins_anew: bool
+    added: list[str]
+    ended: list[str]
+
+
+class StoredProgress:
+    def __init__(self, store: LedgerStore, shard: Shard = WHOLE) -> None:
+        self._store, self.key = store, shard.key(KEY)
+        self._version = self._weight = 0
+        self._place = (0, 0)
+        self._waiting: set[str] = set()
+
+    def read(self) -> OutboxProgress | None:
+        self._catch_up()
+        if not self._version:
+            return None
+        return OutboxProgress(next_position=self._place[0], next_offset=self._place[1], waiting_ids=self._waiting)
+
+    def versions_for(self, progress: OutboxProgress) -> list[tuple[bytes, int]]:
+        """The bodies that one entry must put, each with the version that it replaces."""
+        self._catch_up()
+        place, waiting = (progress.next_position, progress.next_offset), set(progress.waiting_ids)
+        if (place, waiting) == (self._place, self._waiting):
+            return []
+        added, ended = list(waiting - self._waiting), list(self._waiting - waiting)
+        changes = len(added) + len(ended)
+        begins_anew = changes >= len(waiting) or self._weight + changes > 2 * len(waiting)
+        if begins_anew:
+            added, ended = list(waiting), []
+        starts = range(0, max(len(added), len(ended), 1), IDS_IN_VERSION_MAX)
+        parts = [slice(start, start + IDS_IN_VERSION_MAX) for start in starts]
+        versions = [_Change(*place, begins_anew and not part.start, added[part], ended[part]) for part in parts]
+        return [(msgspec.json.encode(one), replaced) for replaced, one in enumerate(versions, self._version)]
+
+    def _catch_up(self) -> None:
+        for version, change in reversed(self._unread()):
+            if change.begins_anew:
+                self._waiting, self._weight = set(), 0
+            self._waiting.update(change.added)
+            self._waiting.difference_update(change.ended)
+            self._weight += _VERSION_WEIGHT + len(change.added) + len(change.ended)
+            self._version, self._place = version, (change.position, change.offset)
+
+    def _unread(self) -> list[tuple[int, _Change]]:
+        """The newest first."""
+        unread: list[tuple[int, _Change]] = []
+        while page := self._store.document_versions(KIND, self.key, unread[-1][0] if unread else 0, _VERSIONS_IN_READ):
+            for document in page:
+                if document.version <= self._version or (unread and unread[-1][1].begins_anew):
+                    return unread
+                unread.append((document.version, msgspec.json.decode(document.body, type=_Change)))
+        return unread

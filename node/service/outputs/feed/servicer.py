@@ -1,0 +1,136 @@
+"""FeedService: the log's events from any position on, first those that are stored, then those that come. A reader is
+served at its own rate: the next page is read when the last one was taken."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections import Counter
+from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import Any
+
+from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
+
+from node.consensus.contract import Consensus
+from node.service.limits import FEED_FOLLOWERS_MAX, FEED_HEARTBEAT_S, FEED_LEADERLESS_S, FEED_THREADS
+from node.service.outputs.feed.events import FeedReader, Page
+from node.service.outputs.feed.shards import shard_of
+from node.service.outputs.feed.whole import as_columns
+from node.service.rpc.applied import AppliedSignal
+from node.service.rpc.auth import role_of
+from node.service.rpc.errors import AheadOfLogError, NotAppliedError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.storage.books.ledger_store import LedgerStore
+
+NO_POSITION = 1 << 47  # no log gets so far: whoever asks from there on only wants to hear how far this one is
+
+
+class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
+    def __init__(
+        self, store: LedgerStore, reader: FeedReader, signal: AppliedSignal, consensus: Consensus, guard: Guard
+    ) -> None:
+        self._store = store
+        self._reader = reader
+        self._signal = signal
+        self._consensus = consensus
+        self._guard = guard
+        self._barrier = ReadBarrier(consensus, lambda: "")
+        self._followers: Counter[str] = Counter()  # by role: none can take the places of another
+        self._is_closed = False
+        self._threads = ThreadPoolExecutor(FEED_THREADS, "kibubu-feed")  # texts to customers wait behind nobody else
+
+    @property
+    def followers(self) -> int:
+        """Of the role that has most."""
+        return max(self._followers.values(), default=0)
+
+    def close(self) -> None:
+        """End every stream: their readers go on at another node."""
+        self._is_closed = True
+        self._signal.wake()
+
+    async def Follow(  # noqa: N802
+        self, request: feed_pb2.FollowRequest, context: Any
+    ) -> AsyncIterator[feed_pb2.FollowResponse]:
+        async with self._guard.call("Follow", context):
+            role = role_of(context.auth_context())
+            if self._followers[role] >= FEED_FOLLOWERS_MAX:
+                raise self._guard.queue_full(
+                    "feed", f"{FEED_FOLLOWERS_MAX} readers of the role {role!r} follow this node already"
+                )
+            self._followers[role] += 1
+            try:
+                async for response in self._pages(request):
+                    yield response
+            finally:
+                self._followers[role] -= 1
+
+    async def _pages(self, request: feed_pb2.FollowRequest) -> AsyncIterator[feed_pb2.FollowResponse]:
+        position, offset = max(request.from_position, 1), request.from_offset
+        shard = shard_of(request.shard)
+        await self._check_place(position, offset)
+        both = request.payments == request.transfers
+        payments, transfers = request.payments or both, request.transfers or both
+        end = self._store.applied_position
+        sent_at, led_at = -math.inf, time.monotonic()  # a reader hears at once that it is in its place
+        while not self._is_closed:
+            last = end if request.only_stored else self._store.applied_position
+            if position <= last:
+                read = partial(
+                    self._reader.read, position, offset, last, payments=payments, transfers=transfers,
+                    notices=request.notices, brief=request.brief, in_columns=request.in_columns, shard=shard,
+                )  # fmt: skip
+                page = await asyncio.get_running_loop().run_in_executor(self._threads, read)
+                position, offset = page.position, page.offset
+            elif request.only_stored:
+                return
+            else:
+                led_at = self._check_leader(led_at)
+                if time.monotonic() - sent_at < FEED_HEARTBEAT_S:
+                    await self._signal.wait(position, FEED_HEARTBEAT_S / 2)
+                page = Page(position, offset)
+            if page.events or page.rows or time.monotonic() - sent_at >= FEED_HEARTBEAT_S:
+                sent_at = time.monotonic()
+                yield self._response(page)
+        raise NotAppliedError("this node stops; follow another")
+
+    async def _check_place(self, position: int, offset: int) -> None:
+        """A reader may have been further than the log goes since a backup was restored. It would wait in silence, and
+        then leave out what came meanwhile."""
+        restored = self._store.left_out_by(position)
+        if restored is not None and (position, offset) != (restored.behind + 1, 0):
+            raise AheadOfLogError(
+                f"from_position: the ledger was restored on {restored.time} from a backup that ends at position "
+                f"{restored.behind}. What you read behind it is not in the books; go on from {restored.behind + 1}",
+                restored.behind + 1,
+            )
+        if self._store.applied_position + 1 < position < NO_POSITION:
+            last = await self._barrier()  # only a leader knows whether it is the reader or this node that is behind
+            if last + 1 < position:
+                raise AheadOfLogError(
+                    f"from_position: the log ends at position {last}, you ask for {position}: was a backup restored?"
+                )
+
+    def _check_leader(self, led_at: float) -> float:
+        """A node that was cut off would be silent for ever; its reader had better ask another."""
+        now = time.monotonic()
+        if self._consensus.status().leader_id:
+            return now
+        if now - led_at >= FEED_LEADERLESS_S:
+            raise NotAppliedError("this node knows no leader; follow another")
+        return led_at
+
+    def _response(self, page: Page) -> feed_pb2.FollowResponse:
+        return feed_pb2.FollowResponse(
+            events=page.events,
+            plain=as_columns(page.rows) if page.rows else None,
+            next_position=page.position,
+            next_offset=page.offset,
+            applied_position=self._store.applied_position,
+            applied_timestamp_ns=self._store.last_timestamp_ns,
+            is_leader=self._consensus.status().role == "leader",
+        )

@@ -1,0 +1,63 @@
+"""A share of the accounts, by which several readers divide the feed among themselves."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+from kibubu.feed.v1 import feed_pb2
+
+from node.ledger.records import Records
+from node.payments.kinds import KINDS
+from node.service.limits import OUTBOX_SHARDS_MAX
+from node.service.rpc.errors import InvalidRequestError
+
+# By kind. The rest are verdicts on a PIN that was to show a balance, or to change the account: nobody paid.
+_IS_A_PAYMENT = np.isin(np.arange(1 << 16), list(KINDS))
+_ENDS_ABROAD = np.isin(np.arange(1 << 16), [kind for kind, terms in KINDS.items() if terms.ends_abroad])
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Shard:
+    index: int
+    count: int
+
+    @classmethod
+    def of_key(cls, key: str) -> Shard:
+        _, *numbers = key.split("/")
+        return cls(*map(int, numbers)) if numbers else WHOLE
+
+    def key(self, name: str) -> str:
+        """Of its document. The only shard of one has the name alone, as the documents from before shards have."""
+        return name if self == WHOLE else f"{name}/{self.index}/{self.count}"
+
+    def message(self) -> feed_pb2.Shard:
+        return feed_pb2.Shard(index=self.index, count=self.count)
+
+    def may_concern(self, records: Records) -> Any:
+        """For one payment or for each. The record of money that goes abroad does not name who gets it."""
+        payers, payees = (records[name].astype(np.int64) % self.count for name in ("payer_account", "payee_account"))
+        return (payers == self.index) | (payees == self.index) | _ENDS_ABROAD[records["kind"]]
+
+    def payments_in(self, records: Records, first: int) -> list[int]:
+        """Their offsets, from `first` on."""
+        wanted = _IS_A_PAYMENT[records["kind"][first:]]
+        if self.count > 1:
+            wanted &= self.may_concern(records[first:])
+        offsets: list[int] = (np.flatnonzero(wanted) + first).tolist()
+        return offsets
+
+
+WHOLE = Shard(0, 1)
+
+
+def shard_of(message: feed_pb2.Shard) -> Shard:
+    """Raises InvalidRequestError."""
+    shard = Shard(message.index, message.count or 1)
+    if not shard.index < shard.count <= OUTBOX_SHARDS_MAX:
+        raise InvalidRequestError(
+            f"shard: the index must be below the count, and that at most {OUTBOX_SHARDS_MAX}; "
+            f"are {message.index} and {message.count}"
+        )
+    return shard

@@ -1,0 +1,36 @@
+"""A row's reference may be longer than the 20 bytes of a payment's record. The record then has its beginning, and the
+whole text is a document under the payment's content hash, written before the row is paid. An operation of a business
+keeps its own."""
+
+from __future__ import annotations
+
+from node.ledger.records import REFERENCE_BYTES_MAX
+from node.ledger.statuses import PaymentKind
+from node.service.operations.stored import of_payment
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+KIND = "bulk-reference"
+CUT_BYTES_MIN = REFERENCE_BYTES_MAX - 3  # a character that did not fit has at most four bytes
+
+
+def beginning(reference: str) -> str:
+    """As many whole characters as the record holds."""
+    return reference.encode()[:REFERENCE_BYTES_MAX].decode(errors="ignore")
+
+
+def key_of(content_hash: int) -> str:
+    return f"{content_hash:016x}"
+
+
+def whole_reference(store: LedgerStore, stored: StoredPayment) -> str:
+    """Of a payment of any kind."""
+    record = stored.record
+    if int(record["kind"]) == PaymentKind.BULK_PAYOUT:
+        whole = store.document(KIND, key_of(int(record["content_hash"])))
+        if whole is not None:
+            return whole.body.decode()
+    kept = bytes(record["reference"]).rstrip(b"\0")
+    text = kept.decode("utf-8", "replace")
+    operation = of_payment(store, stored) if len(kept) >= CUT_BYTES_MIN else None
+    is_cut = operation is not None and beginning(operation.transaction.reference) == text
+    return operation.transaction.reference if operation is not None and is_cut else text

@@ -1,0 +1,82 @@
+"""The last payments of an account, newest first: when, with whom, and what each moved in all, its fee included. An
+agent's commission stands apart, so that the amounts are those of the paper book."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import groupby, islice
+from typing import NamedTuple
+
+from kibubu.payments.v1 import payments_pb2
+
+from node.ledger.records import TransferFlag, reference_of
+from node.ledger.statuses import TransferCode
+from node.payments.kinds import terms_of
+from node.service.limits import RECENT_WALK_MAX
+from node.service.payments.history import payment_id_of, reference_text
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import StoredPayment, StoredTransfer
+
+_PENDING, _POST, _VOID = int(TransferFlag.PENDING), int(TransferFlag.POST), int(TransferFlag.VOID)
+
+
+class _Move(NamedTuple):
+    transfer: StoredTransfer
+    leg: StoredTransfer  # says what it was for: of a post the reservation, else the transfer itself
+
+
+def recent_payments(
+    view: LedgerView, account: int, count: int, *, with_reserved: bool
+) -> list[payments_pb2.RecentPayment]:
+    """A look back ends after RECENT_WALK_MAX transfers."""
+    moves = _moves(view, account, with_reserved=with_reserved)
+    groups = groupby(moves, lambda move: payment_id_of(move.leg) or (move.leg.position, move.leg.offset))
+    return [_line(view, account, list(group)) for _, group in islice(groups, count)]
+
+
+def _moves(view: LedgerView, account: int, *, with_reserved: bool) -> Iterator[_Move]:
+    """Money that is reserved for an account is not its own yet, and is left out."""
+    for transfer in islice(view.past.transfers(account), RECENT_WALK_MAX):
+        flags = int(transfer.record["flags"])
+        if flags & _POST:
+            yield _Move(transfer, view.store.transfer_at(int(transfer.outcome["original"])))
+        elif flags & _PENDING:
+            waits = with_reserved and not view.store.pending_end(reference_of(transfer.position, transfer.offset))
+            if waits and int(transfer.record["debit_account"]) == account:
+                yield _Move(transfer, transfer)
+        elif not flags & _VOID:
+            yield _Move(transfer, transfer)
+
+
+def _line(view: LedgerView, account: int, moves: list[_Move]) -> payments_pb2.RecentPayment:
+    """Legs come last first, so the principal is the last of them."""
+    principal, stored = moves[-1].transfer.record, view.past.payment_of(moves[-1].leg)
+    waits = bool(int(principal["flags"]) & _PENDING)
+    line = payments_pb2.RecentPayment(timestamp_ns=moves[0].transfer.timestamp_ns, waits=waits)
+    for transfer, leg in moves:
+        sign = -1 if int(transfer.record["debit_account"]) == account else 1
+        if stored is not None and int(leg.record["code"]) == TransferCode.COMMISSION:
+            line.commission_minor += sign * int(transfer.record["amount_minor"])
+        else:
+            line.amount_minor += sign * int(transfer.record["amount_minor"])
+    if stored is None:
+        other = int(principal["credit_account" if int(principal["debit_account"]) == account else "debit_account"])
+        line.other_name, line.other_number = view.parties.shown(other)
+    else:
+        line.kind = payments_pb2.PaymentKind.ValueType(int(stored.record["kind"]))
+        line.other_name, line.other_number = _other(view, account, stored)
+    return line
+
+
+def _other(view: LedgerView, account: int, stored: StoredPayment) -> tuple[str, str]:
+    """Name and number of the person behind the operator's accounts that a payment goes through."""
+    terms, sent = terms_of(int(stored.record["kind"]), int(stored.record["signer"])), view.past.paid_by(stored)
+    if sent is not stored and terms.hands_over_at_once:  # an agent paid a voucher out
+        return reference_text(sent), reference_text(sent)
+    if int(stored.record["payer_account"]) != account:
+        return view.parties.shown(int(sent.record["payer_account"]))
+    if terms.ends_abroad:
+        return view.parties.shown(int(stored.transfers["credit_account"][-1]))
+    if terms.reference_is_payee:
+        return reference_text(stored), reference_text(stored)
+    return view.parties.shown(int(stored.record["payee_account"]))

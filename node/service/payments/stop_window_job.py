@@ -1,0 +1,101 @@
+"""Posts the sends that nobody stopped, as soon as their time is over: the leader's work, found in the replicated state
+alone. Who takes over finds what waits among the pending transfers, and from then on follows what is applied; so late is
+possible, twice or never is not: the ids of a post follow from the payment's (plan.pack_stop_end), and what is refused
+because they are used is tried under the next ones for as long as the send waits.
+
+The time of a send is counted from when this leader saw it, by a clock that does not jump; the log's time says only how
+much of it had passed by then. So a leader whose wall clock was an hour ahead leaves nothing that waits for an hour.
+"""
+
+from __future__ import annotations
+
+import heapq
+import logging
+import time
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from node.consensus.contract import Consensus
+from node.ledger import layout
+from node.ledger.statuses import Status, TransferCode
+from node.payments.plan import pack_stop_end
+from node.service.background import repeat
+from node.service.payments.history import PaymentPast
+from node.service.payments.log_follower import LogFollower
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import ServiceError
+from node.storage.books.ledger_store import LedgerStore
+
+_log = logging.getLogger("kibubu.service")
+POLL_S = 0.2
+POSTS_IN_ENTRY_MAX = 500  # payments, of three legs at most
+_Due = tuple[int, int, int, int]  # when, of the clock that does not jump; payment id, legs, how often it was refused
+_USED = (int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN))
+
+
+class StopRunner:
+    def __init__(
+        self,
+        consensus: Consensus,
+        store: LedgerStore,
+        admission: Admission,
+        time_ns: Callable[[], int] = time.time_ns,
+        monotonic_ns: Callable[[], int] = time.monotonic_ns,
+    ) -> None:
+        self._consensus = consensus
+        self._log = LogFollower(store, (TransferCode.PRINCIPAL,), lambda payments: payments["stop_s"] > 0, timed=False)
+        self._past = PaymentPast(store)
+        self._admission = admission
+        self._time_ns = time_ns
+        self._monotonic_ns = monotonic_ns
+        self._due: list[_Due] = []  # a heap
+
+    async def run(self) -> None:
+        await repeat(self.look, POLL_S)
+
+    async def look(self) -> int:
+        """Post what is due; how many were."""
+        if not self._consensus.status().ready:
+            self._log.forget()
+            self._due.clear()
+            return 0
+        for sent in await self._log.look():
+            due_ns = self._due_ns(sent.timestamp_ns, sent.record)
+            heapq.heappush(self._due, (due_ns, sent.payment_id, int(sent.record["legs"]), 0))
+        posted = 0
+        while due := self._take_due():
+            try:
+                posted += await self._post(due)
+            except ServiceError as error:
+                _log.warning("sends that are due wait on: %s", type(error).__name__)
+                for one in due:
+                    heapq.heappush(self._due, one)
+                break
+        return posted
+
+    def _take_due(self) -> list[_Due]:
+        now_ns = self._monotonic_ns()
+        due: list[_Due] = []
+        while self._due and self._due[0][0] <= now_ns and len(due) < POSTS_IN_ENTRY_MAX:
+            due.append(heapq.heappop(self._due))
+        return due
+
+    async def _post(self, due: Sequence[_Due]) -> int:
+        packed = [pack_stop_end(number, legs, stopped=False, number=tries) for _, number, legs, tries in due]
+        statuses = (await self._admission.submit(transfers=b"".join(packed))).replies["status"].tolist()
+        posted = at = 0
+        for when, payment_id, legs, tries in due:
+            leg_statuses, at = statuses[at : at + legs], at + legs
+            posted += not leg_statuses[0]
+            if any(status in _USED for status in leg_statuses) and self._still_waits(payment_id):  # else it was stopped
+                heapq.heappush(self._due, (when, payment_id, legs, tries + 1))
+        return posted
+
+    def _still_waits(self, payment_id: int) -> bool:
+        stored = self._past.payment(payment_id)
+        return stored is not None and self._past.end(stored) == layout.ACTIVE
+
+    def _due_ns(self, sent_ns: int, record: Any) -> int:
+        stop_ns = int(record["stop_s"]) * 1_000_000_000
+        left_ns = sent_ns + stop_ns - self._time_ns()
+        return self._monotonic_ns() + min(max(left_ns, 0), stop_ns)

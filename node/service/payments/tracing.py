@@ -1,0 +1,67 @@
+"""The leader's part of a payment's trail (kibubu_process/trail.py). Nothing here is called while the trail is off."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from kibubu.payments.v1.payments_pb2 import MakePaymentRequest
+
+from kibubu_process.trail import ERROR, TRAIL, Fields, Step
+from node.payments.kinds import KINDS
+from node.service.payments.order import Order
+from node.service.payments.retries import Result
+from node.service.rpc.errors import ServiceError
+
+Origins = Mapping[int, tuple[bytes, int]]
+"""By an order's id: the id that its caller knows, which differs for the answer to a question, and the caller's span."""
+_DECIDE, _COMMIT = "decide", "commit"
+_ID_BYTES = 16
+
+
+class Steps:
+    def __init__(self) -> None:
+        self._open: dict[int, Step] = {}  # by order; of several calls with one id, the first
+
+    def begin(self, orders: Iterable[Order], origins: Origins) -> list[tuple[Order, Step]]:
+        begun = [(order, TRAIL.begin(*origins.get(order.payment_id) or (_id(order), 0))) for order in orders]
+        for order, step in begun:
+            self._open.setdefault(order.payment_id, step)
+        return begun
+
+    def end(self, begun: Sequence[tuple[Order, Step]], results: Sequence[Result]) -> None:
+        for (order, step), result in zip(begun, results, strict=True):
+            if self._open.get(order.payment_id) is step:
+                del self._open[order.payment_id]
+            if order.terms.kind in KINDS:  # the others only check a PIN
+                TRAIL.end(_DECIDE, step, {"kind": order.terms.kind.name.lower(), **_fields(result)})
+
+    def of(self, orders: Iterable[Order]) -> list[Step]:
+        """An order whose caller has given up keeps its id, and has no span."""
+        return [self._open.get(order.payment_id) or Step(_id(order), 0, 0) for order in orders]
+
+    def note_commit(self, orders: Iterable[Order], started_ns: int) -> None:
+        for step in self.of(order for order in orders if order.terms.kind in KINDS):
+            if step.span_id:
+                TRAIL.end_span(_COMMIT, TRAIL.begin(step.payment_id, step.span_id, started_ns=started_ns), {})
+
+
+def origins_of(requests: Sequence[MakePaymentRequest], orders: Sequence[Order | Result]) -> Origins:
+    """The trail of a request that was refused before it became an order ends here."""
+    origins = {}
+    for request, order in zip(requests, orders, strict=True):
+        payment_id = request.payment.payment_id
+        if isinstance(order, Order):
+            origins[order.payment_id] = payment_id, request.parent_span_id
+        elif len(payment_id) == _ID_BYTES:
+            TRAIL.end(_DECIDE, TRAIL.begin(payment_id, request.parent_span_id), _fields(order))
+    return origins
+
+
+def _id(order: Order) -> bytes:
+    return order.payment_id.to_bytes(_ID_BYTES, "big")
+
+
+def _fields(result: Result) -> Fields:
+    if isinstance(result, ServiceError):
+        return {ERROR: type(result).__name__}
+    return {"status": result.status_name, "receipt": result.receipt, "duplicate": result.duplicate}

@@ -1,0 +1,117 @@
+"""Purchases of airtime that wait for their provider: the leader asks, and posts or voids what each has reserved.
+
+Nothing but the pending transfers says what waits, so a leader that takes over goes on where the last one was. The
+provider may then be asked once more for what it has done already, and answers the same, by the payment's id.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import logging
+import time
+from collections.abc import Callable
+from typing import NamedTuple
+
+from node.consensus.contract import Consensus
+from node.ledger import layout
+from node.ledger.records import TransferFlag
+from node.ledger.statuses import PaymentStatus, TransferCode
+from node.service.background import repeat
+from node.service.payments.history import id_of
+from node.service.payments.log_follower import LogFollower
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView
+from node.service.products.airtime.providers import AirtimeProvider, Purchase, TopUp
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import ServiceError
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+_log = logging.getLogger("kibubu.service")
+POLL_S = 0.2
+CALLS_AT_ONCE_MAX = 16
+ANSWER_S = 5.0  # then it is unknown
+PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 60.0  # between two times that the same purchase is asked for
+_END = {TopUp.DONE: TransferFlag.POST, TopUp.REFUSED: TransferFlag.VOID}
+
+
+class _Waiting(NamedTuple):
+    due_at: float
+    reference: int  # of the first leg
+    payment_id: int
+    pause_s: float = PAUSE_S_MIN
+
+
+class AirtimeRunner:
+    def __init__(
+        self,
+        consensus: Consensus,
+        store: LedgerStore,
+        view: LedgerView,
+        admission: Admission,
+        provider: AirtimeProvider,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._consensus = consensus
+        self._store = store
+        self._view = view
+        self._stored = StoredPayments(view)
+        self._admission = admission
+        self._provider = provider
+        self._monotonic = monotonic
+        self._log = LogFollower(  # not what an analyst decides, nor what somebody has reserved by hand
+            store,
+            (TransferCode.AIRTIME,),
+            lambda payments: payments["status"] == PaymentStatus.PROVIDER_HAS_NOT_ANSWERED,
+        )
+        self._waiting: list[_Waiting] = []  # a heap
+
+    async def run(self) -> None:
+        await repeat(self.look, POLL_S)
+
+    async def look(self) -> int:
+        """Ask for what is due; how many ended."""
+        if not self._consensus.status().ready:
+            self._log.forget()
+            self._waiting.clear()
+            return 0
+        for one in await self._log.look():
+            heapq.heappush(self._waiting, _Waiting(0.0, one.reference, one.payment_id))
+        due: list[_Waiting] = []
+        while self._waiting and self._waiting[0].due_at <= self._monotonic() and len(due) < CALLS_AT_ONCE_MAX:
+            due.append(heapq.heappop(self._waiting))
+        return sum(await asyncio.gather(*map(self._settle, due)))
+
+    async def _settle(self, one: _Waiting) -> int:
+        stored = self._view.past.payment(one.payment_id)
+        if stored is None or self._view.past.end(stored) != layout.ACTIVE:
+            return 0  # its time was up
+        answer = await self._ask(stored)
+        end = _END.get(answer)
+        if end is None:
+            later = one._replace(due_at=self._monotonic() + one.pause_s, pause_s=min(2 * one.pause_s, PAUSE_S_MAX))
+            heapq.heappush(self._waiting, later)
+            return 0
+        try:
+            narrative = b"provider:" + answer.name.lower().encode()
+            packed = self._view.past.pack_end(stored, narrative, end, TransferCode.PROVIDER_END)
+            applied = await self._admission.submit(transfers=packed)
+        except ServiceError as error:
+            _log.warning("a purchase of airtime waits on: %s", type(error).__name__)
+            heapq.heappush(self._waiting, one)
+            return 0
+        if int(applied.replies["status"][0]):
+            if self._view.past.end(stored) == layout.ACTIVE:
+                heapq.heappush(self._waiting, one)  # the ledger refused it for another reason: again, under another id
+                return 0
+            _log.error("airtime: payment %032x was %s, and its reservation had ended", id_of(stored), answer.name)
+        return 1
+
+    async def _ask(self, stored: StoredPayment) -> TopUp:
+        request = self._stored.described(stored).payment
+        purchase = Purchase(request.payment_id, request.payee, request.amount_minor, request.currency)
+        try:
+            return await asyncio.wait_for(self._provider.top_up(purchase), ANSWER_S)
+        except Exception as error:
+            _log.warning("the airtime provider did not answer: %s", type(error).__name__)
+            return TopUp.UNKNOWN

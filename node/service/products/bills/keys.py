@@ -1,0 +1,56 @@
+"""Where bills are kept. A payment to a paybill whose reference is that of a bill is noted in its own log entry, whoever
+makes it and on whatever channel. Whether its money has moved, and stayed, the ledger says when the bill is read."""
+
+from __future__ import annotations
+
+import hashlib
+
+from kibubu.business.v1.accounts_pb2 import StoredBill
+from kibubu.raft.v1 import raft_pb2
+
+from node.payments.plan import derived_id
+from node.service.limits import NAMES_REMEMBERED_MAX
+from node.service.operations.draft import AUTHOR
+from node.service.operations.records import KINDS
+from node.service.payments.order import Order
+from node.storage.books.ledger_store import LedgerStore
+
+BILL = KINDS[StoredBill]
+# Lists, with a version for each item.
+PAYMENTS = "bill-payments"  # by the bill's key
+BILLS = "bills"  # by account, by account and reference, and by customer and business
+BILLERS = "billers-of-customer"
+
+
+def bill_key(account: int, reference: bytes) -> str:
+    return f"{account}/{hashlib.blake2b(reference.strip().upper(), digest_size=16).hexdigest()}"
+
+
+def business_key(customer: int, business: str) -> str:
+    return f"{customer}:{business}"
+
+
+class BillNotes:
+    def __init__(self, store: LedgerStore) -> None:
+        self._store = store
+        self._has_bills: dict[int, bool] = {}  # by account, for as long as no bill is presented
+        self._version = -1
+
+    def of(self, order: Order) -> list[raft_pb2.Command]:
+        """To be logged with the legs of a payment to a paybill."""
+        if not self.presents_bills(order.payee_account):
+            return []
+        key = bill_key(order.payee_account, order.reference)
+        if self._store.document(BILL, key) is None:
+            return []
+        put = raft_pb2.PutDocument(kind=PAYMENTS, key=key, body=order.payment_id.to_bytes(16, "big"), author=AUTHOR)
+        return [raft_pb2.Command(request_id=derived_id(order.payment_id, "bill").to_bytes(16, "big"), put_document=put)]
+
+    def presents_bills(self, account: int) -> bool:
+        """Most paybills do not, and their payments need no look at the disk."""
+        version = self._store.kind_version(BILLS)
+        if version != self._version or len(self._has_bills) >= NAMES_REMEMBERED_MAX:
+            self._version, self._has_bills = version, {}
+        if account not in self._has_bills:
+            self._has_bills[account] = self._store.document(BILLS, str(account)) is not None
+        return self._has_bills[account]

@@ -1,0 +1,137 @@
+"""A batch is submitted, approved by another person whatever its sum, and paid part by part."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatchPart, SubmitBatch
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_PAY_OUT, Key
+
+from node.ledger.tiers import DAY_S, NS
+from node.service.api_keys.keys import Keys
+from node.service.limits import BATCH_ROW_BYTES_MAX, BATCH_START_DAYS_MAX, BULK_ROWS_MAX
+from node.service.operations import parties, records
+from node.service.operations.draft import Draft
+from node.service.operations.kinds import Next, OrderKind
+from node.service.operations.lifecycle import Round
+from node.service.operations.operations import Operations
+from node.service.operations.refusals import RefusedError
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.view import LedgerView
+from node.service.products.bulk import api_rows
+from node.service.products.bulk.api_paying import PartPayer, keep_references, progress_of
+from node.service.products.bulk.api_reading import described, submitting
+
+
+class SubmitBatchKind(OrderKind):
+    def __init__(self, view: LedgerView, pipeline: PaymentPipeline, operations: Operations, keys: Keys) -> None:
+        self._view, self._operations, self._keys = view, operations, keys
+        self._payer = PartPayer(view, pipeline, operations)
+        self.prepare = self._store_rows
+
+    async def _store_rows(self, key: Key, operation: pb.Operation) -> None:
+        parties.require(key, RIGHT_PAY_OUT)
+        order, batch = operation.order.submit_batch, operation.batch
+        _check(order, self._view.time_ns())
+        repeated = api_rows.RepeatedRows(key)
+        for number, submitted in enumerate(api_rows.in_parts(order.rows)):
+            part = await self._operations.write(partial(self._store_part, key, operation, number, submitted, repeated))
+            repeated.add_part(part)
+            for row in part.rows:
+                if not row.HasField("refusal"):
+                    operation.account_number, batch.currency = row.payer.account_number, row.currency
+                    batch.accepted_rows += 1
+                    batch.repeated_rows += bool(row.repeats_row)
+                    batch.total_minor += row.amount_minor
+        batch.batch_id, batch.rows, batch.start_time_ns = (
+            operation.operation_id.hex(),
+            len(order.rows),
+            order.start_time_ns,
+        )
+        order.ClearField("rows")
+
+    def _store_part(
+        self, key: Key, operation: pb.Operation, number: int, submitted: list[BatchRow], repeated:
+        api_rows.RepeatedRows,
+        draft: Draft,
+    ) -> StoredBatchPart:  # fmt: skip
+        """What an earlier try has stored stays: its operation may be on the way."""
+        part = api_rows.read_part(draft, operation, number)
+        if part is None:
+            part = api_rows.judged(self._view, key, submitted, operation.account_number, repeated)
+            records.write(draft, api_rows.part_key(operation, number), part)
+        return part
+
+    def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
+        batch = operation.batch
+        if not batch.accepted_rows:
+            operation.state = pb.STATE_COMPLETED
+            return
+        parties.require_still_allowed(self._keys, operation)
+        operation.wait = pb.WAIT_APPROVAL
+        operation.spending.CopyFrom(pb.Spending(amount_minor=batch.total_minor, currency=batch.currency))
+
+    def advance(self, draft: Draft, operation: pb.Operation) -> Next | None:
+        batch, progress = operation.batch, progress_of(draft, operation)
+        batch.decide_time_ns = batch.decide_time_ns or draft.now_ns
+        if not progress.has_begun:
+            parties.require_still_allowed(self._keys, operation)
+            if draft.now_ns < batch.start_time_ns:
+                operation.expire_time_ns = batch.start_time_ns
+                return Next(batch.start_time_ns)
+            progress.has_begun, operation.expire_time_ns = True, 0
+            records.write(draft, operation.operation_id.hex(), progress)
+        if (part := api_rows.read_part(draft, operation, progress.parts_done)) is not None:
+            keep_references(draft, part)
+            return Next(work=partial(self._payer.pay, operation, progress.parts_done, part))
+        operation.state, operation.spending.amount_minor = pb.STATE_COMPLETED, progress.paid_minor
+        return None
+
+    def may_cancel(self, operation: pb.Operation) -> bool:
+        """While it waits for its start."""
+        return bool(operation.expire_time_ns)
+
+    def show(self, operation: pb.Operation) -> None:
+        operation.batch.CopyFrom(described(Draft(self._view.store, 0), operation))
+        if operation.account_number:
+            operation.batch.payer.CopyFrom(parties.party_of(self._view, operation.account_number))
+
+
+def _check(order: SubmitBatch, now_ns: int) -> None:
+    if not 0 < len(order.rows) <= BULK_ROWS_MAX:
+        raise RefusedError(common.REASON_INVALID, "rows", f"it has 1 to {BULK_ROWS_MAX}")
+    if order.start_time_ns > now_ns + BATCH_START_DAYS_MAX * DAY_S * NS:
+        raise RefusedError(common.REASON_INVALID, "start_time_ns", f"it must be within {BATCH_START_DAYS_MAX} days")
+    for number, row in enumerate(order.rows, 1):
+        if row.ByteSize() > BATCH_ROW_BYTES_MAX:
+            raise RefusedError(common.REASON_TOO_LARGE, "rows", f"row {number} has over {BATCH_ROW_BYTES_MAX} bytes")
+
+
+class DecideBatchKind(OrderKind):
+    """DecideOperation as an order, for dialects in which a decision has an idempotency key and a callback."""
+
+    def __init__(self, operations: Operations) -> None:
+        self._operations = operations
+        self.prepare = self._decide
+
+    async def _decide(self, key: Key, operation: pb.Operation) -> None:
+        parties.require(key, RIGHT_APPROVE)
+        answer = await self._operations.write(partial(self._decide_in, key, operation))
+        if answer.HasField("refusal"):
+            raise RefusedError(answer.refusal.reason, "batch_id", answer.refusal.sentence)
+
+    def _decide_in(self, key: Key, operation: pb.Operation, draft: Round) -> pb.Answer:
+        order = operation.order.decide_batch
+        decision = pb.DECISION_APPROVE if order.approve else pb.DECISION_REJECT
+        operation_id = submitting(draft, key, order.batch_id).operation_id
+        try:
+            return self._operations.decide_in(draft, operation_id, decision, key.holder, key)
+        except RefusedError as error:
+            raise RefusedError(error.refusal.reason, "batch_id", error.refusal.sentence) from None
+
+    def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
+        decided = submitting(draft, key, operation.order.decide_batch.batch_id)
+        operation.state, operation.account_number = pb.STATE_COMPLETED, decided.account_number
+        operation.batch.CopyFrom(described(draft, decided))

@@ -1,0 +1,114 @@
+"""The rows of a batch: which are accepted, and how they are cut into documents. A row that breaks a rule is rejected
+alone, and the others go on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatchPart
+from kibubu.business.v1.keys_pb2 import REPEATS_PAY, REPEATS_REFUSE, Key
+from kibubu.business.v1.operations_pb2 import Operation, Transaction
+
+from node.ledger.documents import BODY_BYTES_MAX
+from node.ledger.statuses import PaymentStatus
+from node.service.limits import BULK_REFERENCE_CHARACTERS_MAX
+from node.service.operations import parties, records
+from node.service.operations.draft import Draft
+from node.service.operations.refusals import RefusedError, refused_by
+from node.service.payments.view import LedgerView
+from node.service.products.bulk.batches import TERMS
+from node.service.products.business_accounts import account_lookup
+from node.service.products.business_payments.checks import check_currency, check_possible, with_plain_spaces
+
+PART_ROWS_MAX = 100
+_OUTCOME_BYTES = 500  # that a row gains at most: the parties' names, and a receipt or a refusal
+
+
+def part_key(operation: Operation, number: int) -> str:
+    """Parts are written before their operation, so the content is in their key: another may come with the same id."""
+    return f"{operation.operation_id.hex()}/{operation.content_hash[:12].hex()}/{number}"
+
+
+def read_part(draft: Draft, operation: Operation, number: int) -> StoredBatchPart | None:
+    return records.read(draft, StoredBatchPart, part_key(operation, number))
+
+
+def in_parts(rows: Iterable[BatchRow]) -> Iterator[list[BatchRow]]:
+    """By the rows as they were submitted, so that a repeat is cut alike."""
+    part, size_bytes = list[BatchRow](), 0
+    for row in rows:
+        row_bytes = row.ByteSize() + _OUTCOME_BYTES
+        if len(part) == PART_ROWS_MAX or size_bytes + row_bytes > BODY_BYTES_MAX:
+            yield part
+            part, size_bytes = [], 0
+        part.append(row)
+        size_bytes += row_bytes
+    yield part
+
+
+class RepeatedRows:
+    """Finds the rows of one batch that have the payee, amount and reference of an earlier row."""
+
+    def __init__(self, key: Key) -> None:
+        self._repeats = key.repeats
+        self._first_rows: dict[tuple[int, int, str], int] = {}
+        self._rows_before = 0
+
+    def check(self, row: BatchRow, index: int) -> None:
+        """Marks a repeated row for the approver, or raises RefusedError. `index` counts within the current part."""
+        first = self._first_rows.setdefault(_likeness(row), self._rows_before + index + 1)
+        if first <= self._rows_before + index:
+            # Without a reference two equal rows may both be intended, and keys of release 0.2.0 could rely on that.
+            if self._repeats == REPEATS_REFUSE or (row.reference and self._repeats != REPEATS_PAY):
+                sentence = f"row {first} has the same payee, amount and reference"
+                raise RefusedError(common.REASON_DUPLICATE, "reference", sentence)
+            row.repeats_row = first
+
+    def add_part(self, part: StoredBatchPart) -> None:
+        """Also takes a part that an earlier try of the same submission has stored."""
+        for number, row in enumerate(part.rows, self._rows_before + 1):
+            if not row.HasField("refusal"):
+                self._first_rows.setdefault(_likeness(row), number)
+        self._rows_before += len(part.rows)
+
+
+def _likeness(row: BatchRow) -> tuple[int, int, str]:
+    return row.payee.account_number, row.amount_minor, " ".join(row.reference.casefold().split())
+
+
+def judged(view: LedgerView, key: Key, rows: Iterable[BatchRow], payer: int, repeated: RepeatedRows) -> StoredBatchPart:
+    """`payer`: that of the rows accepted so far, 0 = there are none."""
+    part = StoredBatchPart(rows=rows)
+    for index, row in enumerate(part.rows):
+        row.repeats_row = 0
+        if not row.HasField("refusal"):
+            try:
+                payer = _accept(view, key, row, payer)
+                repeated.check(row, index)
+            except RefusedError as error:
+                row.refusal.CopyFrom(error.refusal)
+        row.receipt, row.end_time_ns = "", view.time_ns() if row.HasField("refusal") else 0
+    return part
+
+
+def _accept(view: LedgerView, key: Key, row: BatchRow, payer: int) -> int:
+    check_currency(view, row.currency)
+    row.reference = with_plain_spaces(row.reference)
+    if row.amount_minor <= 0:
+        raise refused_by(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
+    if len(row.reference) > BULK_REFERENCE_CHARACTERS_MAX or not row.reference.isprintable():
+        raise refused_by(PaymentStatus.REFERENCE_MALFORMED)
+    row.payer.CopyFrom(account_lookup.own(view, key, row.payer, row.currency, "payer"))
+    if payer not in (0, row.payer.account_number):
+        raise RefusedError(common.REASON_NOT_ALLOWED, "payer", "all rows of a batch have the same")
+    row.payee.CopyFrom(parties.find(view, key, row.payee, row.currency))
+    if not row.payee.account_number:
+        raise refused_by(PaymentStatus.PAYEE_NOT_FOUND)
+    if row.payee.kind not in ("msisdn", "walletid"):
+        raise refused_by(PaymentStatus.PAYEE_IS_NO_CUSTOMER)
+    transaction = Transaction(
+        kind=TERMS.kind, payer=row.payer, payee=row.payee, amount_minor=row.amount_minor, currency=row.currency
+    )
+    check_possible(view, transaction, view.time_ns())
+    return row.payer.account_number

@@ -1,0 +1,252 @@
+"""Stored batches, the orders that pay their rows, and what became of each.
+
+A row is paid under ids that follow from batch and row, and from how often it was refused: the payment's from all
+refusals, its first leg's from those of the ledger alone. So what was in the way once is not in the way for ever, and of
+all who try at the same time one moves the money. A row that corrects another has that one's first leg, so the ledger
+itself pays only one of the two.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from kibubu.bulk.v1 import bulk_pb2
+from kibubu.payments.v1 import payments_pb2
+from kibubu.raft.v1 import raft_pb2
+from msgspec import Struct
+from msgspec.structs import replace
+
+from node.ledger.history import Document
+from node.ledger.records import split_id
+from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.payments.kinds import KINDS
+from node.payments.plan import content_hash
+from node.service.limits import BULK_ROWS_REMEMBERED_MAX
+from node.service.payments import long_references, plain_orders
+from node.service.payments.history import payment_id_of
+from node.service.payments.order import Order, Posting, Request, Signing
+from node.service.payments.stored import StoredPayments
+from node.service.payments.view import LedgerView
+from node.service.products.bulk.documents import KIND, StoredRow, digest_of, part_key, put, rows_in
+from node.service.products.bulk.time_slices import Turns
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.storage.books.memtable import id_key, id_words
+
+TERMS = KINDS[int(PaymentKind.BULK_PAYOUT)]
+ID_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,31}", re.ASCII)
+_STATES = {"approve": bulk_pb2.BATCH_STATE_APPROVED, "reject": bulk_pb2.BATCH_STATE_REJECTED}
+# A till and a paybill may have the same number: a batch is paid by the one that it names.
+_TERMS_BY_KEY = {key: dataclasses.replace(TERMS, payer_keys=(key,)) for key in TERMS.payer_keys}
+_LISTED_AT_ONCE = 32
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    batch: bulk_pb2.Batch
+    payer: str  # the handle's value
+    parts: int
+
+
+def row_id(batch_id: str, row: int | str, refused: int = 0) -> int:
+    return int.from_bytes(digest_of("row", batch_id, str(row), *([str(refused)] if refused else [])), "big")
+
+
+class Tries(Struct, frozen=True, gc=False):
+    """Of one row."""
+
+    payment_id: int  # of the payment that has moved its money, or else of the next one
+    first_id: int  # of that payment's first leg
+    refused: payments_pb2.Outcome | None  # the last one, where nothing has moved
+    is_paid: bool
+    is_paid_elsewhere: bool = False  # by a correction of it, or by what it corrects
+    payment: StoredPayment | None = None  # that has paid it, where that was read already
+
+
+class Batches:
+    def __init__(self, store: LedgerStore, view: LedgerView) -> None:
+        self._store = store
+        self._view = view
+        self._payments = StoredPayments(view)
+        self._rows: dict[str, list[StoredRow]] = {}  # of batches that were asked for lately
+
+    def find(self, batch_id: str) -> Stored | None:
+        header = self._store.document(KIND, batch_id) if ID_FORM.fullmatch(batch_id) else None
+        return self._stored(header) if header is not None else None
+
+    def listed(self, after: str) -> Iterator[Stored]:
+        """In the order of their ids."""
+        while page := self._store.documents(KIND, after, _LISTED_AT_ONCE):
+            yield from (self._stored(one) for one in page if "/" not in one.key)
+            batch_id, is_part, _ = page[-1].key.partition("/")
+            after = f"{batch_id}/~" if is_part else batch_id  # leaps over the rest of its rows
+
+    def payer_account(self, batch: bulk_pb2.Batch | bulk_pb2.SubmitBatchRequest) -> int:
+        key, _, value = batch.payer.partition(":")
+        return self._view.parties.account(self._view.tariffs.ledger_of(batch.currency), key, value)
+
+    def _stored(self, header: Document) -> Stored:
+        body, decision = json.loads(header.body), self._store.document(KIND, f"{header.key}/decision")
+        batch = bulk_pb2.Batch(
+            batch_id=header.key, state=bulk_pb2.BATCH_STATE_SUBMITTED, payer=body["payer"], currency=body["currency"],
+            rows=body["rows"], total_minor=body["total_minor"], digest=body["digest"], maker=header.author,
+            submit_time_ns=header.timestamp_ns, corrects=body.get("corrects"),
+        )  # fmt: skip
+        if decision is not None:
+            decided = json.loads(decision.body)
+            # Of another digest there is none: the header is never replaced.
+            batch.state = _STATES[decided["decision"]]
+            batch.checker, batch.decide_time_ns = decision.author, decision.timestamp_ns
+        return Stored(batch, body["payer"].partition(":")[2], body["parts"])
+
+    def parts(self, batch_id: str, count: int) -> Iterator[Document]:
+        """Up to the first that is missing."""
+        for number in range(count):
+            part = self._store.document(KIND, part_key(batch_id, number))
+            if part is None:
+                return
+            yield part
+
+    def rows(self, stored: Stored) -> Sequence[StoredRow]:
+        """From any thread: what is remembered is replaced, never changed."""
+        rows = self._rows.get(stored.batch.batch_id)
+        if rows is None:
+            rows = rows_in(part.body for part in self.parts(stored.batch.batch_id, stored.parts))
+            self._remember(stored.batch.batch_id, rows)
+        return rows
+
+    async def read_rows(self, stored: Stored, turns: Turns) -> None:
+        """So that `rows` has them at once: reading a large batch in one go would hold up other calls."""
+        if stored.batch.batch_id not in self._rows:
+            bodies = [part.body for part in self.parts(stored.batch.batch_id, stored.parts)]
+            rows = [row async for body in turns.slices(bodies, 1) for row in rows_in(body)]
+            self._remember(stored.batch.batch_id, rows)
+
+    def _remember(self, batch_id: str, rows: list[StoredRow]) -> None:
+        kept = self._rows | {batch_id: rows}
+        while sum(map(len, kept.values())) > BULK_ROWS_REMEMBERED_MAX:
+            del kept[next(iter(kept))]
+        self._rows = kept
+
+    def message(self, stored: Stored, number: int) -> bulk_pb2.Row:
+        payee, amount_minor, reference, corrects = self.rows(stored)[number - 1]
+        return bulk_pb2.Row(row=number, payee=payee, amount_minor=amount_minor, reference=reference, corrects=corrects)
+
+    def origin(self, stored: Stored, number: int) -> str:
+        """The same for a row and all that correct it."""
+        return self.rows(stored)[number - 1].corrects or f"{stored.batch.batch_id}/row-{number}"
+
+    def order(self, stored: Stored, number: int, tries: Tries) -> Order | PaymentStatus:
+        """Without a PIN: two persons stand for it. The payee's account takes its turn, so that rows do not wait for
+        each other."""
+        row, currency = self.rows(stored)[number - 1], stored.batch.currency
+        request = payments_pb2.Payment(
+            kind=payments_pb2.PAYMENT_KIND_BULK_PAYOUT, payer=stored.payer, payee=f"+{row.payee}",
+            amount_minor=row.amount_minor, currency=currency, reference=long_references.beginning(row.reference),
+        )  # fmt: skip
+        terms = _TERMS_BY_KEY[stored.batch.payer.partition(":")[0]]
+        order = plain_orders.pay(self._view, Request(tries.payment_id, terms, request))
+        if isinstance(order, PaymentStatus):
+            return order
+        return replace(
+            order, terms=TERMS, signer_account=order.payee_account or order.payer_account,
+            posting=Posting(first_id=tries.first_id), signing=Signing(is_authorised=True),
+            content_hash=content_hash(TERMS.kind, stored.payer, row.payee, row.amount_minor, currency, row.reference),
+        )  # fmt: skip
+
+    def orders(self, stored: Stored, tries: Mapping[int, Tries]) -> dict[int, Order | PaymentStatus]:
+        """What `order` gives for each. Once it has found nothing against one row, it has found nothing against the
+        payer, and other rows with nothing against them take that one's order as their pattern."""
+        rows, parties, currency = self.rows(stored), self._view.parties, stored.batch.currency
+        made: dict[int, Order | PaymentStatus] = {}
+        pattern: Order | None = None
+        for number, tried in tries.items():
+            payee, amount_minor, reference, _ = rows[number - 1]
+            account = parties.account(pattern.ledger, TERMS.payee_key, payee) if pattern is not None else 0
+            if pattern is None or account in (0, pattern.payer_account) or not reference.isprintable():
+                made[number] = order = self.order(stored, number, tried)
+                pattern = order if isinstance(order, Order) and not order.refusal else pattern
+                continue
+            made[number] = replace(
+                pattern, payment_id=tried.payment_id, signer_account=account, payee_account=account,
+                payee_name=parties.name_of(account), amount_minor=amount_minor,
+                reference=long_references.beginning(reference).encode(), posting=Posting(first_id=tried.first_id),
+                content_hash=content_hash(TERMS.kind, stored.payer, payee, amount_minor, currency, reference),
+            )  # fmt: skip
+        return made
+
+    def reference_commands(self, stored: Stored, orders: Mapping[int, Order]) -> list[raft_pb2.Command]:
+        """For the references that a record cannot hold, unless they are stored already."""
+        rows = self.rows(stored)
+        by_key = {
+            long_references.key_of(order.content_hash): reference for number, order in orders.items()
+            if (reference := rows[number - 1].reference).encode() != order.reference
+        }  # fmt: skip
+        return [
+            put(key, reference.encode(), stored.batch.maker, long_references.KIND)
+            for key, reference in by_key.items()
+            if self._store.document(long_references.KIND, key) is None
+        ]
+
+    def unused(self, ids: Mapping[int, int]) -> dict[int, int]:
+        """Those whose id is neither a payment's nor a transfer's. They are looked for together, which costs a twentieth
+        of `tries` for each."""
+        if not ids:
+            return {}
+        as_legs = self._store.references(id_words(map(id_key, ids.values()))).tolist()
+        found = zip(ids.items(), as_legs, self._store.payment_references([*ids.values()]), strict=True)
+        return {key: own_id for (key, own_id), as_leg, as_payment in found if not (as_leg or as_payment)}
+
+    def untried(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
+        """Those that correct nothing and whose first id is unused: of a new batch all."""
+        batch_id, rows = stored.batch.batch_id, self.rows(stored)
+        ids = {number: row_id(batch_id, number) for number in numbers if not rows[number - 1].corrects}
+        return {number: Tries(one, one, None, is_paid=False) for number, one in self.unused(ids).items()}
+
+    def tries_of(self, stored: Stored, numbers: Sequence[int]) -> dict[int, Tries]:
+        untried = self.untried(stored, numbers)
+        return {number: untried.get(number) or self.tries(stored, number) for number in numbers}
+
+    def tries(self, stored: Stored, number: int) -> Tries:
+        batch_id, past = stored.batch.batch_id, self._view.past
+        if (paid := self._paid_at_first_try(stored, number)) is not None:
+            return paid
+        first_id = self._first_id(self.origin(stored, number))
+        moved = self._store.lookup_transfer(first_id)
+        refused, last = 0, None
+        while (tried := past.payment(own_id := row_id(batch_id, number, refused))) is not None:
+            if moved is not None and payment_id_of(moved) == own_id:
+                return Tries(own_id, first_id, None, is_paid=True)
+            last = tried if int(tried.record["kind"]) == TERMS.kind else last  # else somebody else has taken the id
+            refused += 1
+        if moved is not None:
+            return Tries(payment_id_of(moved), first_id, None, is_paid=True, is_paid_elsewhere=True)
+        outcome = self._payments.described(last).outcome if last is not None else None
+        return Tries(own_id, first_id, outcome, is_paid=False)
+
+    def _paid_at_first_try(self, stored: Stored, number: int) -> Tries | None:
+        """Nearly every row of an earlier batch was, and its one record says so."""
+        own_id = row_id(stored.batch.batch_id, number)
+        found = None if self.rows(stored)[number - 1].corrects else self._view.past.payment(own_id)
+        if found is None or int(found.record["kind"]) != TERMS.kind or not self._view.past.moved(found):
+            return None
+        first_leg = int(found.transfers["id_lo"][0]), int(found.transfers["id_hi"][0])
+        return Tries(own_id, own_id, None, is_paid=True, payment=found) if first_leg == split_id(own_id) else None
+
+    def _first_id(self, origin: str) -> int:
+        batch_id, _, place = origin.partition("/")
+        row = place.removeprefix("row-")
+        return row_id(batch_id, row, self._view.past.tries(lambda refused: row_id(batch_id, row, refused), TERMS.kind))
+
+    def shown(self, stored: Stored, number: int, tries: Tries | None = None) -> bulk_pb2.RowOutcome:
+        """With the payment, or why there is none yet; not `decided` = it was not tried."""
+        tries = tries or self.tries(stored, number)
+        paid = (tries.payment or self._view.past.payment(tries.payment_id)) if tries.is_paid else None
+        outcome = self._payments.described(paid).outcome if paid is not None else tries.refused
+        return bulk_pb2.RowOutcome(
+            row=self.message(stored, number), decided=outcome is not None, outcome=outcome,
+            paid_elsewhere=tries.is_paid_elsewhere,
+        )  # fmt: skip

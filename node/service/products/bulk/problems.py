@@ -1,0 +1,112 @@
+"""What a page of rows is held to before it is stored. Whether a payee exists is told when the row is paid."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from functools import cache
+
+from kibubu.bulk.v1.bulk_pb2 import Problem, Row, SubmitBatchRequest
+
+from kibubu_client.phones import MsisdnError, read_phone
+from node.ledger.currencies import BY_NUMBER
+from node.payments.tariffs import Tariff
+from node.service.limits import BULK_BATCH_ROWS_MAX, BULK_CHECKED_ROWS_MAX, BULK_REFERENCE_CHARACTERS_MAX, BULK_ROWS_MAX
+from node.service.payments.view import LedgerView
+from node.service.products.bulk.batches import ID_FORM, TERMS, Batches
+from node.service.products.bulk.documents import StoredRow
+from node.service.products.bulk.time_slices import Turns
+
+AMOUNT_MINOR_MAX = 10**14
+TOTAL_MINOR_MAX = (1 << 63) - 1
+_CORRECTS = re.compile(rf"({ID_FORM.pattern})/(row|line)-([1-9][0-9]{{0,6}})", re.ASCII)
+
+
+async def of_page(
+    view: LedgerView, bulk: Batches, turns: Turns, request: SubmitBatchRequest, rows_before: int, *, is_stored: bool
+) -> list[Problem]:
+    """`is_stored`: the batch is there already, and was held against the tariff then."""
+    rows, found = request.rows[:BULK_ROWS_MAX], [*_of_batch(request, rows_before)]
+    async for places in turns.slices(range(len(rows)), BULK_CHECKED_ROWS_MAX):
+        found += _of_rows(rows[places[0] : places[-1] + 1], request.currency, rows_before + places[0])
+    found = found or [*_of_payer(view, bulk, request)]
+    if found or is_stored:
+        return found
+    ledger = view.tariffs.ledger_of(request.currency)
+    tariff = view.tariffs.in_force(ledger, view.time_ns())
+    if tariff is None or TERMS.kind not in tariff.tables:
+        return [Problem(field="currency", rule="the tariff has no prices for batches")]
+    async for some in turns.slices(rows, BULK_CHECKED_ROWS_MAX):
+        found += [*_unpriced(tariff, ledger, some), *_of_corrections(bulk, request, some)]
+    return found
+
+
+def of_all_rows(rows: Sequence[StoredRow]) -> Iterator[Problem]:
+    if sum(row.amount_minor for row in rows) > TOTAL_MINOR_MAX:
+        yield Problem(field="rows", rule="their sum is more than the ledger can hold")
+    first: dict[str, int] = {}
+    for number, row in enumerate(rows, 1):
+        if row.corrects and first.setdefault(row.corrects, number) != number:
+            yield Problem(row=number, field="corrects", rule=f"row {first[row.corrects]} corrects that already")
+
+
+def _of_batch(request: SubmitBatchRequest, rows_before: int) -> Iterator[Problem]:
+    if not ID_FORM.fullmatch(request.batch_id):
+        yield Problem(field="batch_id", rule="1 to 32 small letters, digits and -")
+    key, _, value = request.payer.partition(":")
+    if key not in TERMS.payer_keys or not value:
+        yield Problem(field="payer", rule="must be till:NUMBER or paybill:NUMBER")
+    if not 0 < len(request.rows) <= BULK_ROWS_MAX:
+        yield Problem(field="rows", rule=f"1 to {BULK_ROWS_MAX}, is {len(request.rows)}")
+    elif rows_before + len(request.rows) > BULK_BATCH_ROWS_MAX:
+        yield Problem(field="rows", rule=f"at most {BULK_BATCH_ROWS_MAX} in all pages")
+
+
+def _of_rows(rows: Sequence[Row], currency: str, rows_before: int) -> Iterator[Problem]:
+    for number, row in enumerate(rows, rows_before + 1):
+        if row.row != number:
+            yield Problem(row=number, field="row", rule=f"must be {number}, is {row.row}")
+        try:
+            read_phone(row.payee, currency)
+        except MsisdnError as error:
+            yield Problem(row=number, field="payee", rule=f"must be a mobile number, is {row.payee[:20]!r}: {error}")
+        if not 0 < row.amount_minor <= AMOUNT_MINOR_MAX:
+            rule = f"must be more than 0 and at most {AMOUNT_MINOR_MAX}, is {row.amount_minor}"
+            yield Problem(row=number, field="amount_minor", rule=rule)
+        if len(row.reference) > BULK_REFERENCE_CHARACTERS_MAX or not row.reference.isprintable():
+            rule = f"at most {BULK_REFERENCE_CHARACTERS_MAX} characters that can be printed"
+            yield Problem(row=number, field="reference", rule=rule)
+        if row.corrects and not _CORRECTS.fullmatch(row.corrects):
+            yield Problem(row=number, field="corrects", rule="must be BATCH/row-NUMBER or BATCH/line-NUMBER")
+
+
+def _of_payer(view: LedgerView, bulk: Batches, request: SubmitBatchRequest) -> Iterator[Problem]:
+    if not view.tariffs.ledger_of(request.currency):
+        yield Problem(field="currency", rule="must be one that there is a tariff for")
+    elif not bulk.payer_account(request):
+        yield Problem(field="payer", rule="no account has this number")
+
+
+def _unpriced(tariff: Tariff, ledger: int, rows: Sequence[Row]) -> Iterator[Problem]:
+    """What could not be paid, whoever approved it."""
+    money = BY_NUMBER[ledger].text
+    for row in rows:
+        if tariff.fee(TERMS.kind, row.amount_minor) is None:
+            nearest = money(tariff.tables[TERMS.kind].nearest_minor(row.amount_minor))
+            rule = f"the tariff has no price for {money(row.amount_minor)}, the nearest is for {nearest}"
+            yield Problem(row=row.row, field="amount_minor", rule=rule)
+
+
+def _of_corrections(bulk: Batches, request: SubmitBatchRequest, rows: Sequence[Row]) -> Iterator[Problem]:
+    """A correction uses up the row that it names, so nobody may name another payer's."""
+    find, payer = cache(bulk.find), bulk.payer_account(request)
+    for row in rows:
+        if (named := _CORRECTS.fullmatch(row.corrects)) is None:
+            continue
+        earlier, is_row, number = find(named[1]), named[2] == "row", int(named[3])
+        if earlier is None or bulk.payer_account(earlier.batch) != payer:
+            yield Problem(row=row.row, field="corrects", rule=f"this payer has no batch {named[1]}")
+        elif is_row and number > earlier.batch.rows:
+            yield Problem(row=row.row, field="corrects", rule=f"{named[1]} has no row {number}")
+        elif is_row and (first := bulk.origin(earlier, number)) != row.corrects:
+            yield Problem(row=row.row, field="corrects", rule=f"must be {first}, which that row corrects")

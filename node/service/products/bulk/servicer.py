@@ -1,0 +1,162 @@
+"""BulkService: batches are submitted, decided by another person, and paid row by row, each row once."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from itertools import islice
+from typing import Any
+
+from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.currencies import CURRENCIES
+from node.ledger.statuses import CommandStatus
+from node.service.approvals.allowances import BULK, Allowances
+from node.service.limits import (
+    BULK_LIST_DEFAULT,
+    BULK_LIST_MAX,
+    BULK_PAY_ROWS_MAX,
+    BULK_PROBLEMS_MAX,
+    BULK_SHOW_ROWS_MAX,
+)
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.view import LedgerView
+from node.service.products.bulk.batches import Batches, Stored
+from node.service.products.bulk.documents import decision_command
+from node.service.products.bulk.fast_path import PlainRows
+from node.service.products.bulk.paying import Paying
+from node.service.products.bulk.repeats import repeats_of
+from node.service.products.bulk.showing import Showing
+from node.service.products.bulk.submitting import Submissions
+from node.service.products.bulk.time_slices import Turns
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import is_same_person, person_of
+from node.service.rpc.codec import page_size
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+
+_OK = bulk_pb2.BULK_STATUS_OK
+_NOT_FOUND = bulk_pb2.BULK_STATUS_BATCH_NOT_FOUND
+_APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
+
+
+class BulkServicer(bulk_pb2_grpc.BulkServiceServicer):
+    def __init__(
+        self, bulk: Batches, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier,
+        guard: Guard, time_ns: Callable[[], int] = time.time_ns,
+    ) -> None:  # fmt: skip
+        self._bulk = bulk
+        self._admission = admission
+        self._barrier = barrier
+        self._guard = guard
+        self._turns = Turns(lambda: pipeline.queue_length)
+        self._submissions = Submissions(view, bulk, self._put, self._turns)
+        self._paying = Paying(bulk, view, pipeline, admission, self._turns, time_ns)
+        self._showing = Showing(bulk, view, PlainRows(bulk, view, pipeline, self._turns), self._turns, time_ns)
+        self._allowances = Allowances(view.store, admission, time_ns)
+        self._deciding = asyncio.Lock()  # of twins that are approved at once, the second must see the first
+
+    async def SubmitBatch(  # noqa: N802
+        self, request: bulk_pb2.SubmitBatchRequest, context: Any
+    ) -> bulk_pb2.SubmitBatchResponse:
+        async with self._guard.call("SubmitBatch", context, leader_only=True):
+            page = bulk_pb2.SubmitBatchPageRequest(page=request, is_last=True)
+            answer = await self._submissions.take(page, person_of(context.auth_context()))
+            batch, problems = answer.batch if answer.HasField("batch") else None, answer.problems[:BULK_PROBLEMS_MAX]
+            return bulk_pb2.SubmitBatchResponse(status=answer.status, batch=batch, problems=problems)
+
+    async def SubmitBatchPage(  # noqa: N802
+        self, request: bulk_pb2.SubmitBatchPageRequest, context: Any
+    ) -> bulk_pb2.SubmitBatchPageResponse:
+        async with self._guard.call("SubmitBatchPage", context, leader_only=True):
+            await self._barrier()  # the pages before may have gone to another leader
+            return await self._submissions.take(request, person_of(context.auth_context()))
+
+    async def _put(self, command: raft_pb2.Command) -> bool:
+        (outcome,) = (await self._admission.submit(commands=[command])).commands
+        return outcome.status in _APPLIED
+
+    async def DecideBatch(  # noqa: N802
+        self, request: bulk_pb2.DecideBatchRequest, context: Any
+    ) -> bulk_pb2.DecideBatchResponse:
+        async with self._guard.call("DecideBatch", context, leader_only=True):
+            stored = self._bulk.find(request.batch_id)
+            if stored is None:
+                return bulk_pb2.DecideBatchResponse(status=_NOT_FOUND)
+            checker = person_of(context.auth_context())
+            if request.digest != stored.batch.digest:
+                status = bulk_pb2.BULK_STATUS_DIGEST_DIFFERS
+                return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch)
+            is_maker = is_same_person(checker, stored.batch.maker)
+            if not checker or (is_maker and not (request.approve and await self._may_pay_alone(stored, context))):
+                status = bulk_pb2.BULK_STATUS_CHECKER_IS_MAKER
+                return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch)
+            command = decision_command(request.batch_id, request.digest, checker, approve=request.approve)
+            async with self._deciding:
+                if request.approve and request.refuse_repeats and (repeats := await self._repeats(stored)):
+                    status = bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH
+                    return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch, repeats=repeats)
+                status = _OK if await self._put(command) else bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED
+            stored = self._bulk.find(request.batch_id)
+            return bulk_pb2.DecideBatchResponse(status=status, batch=stored.batch if stored is not None else None)
+
+    async def _may_pay_alone(self, stored: Stored, context: Any) -> bool:
+        batch, shown = stored.batch, context.auth_context()
+        if batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
+            # No allowance is used for what is decided; a retry hears its outcome on any later day.
+            return is_same_person(batch.checker, batch.maker)
+        ledger = CURRENCIES[batch.currency].number
+        return await self._allowances.take(shown, BULK, ledger, batch.total_minor, batch.batch_id.encode())
+
+    async def _repeats(self, stored: Stored) -> list[bulk_pb2.Repeat]:
+        if stored.batch.state != bulk_pb2.BATCH_STATE_SUBMITTED:
+            return []
+        await self._barrier()
+        return await asyncio.to_thread(repeats_of, self._bulk, stored)
+
+    async def PayRows(self, request: bulk_pb2.PayRowsRequest, context: Any) -> bulk_pb2.PayRowsResponse:  # noqa: N802
+        async with self._guard.call("PayRows", context, leader_only=True):
+            stored = self._bulk.find(request.batch_id)
+            if stored is None:
+                return bulk_pb2.PayRowsResponse(status=_NOT_FOUND)
+            if stored.batch.state != bulk_pb2.BATCH_STATE_APPROVED:
+                return bulk_pb2.PayRowsResponse(status=bulk_pb2.BULK_STATUS_BATCH_IS_NOT_APPROVED)
+            numbers = _numbers(request.first_row, request.count, stored, BULK_PAY_ROWS_MAX)
+            if not numbers:
+                raise InvalidRequestError(f"first_row: 1 to {stored.batch.rows}, is {request.first_row}")
+            await self._bulk.read_rows(stored, self._turns)
+            return await self._paying.pay(stored, numbers)
+
+    async def GetBatch(  # noqa: N802
+        self, request: bulk_pb2.GetBatchRequest, context: Any
+    ) -> bulk_pb2.GetBatchResponse:
+        async with self._guard.call("GetBatch", context):
+            await self._barrier()
+            stored = self._bulk.find(request.batch_id)
+            if stored is None:
+                return bulk_pb2.GetBatchResponse(status=_NOT_FOUND)
+            numbers = _numbers(request.first_row, request.count, stored, BULK_SHOW_ROWS_MAX)
+            if numbers or request.with_repeats:
+                await self._bulk.read_rows(stored, self._turns)
+            rows = await self._showing.rows(stored, numbers, with_prospects=request.with_prospects)
+            repeats = await self._repeats(stored) if request.with_repeats else []
+            return bulk_pb2.GetBatchResponse(status=_OK, batch=stored.batch, rows=rows, repeats=repeats)
+
+    async def ListBatches(  # noqa: N802
+        self, request: bulk_pb2.ListBatchesRequest, context: Any
+    ) -> bulk_pb2.ListBatchesResponse:
+        async with self._guard.call("ListBatches", context):
+            size = page_size(request.page_size, BULK_LIST_DEFAULT, BULK_LIST_MAX)
+            await self._barrier()
+            page = list(islice(self._bulk.listed(request.page_token), size))
+            token = page[-1].batch.batch_id if len(page) == size else ""
+            return bulk_pb2.ListBatchesResponse(batches=[one.batch for one in page], next_page_token=token)
+
+
+def _numbers(first: int, count: int, stored: Stored, maximum: int) -> range:
+    if count > maximum:
+        raise InvalidRequestError(f"count: at most {maximum}, is {count}")
+    return range(first, min(first + count, stored.batch.rows + 1)) if first else range(0)

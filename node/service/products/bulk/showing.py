@@ -1,0 +1,73 @@
+"""What became of rows, and what would become of them if they were paid now."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+
+from kibubu.bulk.v1 import bulk_pb2
+
+from node.ledger.statuses import PaymentStatus
+from node.payments.by_column import FEE, PAYEE
+from node.service.limits import BULK_SLICE_ROWS_MAX
+from node.service.payments.stages.outcome import STATUS_NAMES
+from node.service.payments.view import LedgerView
+from node.service.products.bulk.batches import Batches, Stored, Tries
+from node.service.products.bulk.fast_path import PlainRows
+from node.service.products.bulk.paying import judged
+from node.service.products.bulk.time_slices import Turns
+
+_OK = STATUS_NAMES[PaymentStatus.OK]
+
+
+class Showing:
+    def __init__(
+        self, bulk: Batches, view: LedgerView, plain: PlainRows, turns: Turns, time_ns: Callable[[], int]
+    ) -> None:
+        self._plain = plain
+        self._bulk = bulk
+        self._view = view
+        self._turns = turns
+        self._time_ns = time_ns
+
+    async def rows(self, stored: Stored, numbers: Sequence[int], *, with_prospects: bool) -> list[bulk_pb2.RowOutcome]:
+        rows = await self._of_plain(stored, numbers) if with_prospects else {}
+        async for some in self._turns.slices([one for one in numbers if one not in rows], BULK_SLICE_ROWS_MAX):
+            tries = self._bulk.untried(stored, some)
+            if len(tries) == len(some):
+                shown = [bulk_pb2.RowOutcome(row=self._bulk.message(stored, number)) for number in some]
+            else:  # their payments may have to be read from an archive
+                tries, shown = await asyncio.to_thread(self._tried, stored, some)
+            rows.update(zip(some, shown, strict=True))
+            if with_prospects:
+                self._add_prospects(stored, tries, rows)
+        return [rows[number] for number in numbers]
+
+    async def _of_plain(self, stored: Stored, numbers: Sequence[int]) -> dict[int, bulk_pb2.RowOutcome]:
+        if (plain := await self._plain.among(stored, numbers)) is None:
+            return {}
+        names, figures = plain.cleared.payee_names, plain.cleared.rows[:, [PAYEE, FEE]].tolist()
+        rows = {}
+        async for places in self._turns.slices([*plain.ids], BULK_SLICE_ROWS_MAX):
+            for at in places:
+                row = rows[plain.numbers[at]] = bulk_pb2.RowOutcome(row=self._bulk.message(stored, plain.numbers[at]))
+                prospect = row.prospect
+                prospect.payee_name, prospect.status_name = names[at], _OK
+                prospect.payee_account, prospect.fee_minor = figures[at]
+        return rows
+
+    def _tried(self, stored: Stored, numbers: Sequence[int]) -> tuple[dict[int, Tries], list[bulk_pb2.RowOutcome]]:
+        tries = self._bulk.tries_of(stored, numbers)
+        return tries, [self._bulk.shown(stored, number, tries[number]) for number in numbers]
+
+    def _add_prospects(
+        self, stored: Stored, tries: Mapping[int, Tries], rows: Mapping[int, bulk_pb2.RowOutcome]
+    ) -> None:
+        orders = self._bulk.orders(stored, tries)
+        for number, status in orders.items():
+            if isinstance(status, PaymentStatus):
+                rows[number].prospect.status_name = STATUS_NAMES[status]
+        for number, clearance in judged(self._view, orders, self._time_ns()).items():
+            prospect, order = rows[number].prospect, clearance.order
+            prospect.payee_name, prospect.payee_account = order.payee_name, order.payee_account
+            prospect.fee_minor, prospect.status_name = clearance.price.fee.fee_minor, STATUS_NAMES[clearance.refusal]

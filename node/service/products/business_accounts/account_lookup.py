@@ -1,0 +1,90 @@
+"""Finds the account that a caller names without a payment, so mostly without a currency, and says who may read it."""
+
+from __future__ import annotations
+
+from kibubu.business.v1.accounts_pb2 import StoredConsent
+from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_NO_CONSENT, REASON_NOT_FOUND, Party
+from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
+
+from kibubu_client.phones import normalised
+from node.ledger.columns import Column
+from node.ledger.currencies import BY_NUMBER, CURRENCIES
+from node.service.operations import parties
+from node.service.operations.refusals import RefusedError
+from node.service.payments.view import LedgerView
+from node.service.products.mandates.store import ConsentBook
+from node.service.statements.names import NUMBER_KEYS
+
+BY_CONSENT = "consent"  # a kind of party: the account of a mandate or link in force
+
+
+def find(view: LedgerView, key: Key, party: Party, currency: str = "") -> Party | None:
+    if party.kind == BY_CONSENT:
+        return _of_consent(view, key, party, currency)
+    if (own := parties.named_account(key, party, currency)) is not None:
+        currency = own.currency
+    for letters in [currency] if currency else _currencies(key, party):
+        found = parties.find(view, key, party, letters)
+        if view.parties.kind_of(found.account_number) in NUMBER_KEYS:
+            return found
+    return None
+
+
+def _currencies(key: Key, party: Party) -> list[str]:
+    """Only a phone number with its country code is looked for abroad: 0772000001 is somebody else there."""
+    abroad = CURRENCIES if party.kind == "msisdn" else ()
+    digits = "".join(filter(str.isdecimal, party.number)).removeprefix("00")
+    fitting = (letters for letters in abroad if normalised(party.number, letters) == digits)
+    return list(dict.fromkeys([*(own.currency for own in key.accounts), *fitting]))
+
+
+def _of_consent(view: LedgerView, key: Key, party: Party, wanted_currency: str) -> Party | None:
+    book = ConsentBook(view)
+    stored = book.of_key(key, party.number)
+    account, currency = stored.consent.account.account_number, stored.consent.currency
+    agrees = wanted_currency in ("", currency) and parties.agree(view, key, party, currency, account)
+    if book.obstacle(stored) or not agrees:
+        return None
+    return parties.party_of(view, account)
+
+
+def needed(view: LedgerView, key: Key, party: Party, currency: str = "", field: str = "account") -> Party:
+    found = find(view, key, party, currency)
+    if found is None:
+        raise RefusedError(REASON_NOT_FOUND, field, "there is no such account")
+    return found
+
+
+def own(view: LedgerView, key: Key, party: Party, currency: str, field: str) -> Party:
+    """By its short code, however it was named."""
+    number = (find(view, key, party, currency) or Party()).account_number
+    account = parties.own_account(key, number)
+    if account is None:
+        raise RefusedError(REASON_FORBIDDEN, field, "it is none of this key's accounts in that currency")
+    return Party(kind=account.kind, number=account.number, name=view.parties.name_of(number), account_number=number)
+
+
+def consent(view: LedgerView, book: ConsentBook, key: Key, account: Party, consent_id: str, code: str) -> StoredConsent:
+    """One of the key's, and of that account if one is named."""
+    stored = book.of_key(key, consent_id, code)
+    names_itself = account.kind == BY_CONSENT and book.find(account.number) == stored
+    if account.number and not names_itself:
+        named = needed(view, key, account, stored.consent.currency)
+        if named.account_number != stored.consent.account.account_number:
+            raise RefusedError(REASON_NOT_FOUND, "account", "it has no such consent")
+    return stored
+
+
+def currency_of(view: LedgerView, account: int) -> str:
+    return BY_NUMBER[int(view.store.columns[account, Column.LEDGER])].letters
+
+
+def may_read(view: LedgerView, key: Key, account: int) -> bool:
+    is_own = parties.own_account(key, account) is not None
+    return RIGHT_READ in key.rights and (is_own or ConsentBook(view).lets_read(key, account))
+
+
+def require_reading(view: LedgerView, key: Key, account: int) -> None:
+    parties.require(key, RIGHT_READ)
+    if not may_read(view, key, account):
+        raise RefusedError(REASON_NO_CONSENT, "account", "it is not this key's, and no link allows to read it")

@@ -1,0 +1,135 @@
+"""What a business may change of an account that it looks after. It never undoes what the operator has decided: it thaws
+only what it froze itself, and moves a customer only between the two tiers that registering offers."""
+
+from __future__ import annotations
+
+from kibubu.business.v1 import accounts_pb2 as pb
+from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_INVALID, REASON_WRONG_STATE
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, Key
+from kibubu.feed.v1.feed_pb2 import ACCOUNT_CHANGE_BLOCKED
+from kibubu.raft.v1.raft_pb2 import ChangeFlags, Command, SetTier
+from msgspec.structs import replace
+
+from node.ledger.columns import AccountFlag, Column
+from node.service.accounts.customer_records import Answer, Customer, Notice, Registration, Suspension, read
+from node.service.limits import ACCOUNT_NOTE_CHARACTERS_MAX
+from node.service.operations.refusals import RefusedError
+from node.service.payments.order import OK
+from node.service.products.business_accounts.holders import Holders, Notes, Subject
+from node.service.products.customers.decisions import Decision
+from node.service.products.customers.registration_state import SHUT, Standings
+
+_NOTHING = Decision(Answer(OK))
+
+
+class Change:
+    """One order, on the state of the ledger now. Raises RefusedError."""
+
+    def __init__(self, standings: Standings, key: Key, subject: Subject, order: pb.ChangeAccount) -> None:
+        self._standings, self._key, self._subject, self._order = standings, key, subject, order
+        self._holders = Holders(standings)
+        self._flags = standings.column(subject.account, Column.FLAGS)
+
+    def decided(self) -> Decision:
+        self._check()
+        subject, notes = self._subject, self._notes()
+        tier = self._tier(subject.customer, notes) if subject.customer is not None else 0
+        decision = self._of_account(notes) if subject.waiting is None else self._of_registration(subject.waiting, tier)
+        if tier and subject.account:
+            moved = Command(set_tier=SetTier(account_number=subject.account, tier=tier))
+            decision = replace(decision, commands=[*decision.commands, moved])
+        return replace(
+            decision, records=[*decision.records, (subject.notes_key, replace(notes, tier=tier or notes.tier))]
+        )
+
+    def _check(self) -> None:
+        order, customer = self._order, self._subject.customer
+        if not self._subject.is_looked_after_by(self._key):
+            raise RefusedError(REASON_FORBIDDEN, "account", "it is not this key's, and its agent did not register it")
+        if customer is not None and not self._holders.notes(self._subject).operation_id:
+            raise RefusedError(
+                REASON_FORBIDDEN, "account", "it was registered at a counter: only the operator changes it"
+            )
+        if customer is not None and self._standings.column(customer.agent_account, Column.FLAGS) & SHUT:
+            raise RefusedError(REASON_FORBIDDEN, "account", "its agent is frozen or closed")
+        if self._flags & AccountFlag.CLOSED:
+            raise RefusedError(REASON_WRONG_STATE, "account", "it is closed")
+        if not 0 <= order.status <= pb.ACCOUNT_STATUS_CLOSED:
+            raise RefusedError(REASON_INVALID, "status", "it must be open, frozen or closed")
+        if order.id_check not in pb.IdCheck.values():
+            raise RefusedError(REASON_INVALID, "id_check", "it must be verified, unverified or rejected")
+        if customer is None and (order.id_check or order.HasField("tier")):
+            raise RefusedError(REASON_FORBIDDEN, "id_check", "only the operator checks a business")
+
+    def _notes(self) -> Notes:
+        order, notes = self._order, self._holders.notes(self._subject)
+        texts = {field.name: value for field, value in order.ListFields() if isinstance(value, str)}
+        for field, text in texts.items():
+            if len(text) > ACCOUNT_NOTE_CHARACTERS_MAX:
+                raise RefusedError(REASON_INVALID, field, f"it has at most {ACCOUNT_NOTE_CHARACTERS_MAX} characters")
+        return replace(notes, id_check=order.id_check or notes.id_check, **texts)
+
+    def _tier(self, customer: Customer, notes: Notes) -> int:
+        """0 = it stays."""
+        order, settings = self._order, self._standings.settings(self._subject.currency)
+        if not order.HasField("tier") and order.id_check in (pb.ID_CHECK_UNSPECIFIED, pb.ID_CHECK_REJECTED):
+            return 0
+        offered = [settings.self_registration_tier]
+        if notes.id_check in (pb.ID_CHECK_UNSPECIFIED, pb.ID_CHECK_VERIFIED):
+            offered.append(settings.tier_by_id.get(customer.identity.id_kind, 0))
+        tier = order.tier if order.HasField("tier") else offered[-1]
+        if not tier or tier not in offered:
+            raise RefusedError(REASON_FORBIDDEN, "tier", "the operator offers no such tier for this ID and its check")
+        if self._holders.tier(self._subject) not in (tier, notes.tier or customer.tier):
+            raise RefusedError(REASON_FORBIDDEN, "tier", "the operator has chosen this account's tier")
+        return tier
+
+    def _of_registration(self, waiting: Registration, tier: int) -> Decision:
+        order, customer = self._order, waiting.customer
+        if order.status == pb.ACCOUNT_STATUS_CLOSED or order.id_check == pb.ID_CHECK_REJECTED:
+            waiting = replace(waiting, expire_time_ns=0)
+        elif order.status:
+            raise RefusedError(REASON_WRONG_STATE, "status", "it opens when its phone has chosen a PIN")
+        phone = self._standings.phone(self._subject.currency, customer.msisdn)
+        return Decision(
+            Answer(OK), [(phone.key, replace(waiting, customer=replace(customer, tier=tier or customer.tier)))]
+        )
+
+    def _of_account(self, notes: Notes) -> Decision:
+        order, is_frozen = self._order, self._flags & AccountFlag.FROZEN
+        if order.status == pb.ACCOUNT_STATUS_CLOSED:
+            raise RefusedError(REASON_FORBIDDEN, "status", "only the operator closes an account")
+        if order.status == pb.ACCOUNT_STATUS_OPEN and notes.id_check == pb.ID_CHECK_REJECTED:
+            raise RefusedError(REASON_WRONG_STATE, "status", "its holder's ID is rejected")
+        if order.status == pb.ACCOUNT_STATUS_FROZEN or order.id_check == pb.ID_CHECK_REJECTED:
+            return self._freeze_again() if is_frozen else self._freeze()
+        return self._thaw() if order.status and is_frozen else _NOTHING
+
+    def _freeze(self) -> Decision:
+        account = self._subject.account
+        notice = Notice(ACCOUNT_CHANGE_BLOCKED, self._subject.currency, "", account)
+        frozen = Command(change_flags=ChangeFlags(account_number=account, add=AccountFlag.FROZEN))
+        return Decision(
+            Answer(OK, notice=notice), [(account, Suspension(self._key.business, (self._key.key_id,)))], [frozen]
+        )
+
+    def _suspension(self) -> Suspension:
+        return read(self._standings.store, Suspension, self._subject.account) or Suspension()
+
+    def _freeze_again(self) -> Decision:
+        """Records the second key, or a leaked key could freeze the account first and so keep the power to unfreeze."""
+        suspension = self._suspension()
+        if suspension.business != self._key.business:
+            return _NOTHING
+        key_ids = tuple(dict.fromkeys((*suspension.key_ids, self._key.key_id)))[:2]
+        return Decision(Answer(OK), [(self._subject.account, replace(suspension, key_ids=key_ids))])
+
+    def _thaw(self) -> Decision:
+        account, suspension = self._subject.account, self._suspension()
+        if suspension.business != self._key.business:
+            raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can open it again")
+        if set(suspension.key_ids) - {self._key.key_id} and RIGHT_APPROVE not in self._key.rights:
+            sentence = "another key froze this account, so unfreezing it needs the right to approve"
+            raise RefusedError(REASON_FORBIDDEN, "status", sentence)
+        thawed = Command(change_flags=ChangeFlags(account_number=account, remove=AccountFlag.FROZEN))
+        return Decision(Answer(OK), [(account, Suspension())], [thawed])

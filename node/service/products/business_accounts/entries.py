@@ -1,0 +1,158 @@
+"""An account's statement for a program: the lines of node/service/statements, each payment once and with both parties.
+As there, a payee sees no money that has not arrived, and phone numbers are shortened where the operator says so."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import groupby, takewhile
+from typing import NamedTuple
+
+from kibubu.business.v1 import accounts_pb2 as pb
+from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND, Party
+from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
+from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_RESERVED, StatementLine
+from kibubu.payments.v1.payments_pb2 import PaymentKind
+
+from kibubu_client.phones import normalised
+from node.ledger import layout
+from node.ledger.columns import AccountKind
+from node.ledger.records import TransferFlag, reference_of
+from node.service.operations import paging, parties, stored
+from node.service.operations.refusals import RefusedError
+from node.service.operations.transactions import Transactions
+from node.service.payments.view import LedgerView
+from node.service.products.business_accounts import account_lookup
+from node.service.statements.lines import Lines
+from node.service.statements.moves import Move, Moves
+from node.service.statements.names import Names
+from node.service.statements.periods import page_start
+from node.service.statements.style import style_in_force
+from node.storage.books.ledger_store import StoredPayment
+
+_OF_TRANSFER = re.compile(r"T([0-9a-f]{32})")
+
+
+class Line(NamedTuple):
+    line: StatementLine
+    first: Move
+
+
+class Statement:
+    """Of one account, for a key that may read it."""
+
+    def __init__(self, view: LedgerView, key: Key, account: int) -> None:
+        self._view, self._store, self._key, self._account = view, view.store, key, account
+        self._currency = account_lookup.currency_of(view, account)
+        self._lines = Lines(view.store, Names(view.store, style_in_force(view.store)(), account), account, 0)
+
+    def walk(self, window: pb.Window) -> Iterator[Line | None]:
+        """Newest first. What was reserved and then paid or cancelled stands at the time of its end."""
+        store, account = self._store, self._account
+        history = store.history(account, page_start(store, account, 0, max(window.to_time_ns, 0)))
+        transfers = takewhile(lambda one: one.timestamp_ns >= window.from_time_ns, history)
+        for _, of_payment in groupby(map(Moves(store).of, transfers), Move.line_key):
+            moves = list(of_payment)
+            line = self._lines.of(moves) if paging.is_within(window, moves[0].transfer.timestamp_ns) else None
+            if line is None or (line.state == LINE_STATE_RESERVED and store.pending_end(line.reservation)):
+                yield None
+            else:
+                yield Line(line, moves[-1])
+
+    def of_moves(self, moves: list[Move]) -> Line | None:
+        """`moves`: all legs of one payment, oldest first."""
+        own = [move for move in moves if self._account in _sides(move)]
+        if not own:
+            return None
+        end = self._store.pending_end(own[0].first_leg) if own[0].flags & TransferFlag.PENDING else 0
+        line = self._lines.of(own[::-1], is_posted=end == layout.POSTED)
+        if line is not None and end == layout.VOIDED:
+            line.state = LINE_STATE_CANCELLED
+        return Line(line, own[0]) if line is not None else None
+
+    def kind_of(self, found: Line) -> PaymentKind.ValueType:
+        """To a business, a request that was paid is a payment to its till or paybill."""
+        if found.line.kind != PaymentKind.PAYMENT_KIND_PAY_REQUEST:
+            return PaymentKind.ValueType(found.line.kind)
+        is_bill = self._view.parties.kind_of(_sides(found.first)[1]) == AccountKind.PAYBILL
+        return PaymentKind.PAYMENT_KIND_PAY_BILL if is_bill else PaymentKind.PAYMENT_KIND_PAY_TILL
+
+    def entry(self, found: Line) -> pb.Entry:
+        line, first = found
+        pays, transfer = first.debits(self._account), first.transfer.record
+        own, other = parties.party_of(self._view, self._account), self._other(line, _sides(first)[pays])
+        ordered = first.payment.record if first.payment is not None else first.leg.record
+        operation = stored.of_payment(self._store, first.payment) if first.payment is not None else None
+        return pb.Entry(
+            entry_id=line.receipt or f"T{int(transfer['id_hi']):016x}{int(transfer['id_lo']):016x}",
+            kind=self.kind_of(found),
+            state=line.state,
+            amount_minor=(line.out_minor if pays else line.in_minor) or int(ordered["amount_minor"]),
+            currency=self._currency,
+            payer=own if pays else other,
+            payee=other if pays else own,
+            fee_minor=line.fee_minor,
+            description=line.description,
+            reference=line.reference,
+            receipt=line.receipt,
+            time_ns=line.timestamp_ns,
+            other_name=line.other_name,
+            operation_id=operation.operation_id if operation and parties.concerns(self._key, operation) else b"",
+        )
+
+    def _other(self, line: StatementLine, account: int) -> Party:
+        """A former number is left out: a program would pay whoever has it now."""
+        if not line.other_number or line.other_number_is_former:
+            return Party(name=line.other_name)
+        party = parties.party_of(self._view, account)
+        if party.number == line.other_number:
+            return party
+        number = normalised(line.other_number, self._currency) or line.other_number
+        return Party(kind="msisdn", number=number, name=line.other_name)
+
+
+def moves_of(view: LedgerView, payment: StoredPayment) -> list[Move]:
+    """Empty for one that the ledger refused."""
+    if payment.legs["status"].any():
+        return []
+    first, moves = int(payment.record["first_transfer"]), Moves(view.store)
+    references = (reference_of(payment.position, first + leg) for leg in range(len(payment.legs)))
+    return [moves.of(view.store.transfer_at(reference)) for reference in references]
+
+
+def _sides(move: Move) -> tuple[int, int]:
+    return int(move.leg.record["debit_account"]), int(move.leg.record["credit_account"])
+
+
+async def list_entries(view: LedgerView, key: Key, request: pb.ListEntriesRequest) -> pb.ListEntriesResponse:
+    account = account_lookup.needed(view, key, request.account, request.currency).account_number
+    account_lookup.require_reading(view, key, account)
+    statement = Statement(view, key, account)
+
+    def matching(found: Line | None) -> Line | None:
+        if found is None or (request.state and found.line.state != request.state):
+            return None
+        return found if not request.kinds or statement.kind_of(found) in request.kinds else None
+
+    lines, count = await paging.cut(map(matching, statement.walk(request.window)), request.window)
+    return pb.ListEntriesResponse(entries=[statement.entry(one) async for one in paging.paced(lines)], **count)
+
+
+async def get_entry(view: LedgerView, key: Key, request: pb.GetEntryRequest) -> pb.GetEntryResponse:
+    parties.require(key, RIGHT_READ)
+    moves = _named(view, request.entry_id)
+    accounts = dict.fromkeys(account for move in moves for account in _sides(move))
+    for account in sorted(accounts, key=lambda account: parties.own_account(key, account) is None):
+        if account_lookup.may_read(view, key, account):
+            statement = Statement(view, key, account)
+            if (line := statement.of_moves(moves)) is not None:
+                return pb.GetEntryResponse(entry=statement.entry(line))
+    raise RefusedError(REASON_NOT_FOUND, "entry_id", "no account that this key may read has such an entry")
+
+
+def _named(view: LedgerView, entry_id: str) -> list[Move]:
+    if (named := _OF_TRANSFER.fullmatch(entry_id)) is None:
+        payment = Transactions(view).by_receipt(entry_id)
+        return moves_of(view, payment) if payment is not None else []
+    transfer = view.store.lookup_transfer(int(named[1], 16))
+    return [Moves(view.store).of(transfer)] if transfer is not None and not int(transfer.outcome["status"]) else []

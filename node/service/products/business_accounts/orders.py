@@ -1,0 +1,109 @@
+"""Registering a customer and changing an account. Both are decisions of node/service/products/customers, which logs
+them under
+the operation's id before the operation itself: a repeat finds that first answer."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1.accounts_pb2 import ACCOUNT_STATUS_CLOSED, ACCOUNT_STATUS_OPEN, Account, ChangeAccount
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_OUT, Key
+from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
+from kibubu.customers.v1.customers_pb2 import RegisterRequest
+from msgspec.structs import replace
+
+from kibubu_client.phones import country_of, normalised, region_of
+from node.ledger.statuses import PaymentStatus
+from node.service.operations import parties
+from node.service.operations.draft import Draft
+from node.service.operations.kinds import OrderKind
+from node.service.operations.refusals import RefusedError
+from node.service.products.business_accounts.changes import Change
+from node.service.products.business_accounts.holders import Holders, Notes
+from node.service.products.customers.decisions import Decision, DecisionLog
+from node.service.products.customers.registering import Application
+from node.service.products.customers.registration_state import Standings
+from node.service.rpc.customer_statuses import CustomerStatus, name_of
+
+_REASONS: dict[int, tuple[common.Reason.ValueType, str]] = {
+    CustomerStatus.NUMBER_MALFORMED: (common.REASON_INVALID, "msisdn"),
+    CustomerStatus.NUMBER_HAS_ACCOUNT: (common.REASON_WRONG_STATE, "msisdn"),
+    CustomerStatus.NUMBER_HAD_ANOTHER_HOLDER: (common.REASON_WRONG_STATE, "msisdn"),
+    CustomerStatus.NAME_MALFORMED: (common.REASON_INVALID, "name"),
+    CustomerStatus.NAME_NOT_ALLOWED: (common.REASON_INVALID, "name"),
+    CustomerStatus.ID_KIND_NOT_TAKEN: (common.REASON_INVALID, "id_kind"),
+    CustomerStatus.ID_NUMBER_MALFORMED: (common.REASON_INVALID, "id_number"),
+    CustomerStatus.BIRTH_DATE_MALFORMED: (common.REASON_INVALID, "birth_date"),
+    CustomerStatus.TOO_YOUNG: (common.REASON_NOT_ALLOWED, "birth_date"),
+    CustomerStatus.ID_USED_BEFORE: (common.REASON_WRONG_STATE, "id_number"),
+    PaymentStatus.LANGUAGE_MALFORMED: (common.REASON_INVALID, "language"),
+    PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT: (common.REASON_DUPLICATE, "idempotency_key"),
+}
+
+
+class _AccountKind(OrderKind):
+    def __init__(self, standings: Standings, log: DecisionLog) -> None:
+        self._standings, self._log, self._holders = standings, log, Holders(standings)
+        self._turn = asyncio.Lock()  # the log turns away a second decision about one agent's tally
+        self.prepare = self._log_decision
+
+    @abstractmethod
+    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> Decision: ...
+
+    async def _log_decision(self, key: Key, operation: Operation) -> None:
+        fingerprint = self._log.fingerprint("Operation", operation.operation_id, operation.content_hash.hex())
+        async with self._turn:
+            answer = self._log.first_answer(fingerprint)
+            answer = answer or await self._log.answer(fingerprint, self._decide(key, operation, fingerprint.key))
+        if answer.status:
+            reason, field = _REASONS.get(answer.status, (common.REASON_NOT_ALLOWED, "agent"))
+            raise RefusedError(reason, field, name_of(answer.status).replace("_", " "))
+
+    def _complete(self, key: Key, operation: Operation, party: common.Party) -> None:
+        operation.state = STATE_COMPLETED
+        try:
+            subject = self._holders.find(key, party)
+        except RefusedError:  # it was a registration, and is cancelled
+            operation.account.CopyFrom(Account(party=party, status=ACCOUNT_STATUS_CLOSED))
+            return
+        operation.account.CopyFrom(self._holders.described(subject))
+        if subject.is_looked_after_by(key):
+            self._holders.add_notes(operation.account, subject)
+            operation.account_number = subject.customer.agent_account if subject.customer else subject.account
+
+
+class RegisterCustomerKind(_AccountKind):
+    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> Decision:
+        parties.require(key, RIGHT_COLLECT)
+        order, agents = operation.order.register_customer, [own for own in key.accounts if own.kind == "agent"]
+        if not agents:
+            raise RefusedError(common.REASON_FORBIDDEN, "agent", "only a key with an agent's account registers")
+        local = (own for own in agents if country_of(normalised(order.msisdn, own.currency)) == region_of(own.currency))
+        agent = next(local, agents[0])
+        request = RegisterRequest(
+            msisdn=order.msisdn, currency=agent.currency, name=order.name, identity=order.identity,
+            language=order.language,
+        )  # fmt: skip
+        decision = Application(self._standings, request, agent.account_number).decided(decision_id)
+        if decision.answer.status:
+            return decision
+        return replace(decision, records=[*decision.records, (decision_id.hex(), Notes(operation.operation_id))])
+
+    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
+        order = operation.order.register_customer
+        order.ClearField("identity")  # other keys read operations, and an ID number resets a PIN
+        self._complete(key, operation, common.Party(kind="msisdn", number=order.msisdn))
+
+
+class ChangeAccountKind(_AccountKind):
+    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> Decision:
+        order = operation.order.change_account
+        only_unfreezes = order == ChangeAccount(account=order.account, status=ACCOUNT_STATUS_OPEN)
+        if not (only_unfreezes and RIGHT_APPROVE in key.rights):
+            parties.require(key, RIGHT_PAY_OUT)
+        return Change(self._standings, key, self._holders.find(key, order.account), order).decided()
+
+    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
+        self._complete(key, operation, operation.order.change_account.account)

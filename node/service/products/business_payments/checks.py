@@ -1,0 +1,186 @@
+"""An order to pay becomes a transaction: whose accounts these are, whether the key may, and which kind of payment it
+is. Balances and limits are left to the payment itself, so that asking tells nothing about a customer's money."""
+
+from __future__ import annotations
+
+import unicodedata
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, Key
+
+from node.ledger.columns import AccountKind, Column
+from node.ledger.currencies import CURRENCIES
+from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.payments.kinds import MERCHANT_KEYS
+from node.service.operations import parties
+from node.service.operations.operation_limits import REFERENCE_CHARACTERS_MAX
+from node.service.operations.payment_orders import terms_of_transaction
+from node.service.operations.refusals import RefusedError, refused_by
+from node.service.payments.parties import BUSINESS_KEYS
+from node.service.payments.stages.clearance import refusal_of_parties
+from node.service.payments.view import LedgerView
+from node.service.products.pay_requests.requests import EXPIRE_S_MAX
+
+_FROM_OWN = (pb.PURPOSE_PAY_OUT, pb.PURPOSE_DEPOSIT)
+_OF_PURPOSE = {
+    pb.PURPOSE_PAY_OUT: PaymentKind.MERCHANT_PAYOUT,
+    pb.PURPOSE_DEPOSIT: PaymentKind.CASH_IN,
+    pb.PURPOSE_WITHDRAWAL: PaymentKind.CASH_OUT,
+    pb.PURPOSE_INTERNATIONAL: PaymentKind.REMITTANCE,
+}
+_PURPOSES = frozenset(pb.Purpose.values())
+_PERSONAL = ("msisdn", "walletid")
+_FLAGS = int(Column.FLAGS)
+
+
+def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operation, *, has_consent: bool) -> bool:
+    """Returns whether the money is the business's own. A consent names its payer itself."""
+    transaction, currency = operation.transaction, pay.currency
+    transaction.amount_minor, transaction.currency = pay.amount_minor, currency[:3]
+    payer, payee = transaction.payer, transaction.payee
+    if pay.payer.number or not has_consent:
+        named = _or_agent(pay.payer) if pay.purpose == pb.PURPOSE_DEPOSIT else pay.payer
+        payer.CopyFrom(parties.find(view, key, named, currency))
+    named = _or_agent(pay.payee) if pay.purpose == pb.PURPOSE_WITHDRAWAL else pay.payee
+    payee.CopyFrom(parties.find(view, key, named, transaction.payee_currency or currency))
+    own_payer, own_payee = (
+        parties.own_account(key, payer.account_number),
+        parties.own_account(key, payee.account_number),
+    )
+    if own_payer is not None and pay.purpose not in _FROM_OWN:
+        # A buyer names the payer at a checkout, and may know the shop's own numbers.
+        if payer.kind not in _PERSONAL:
+            if pay.is_collection and own_payee is not None and not key.collects_from_own_accounts:
+                sentence = "a collection cannot debit one of this key's own accounts; use a transfer between them"
+                raise RefusedError(common.REASON_NOT_ALLOWED, "payer", sentence)
+        elif not has_consent and (payer.kind == "msisdn" or own_payee is not None):
+            own_payer = None
+    for party, own in ((payee, own_payee), (payer, own_payer)):
+        if own is not None:
+            operation.account_number = own.account_number
+            if party is payer or not transaction.payee_currency:
+                party.kind, party.number = own.kind, own.number
+    is_own = own_payer is not None or pay.purpose in _FROM_OWN or (not has_consent and payer.kind not in _PERSONAL)
+    parties.require(key, RIGHT_PAY_OUT if is_own else RIGHT_COLLECT)
+    _check_form(view, pay)
+    transaction.reference = checked_reference(pay.reference, REFERENCE_CHARACTERS_MAX)
+    if is_own and own_payer is None:
+        raise _foreign("payer")
+    if not is_own and own_payee is None and not _is_to_person(view, pay, payee):
+        raise _foreign("payee")
+    if not payer.account_number and (payer.number or not has_consent):
+        raise refused_by(PaymentStatus.PAYER_NOT_FOUND)
+    if not payee.account_number:
+        raise refused_by(PaymentStatus.PAYEE_NOT_FOUND)
+    return is_own
+
+
+def _or_agent(party: common.Party) -> common.Party:
+    return (
+        common.Party(kind="agent", number=party.number, also=party.also) if party.kind in ("", "short_code") else party
+    )
+
+
+def _foreign(field: str) -> RefusedError:
+    return RefusedError(common.REASON_FORBIDDEN, field, "it is none of this key's accounts")
+
+
+def _is_to_person(view: LedgerView, pay: pb.Pay, payee: common.Party) -> bool:
+    """A key may bring about a customer's transfer to a person, and never asks in another business's name."""
+    if pay.purpose not in (pb.PURPOSE_UNSPECIFIED, pb.PURPOSE_INTERNATIONAL) or payee.kind not in _PERSONAL:
+        return False
+    return not payee.account_number or view.parties.kind_of(payee.account_number) == AccountKind.CUSTOMER
+
+
+def _check_form(view: LedgerView, pay: pb.Pay) -> None:
+    if pay.purpose not in _PURPOSES:
+        raise RefusedError(common.REASON_INVALID, "purpose", "this node does not know it")
+    if pay.amount_minor <= 0:
+        raise refused_by(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
+    if pay.expire_s > EXPIRE_S_MAX:
+        raise RefusedError(common.REASON_INVALID, "expire_s", f"it is at most {EXPIRE_S_MAX}")
+    check_currency(view, pay.currency)
+
+
+def check_currency(view: LedgerView, currency: str) -> None:
+    if not view.tariffs.ledger_of(currency):
+        error = refused_by(PaymentStatus.CURRENCY_DIFFERS)
+        if currency in CURRENCIES:
+            error.refusal.sentence = f"the operator has no tariff for {currency}, so no payment can be made in it"
+        raise error
+
+
+def with_plain_spaces(text: str) -> str:
+    """Replaces no-break spaces and other Unicode spaces, which web pages produce, by the ordinary space."""
+    if text.isascii():
+        return text
+    return "".join(" " if unicodedata.category(character) == "Zs" else character for character in text)
+
+
+def checked_reference(text: str, length_max: int) -> str:
+    """Returns the reference as it is stored and shown. Raises RefusedError."""
+    reference = with_plain_spaces(text)
+    if len(reference) > length_max:
+        raise RefusedError(common.REASON_INVALID, "reference", f"must have at most {length_max} characters")
+    if not reference.isprintable():
+        hidden = next(character for character in reference if not character.isprintable())
+        sentence = f"must not contain the unprintable character U+{ord(hidden):04X}"
+        raise RefusedError(common.REASON_INVALID, "reference", sentence)
+    return reference
+
+
+def require_right(key: Key, pay: pb.Pay) -> None:
+    """Comes before every check whose refusal is stored. `find_parties` requires the exact right later."""
+    if pay.purpose in _FROM_OWN:
+        parties.require(key, RIGHT_PAY_OUT)
+    parties.require(key, RIGHT_COLLECT, RIGHT_PAY_OUT)
+
+
+def kind_of(pay: pb.Pay, transaction: pb.Transaction, *, is_asked: bool) -> PaymentKind:
+    payer, payee, purpose = transaction.payer.kind, transaction.payee.kind, pay.purpose
+    if purpose == pb.PURPOSE_WITHDRAWAL:
+        _allow(payee == "agent", "cash is withdrawn at an agent")
+    elif purpose == pb.PURPOSE_MERCHANT_PAYMENT:
+        _allow(payee in MERCHANT_KEYS, "it must be a till or a paybill")
+    elif purpose:
+        _allow(payee not in BUSINESS_KEYS, "it must be a phone number")
+    if purpose in _OF_PURPOSE:
+        return _OF_PURPOSE[purpose]
+    if payee in MERCHANT_KEYS:
+        return (
+            PaymentKind.PAY_REQUEST if is_asked else PaymentKind.PAY_TILL if payee == "till" else PaymentKind.PAY_BILL
+        )
+    if payer == payee == "agent":
+        return PaymentKind.AGENT_FLOAT
+    return PaymentKind.MERCHANT_PAYOUT if payer in MERCHANT_KEYS else PaymentKind.SEND_MONEY
+
+
+def _allow(is_allowed: bool, sentence: str) -> None:
+    if not is_allowed:
+        raise RefusedError(common.REASON_NOT_ALLOWED, "payee", sentence)
+
+
+def check_possible(view: LedgerView, transaction: pb.Transaction, now_ns: int) -> None:
+    """Nobody is asked for a PIN or an approval of what could not be paid."""
+    payer, payee = transaction.payer.account_number, transaction.payee.account_number
+    terms, columns = terms_of_transaction(transaction), view.store.columns
+    if payer == payee:
+        raise refused_by(PaymentStatus.PAYER_IS_PAYEE)
+    if terms.payer_kinds and view.parties.kind_of(payer) not in terms.payer_kinds:
+        raise refused_by(terms.not_of_payer_kind)
+    of_payee = [columns.item(payee, _FLAGS), view.parties.kind_of(payee)]
+    if status := refusal_of_parties(terms, view.store.tiers.rules, columns.item(payer, _FLAGS), of_payee):
+        raise refused_by(status)
+    kind, tariff = (
+        terms.priced_as or terms.kind,
+        view.tariffs.in_force(view.tariffs.ledger_of(transaction.currency), now_ns),
+    )
+    if tariff is None or kind not in tariff.tables:
+        raise refused_by(PaymentStatus.TARIFF_MISSING)
+    if tariff.fee(kind, transaction.amount_minor) is None:
+        error = refused_by(PaymentStatus.AMOUNT_OUTSIDE_TARIFF)
+        if transaction.amount_minor <= tariff.tables[kind].uppers_minor[-1]:
+            small = refused_by(PaymentStatus.AMOUNT_UNDER_TIER_MINIMUM).refusal
+            error.refusal.reason, error.refusal.gsma_code = small.reason, small.gsma_code
+        raise error

@@ -1,0 +1,79 @@
+"""What a payment would cost. Abroad the quotation also binds the operator to a rate, for one payment between these
+parties of this amount, as long as the rate's document says."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from kibubu.business.v1 import common_pb2 as common
+from kibubu.business.v1 import operations_pb2 as pb
+from kibubu.business.v1.keys_pb2 import Key
+from kibubu.payments.v1.payments_pb2 import Payment
+
+from node.ledger.currencies import CURRENCIES
+from node.service.operations import parties
+from node.service.operations.draft import Draft
+from node.service.operations.kinds import OrderKind
+from node.service.operations.refusals import RefusedError, refused_by
+from node.service.payments.stages.price import price_all
+from node.service.payments.view import LedgerView
+from node.service.products.business_payments import checks
+from node.service.products.business_payments.paying import valid_order
+from node.service.products.remittances.orders import rate_text
+
+USED = "quotation-used"  # by quotation: the ID of the operation that uses it, or nothing once that has failed
+
+
+class QuotationKind(OrderKind):
+    def __init__(self, view: LedgerView) -> None:
+        self._view = view
+
+    def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
+        view, pay, transaction = self._view, operation.order.quotation, operation.transaction
+        pay.code, pay.quotation_id = "", b""
+        checks.require_right(key, pay)
+        if pay.purpose == pb.PURPOSE_INTERNATIONAL:
+            take_terms(draft, key, pay, transaction)
+        is_own = checks.find_parties(view, key, pay, operation, has_consent=False)
+        transaction.kind = checks.kind_of(pay, transaction, is_asked=not is_own)
+        checks.check_possible(view, transaction, draft.now_ns)
+        order = valid_order(view, operation)
+        (price,) = price_all(view, [order], draft.now_ns)
+        if price.refusal:
+            raise refused_by(price.refusal)
+        transaction.fee_minor, transaction.payee_fee_minor = price.fee.fee_minor, price.fee.payee_fee_minor
+        if (quote := order.promise.quote) is not None:
+            transaction.quote = replace(quote, fee_minor=price.fee.fee_minor).sealed(view.pin_key)
+            transaction.payee_amount_minor, operation.expire_time_ns = quote.payee_amount_minor, quote.expires_ns
+            transaction.rate = rate_text(view, Payment(currency=pay.currency, payee_currency=pay.payee_currency))
+        operation.state = pb.STATE_COMPLETED
+
+
+def take_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction) -> None:
+    """The other currency of an international transfer, and the rate of its quotation if it names one."""
+    currency = pay.payee_currency
+    if pay.quotation_id:
+        found = draft.operation(pay.quotation_id)
+        if found is None or not parties.concerns(key, found) or not found.transaction.quote:
+            raise RefusedError(common.REASON_NOT_FOUND, "quotation_id", "there is no such quotation")
+        transaction.quote, transaction.rate = found.transaction.quote, found.transaction.rate
+        currency = currency or found.transaction.payee_currency
+    if currency not in CURRENCIES or currency == pay.currency:
+        raise RefusedError(common.REASON_CURRENCY_NOT_SUPPORTED, "payee_currency", "it must be another country's")
+    transaction.payee_currency = currency
+
+
+def use(draft: Draft, operation: pb.Operation) -> None:
+    """Reserves the order's quotation, if it names one, for this payment. Raises RefusedError."""
+    if quotation_id := operation.order.pay.quotation_id:
+        if draft.read(USED, quotation_id.hex()):
+            sentence = "another payment has used this quotation; ask for a new one"
+            raise RefusedError(common.REASON_QUOTE_EXPIRED, "quotation_id", sentence)
+        draft.put(USED, quotation_id.hex(), operation.operation_id)
+
+
+def release(draft: Draft, operation: pb.Operation) -> None:
+    """Frees the quotation of a payment that has failed."""
+    quotation_id = operation.order.pay.quotation_id
+    if operation.transaction.quote and draft.read(USED, quotation_id.hex()) == operation.operation_id:
+        draft.put(USED, quotation_id.hex(), b"")

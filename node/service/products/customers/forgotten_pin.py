@@ -1,0 +1,82 @@
+"""A forgotten or locked PIN: the ID number starts a wait, and after it gives a permit. An ID number is a weak secret,
+which lies in the stolen handbag with the phone; what protects is the wait, in which the holder cancels or blocks."""
+
+from __future__ import annotations
+
+from kibubu.feed.v1 import feed_pb2
+from msgspec.structs import replace
+
+from node.ledger.columns import AccountKind, Column
+from node.ledger.tiers import NS
+from node.service.accounts import blocks
+from node.service.accounts.customer_records import Answer, Customer, Notice, PinReset
+from node.service.limits import ID_TRIES_MAX
+from node.service.payments.order import OK
+from node.service.products.customers.decisions import Decision, refused
+from node.service.products.customers.new_pin import setting, with_notice, wrong_id_number
+from node.service.products.customers.permits import Permit, Purpose, grant_of
+from node.service.products.customers.registration_state import Phone, Standings
+from node.service.rpc.customer_statuses import CustomerStatus
+
+_HOUR_NS = 3_600 * NS
+
+
+def check_id_number(standings: Standings, phone: Phone, id_number: str) -> Decision:
+    customer, account = _who_may_reset(standings, phone), phone.account
+    if customer is None:
+        return refused(CustomerStatus.RESET_NEEDS_CUSTOMER_CARE)
+    reset = standings.reset(account) or PinReset(standings.column(account, Column.PIN_SET_NS), customer.registration_id)
+    if reset.wrong_tries >= ID_TRIES_MAX:
+        return refused(CustomerStatus.ID_TRIES_USED_UP)
+    if wrong := wrong_id_number(customer, id_number, reset.wrong_tries):
+        return Decision(wrong, [(account, replace(reset, wrong_tries=reset.wrong_tries + 1))])
+    answer = _to_right_number(standings, phone, reset)
+    ready_time_ns = reset.ready_time_ns or answer.reset_ready_time_ns
+    return Decision(answer, [(account, replace(reset, wrong_tries=0, ready_time_ns=ready_time_ns))])
+
+
+def _to_right_number(standings: Standings, phone: Phone, reset: PinReset) -> Answer:
+    now_ns = standings.view.time_ns()
+    if not reset.ready_time_ns:
+        ready_ns = now_ns + standings.settings(phone.currency).pin_reset_wait_h * _HOUR_NS
+        notice = Notice(feed_pb2.ACCOUNT_CHANGE_PIN_RESET_ASKED, phone.currency, phone.msisdn, phone.account, ready_ns)
+        return Answer(CustomerStatus.RESET_WAITS, reset_ready_time_ns=ready_ns, notice=notice)
+    if now_ns < reset.ready_time_ns:
+        return Answer(CustomerStatus.RESET_WAITS, reset_ready_time_ns=reset.ready_time_ns)
+    return Answer(OK, grant=grant_of(standings.view.pin_key, Purpose.RESET, _basis(reset), now_ns))
+
+
+def cancel(standings: Standings, phone: Phone) -> Decision:
+    reset = standings.reset(phone.account)
+    if reset is None or not reset.ready_time_ns:
+        return refused(CustomerStatus.NOTHING_TO_CANCEL)
+    cancelled = replace(reset, ready_time_ns=0, cancel_time_ns=standings.view.time_ns())
+    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_RESET_CANCELLED), [(phone.account, cancelled)])
+
+
+def finish(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Decision:
+    reset = standings.reset(phone.account) if _who_may_reset(standings, phone) else None
+    if reset is None or not permit.rests_on(standings.view.key_ring, _basis(reset)):
+        return refused(CustomerStatus.PERMIT_NOT_VALID)
+    ended = (phone.account, replace(reset, ready_time_ns=0))
+    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), [ended], [setting(standings, phone, pin)])
+
+
+def _who_may_reset(standings: Standings, phone: Phone) -> Customer | None:
+    """None wherever the phone may be in other hands, or the holder would not get the warning."""
+    account = phone.account
+    customer, reset = standings.customer(account), standings.reset(account)
+    is_barred = (
+        not standings.settings(phone.currency).pin_reset_wait_h
+        or customer is None
+        or customer.msisdn != phone.msisdn
+        or standings.column(account, Column.KIND) != AccountKind.CUSTOMER
+        or blocks.is_blocked(standings.store, account)
+        or standings.is_dormant(account)
+        or standings.is_reset_barred(account, reset)
+    )
+    return None if is_barred else customer
+
+
+def _basis(reset: PinReset) -> bytes:
+    return reset.registration_id + b"%d" % reset.ready_time_ns

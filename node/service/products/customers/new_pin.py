@@ -1,0 +1,71 @@
+"""What every way to a new PIN shares: which PINs are refused, the command that sets one, tries of an ID number."""
+
+from __future__ import annotations
+
+import hmac
+
+from kibubu.feed.v1 import feed_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.statuses import PaymentStatus
+from node.payments import pin as pin_rules
+from node.service.accounts.customer_records import Answer, Customer, Notice
+from node.service.accounts.pin_origin import note_of_change
+from node.service.limits import ID_TRIES_MAX
+from node.service.payments.order import OK
+from node.service.products.customers.decisions import Decision, refused
+from node.service.products.customers.permits import Permit, Purpose
+from node.service.products.customers.registration_state import Phone, Standings
+from node.service.rpc.customer_statuses import CustomerStatus
+
+
+def is_too_easy(pin: str, customer: Customer | None) -> bool:
+    """Say it only to somebody who has proved to be the customer: it tells the year of birth."""
+    return bool(pin_rules.problem_with(pin)) or (customer is not None and pin == customer.identity.birth_year)
+
+
+def refusal_of(standings: Standings, phone: Phone, permit: Permit, pin: str) -> PaymentStatus:
+    """The same before and after the permit is used. Who has forgotten the old PIN is not told that this is it."""
+    if not pin_rules.is_well_formed(pin):
+        return PaymentStatus.PIN_MALFORMED
+    ring, waiting = standings.view.key_ring, standings.registration(phone)
+    customer = waiting.customer if waiting is not None else standings.customer(phone.account)
+    if customer is not None and permit.purpose is Purpose.FIRST and not permit.rests_on(ring, customer.registration_id):
+        customer = None  # somebody else was registered on this number since
+    if is_too_easy(pin, customer):
+        return PaymentStatus.NEW_PIN_TOO_EASY
+    is_old = any(permit.rests_on(ring, pin_rules.verifier(key, phone.account, pin)) for key in ring.all)
+    return PaymentStatus.NEW_PIN_IS_THE_OLD_ONE if is_old else OK
+
+
+def change(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Decision:
+    """By a permit that the old PIN gave. A new PIN unlocks, so a block since then ends the permit."""
+    row = standings.store.columns[phone.account].tolist()
+    if (
+        not permit.rests_on(standings.view.key_ring, pin_rules.stored_verifier(row))
+        or row[Column.PIN_SET_NS] > permit.issue_time_ns
+        or row[Column.FLAGS] & (AccountFlag.PIN_LOCKED | AccountFlag.CLOSED)
+    ):
+        return refused(CustomerStatus.PERMIT_NOT_VALID)
+    commands = [setting(standings, phone, pin), note_of_change(standings.store, phone.account)]
+    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), commands=commands)
+
+
+def setting(standings: Standings, phone: Phone, pin: str) -> raft_pb2.Command:
+    verifier = pin_rules.verifier(standings.view.pin_key, phone.account, pin)
+    action = raft_pb2.SetPinVerifier(account_number=phone.account, pin_verifier=verifier)
+    return raft_pb2.Command(set_pin_verifier=action)
+
+
+def with_notice(phone: Phone, what: feed_pb2.AccountChange.ValueType) -> Answer:
+    """It is done, and the phone is texted."""
+    return Answer(OK, notice=Notice(what, phone.currency, phone.msisdn, phone.account))
+
+
+def wrong_id_number(customer: Customer, id_number: str, wrong_before: int) -> Answer | None:
+    """None = it is right. Log that as well as a wrong one, or a log that takes nothing would tell them apart."""
+    if hmac.compare_digest(customer.identity.id_number, id_number):
+        return None
+    left = ID_TRIES_MAX - wrong_before - 1
+    return Answer(CustomerStatus.ID_NUMBER_WRONG if left else CustomerStatus.ID_TRIES_USED_UP, tries_left=left)

@@ -1,0 +1,159 @@
+"""Where a phone stands: its account, a registration or a reset that waits, and what the operator offers it. It only
+reads."""
+
+from __future__ import annotations
+
+from datetime import date
+
+from kibubu.customers.v1 import customers_pb2
+from msgspec import Struct
+from msgspec.structs import replace
+
+from kibubu_client.phones import normalised
+from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.currencies import CURRENCIES
+from node.ledger.tiers import DAY_S, NS
+from node.ledger.usage import SIM_SHIFT
+from node.service.accounts import blocks
+from node.service.accounts.customer_records import Claim, Customer, IdClaims, Identity, PinReset, Registration, read
+from node.service.accounts.customer_settings import NOTHING_OFFERED, CustomerSettings
+from node.service.limits import ID_TRIES_MAX, RESET_BARRED_DAYS, RESET_READY_DAYS
+from node.service.payments.usage import usage_of
+from node.service.payments.view import LedgerView
+
+DAY_NS = DAY_S * NS
+SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
+_LOCKED, _TEMPORARY = int(AccountFlag.PIN_LOCKED), int(AccountFlag.PIN_TEMPORARY)
+
+
+class Phone(Struct, frozen=True, gc=False):
+    currency: str
+    msisdn: str  # empty = no mobile number, or no such currency
+    account: int  # 0 = none
+
+    @property
+    def key(self) -> str:
+        return f"{self.currency}/{self.msisdn}"
+
+
+class Standings:
+    def __init__(self, view: LedgerView) -> None:
+        self.view, self.store = view, view.store
+        self.rows_at_hand: dict[int, list[int]] = {}  # by account; whoever has read many rows at once puts them here
+        self._settings = view.customer_settings
+
+    def settings(self, currency: str) -> CustomerSettings:
+        return self._settings[currency]() if currency in self._settings else NOTHING_OFFERED
+
+    def phone(self, currency: str, msisdn: str) -> Phone:
+        if currency not in CURRENCIES:
+            return Phone("", "", 0)
+        digits = normalised(msisdn, currency)
+        return Phone(currency, digits, self.view.parties.account(CURRENCIES[currency].number, "msisdn", digits))
+
+    def of(self, currency: str, msisdn: str) -> customers_pb2.Standing:
+        return self.of_phone(self.phone(currency, msisdn))
+
+    def of_phone(self, phone: Phone) -> customers_pb2.Standing:
+        """Asked at every dial."""
+        settings = self.settings(phone.currency)
+        standing = customers_pb2.Standing(pin_state=self._pin_state(phone))
+        kind = self.column(phone.account, Column.KIND)
+        is_agent = kind == AccountKind.AGENT
+        if (is_agent or not standing.pin_state) and settings.offers_registration(by_agent=is_agent):
+            standing.may_register = True
+            standing.id_kinds.extend(settings.tier_by_id)
+        if settings.pin_reset_wait_h and kind == AccountKind.CUSTOMER:
+            is_open, reset = standing.pin_state != customers_pb2.PIN_STATE_BLOCKED, self.reset(phone.account)
+            has_tries = reset is None or reset.wrong_tries < ID_TRIES_MAX
+            standing.resets_by_id = is_open and has_tries and not self.is_reset_barred(phone.account, reset)
+            if is_open and reset is not None and reset.ready_time_ns:
+                standing.reset_ready_time_ns = reset.ready_time_ns
+                standing.reset_is_ready = self.view.time_ns() >= reset.ready_time_ns
+        return standing
+
+    def is_reset_barred(self, account: int, reset: PinReset | None) -> bool:
+        """Returns whether a freeze, a recent SIM swap or a recently cancelled reset rules out a reset by phone.
+
+        Without the last rule a thief could ask again and again, until the holder misses one warning.
+        """
+        lately_ns = self.view.time_ns() - RESET_BARRED_DAYS * DAY_NS
+        return bool(
+            self.column(account, Column.FLAGS) & SHUT
+            or (self.column(account, Column.TIER) >> SIM_SHIFT) * NS > lately_ns
+            or (reset is not None and reset.cancel_time_ns > lately_ns)
+        )
+
+    def _pin_state(self, phone: Phone) -> customers_pb2.PinState.ValueType:
+        flags = self.column(phone.account, Column.FLAGS)
+        if flags & _LOCKED:
+            is_blocked = blocks.is_blocked(self.store, phone.account)
+            return customers_pb2.PIN_STATE_BLOCKED if is_blocked else customers_pb2.PIN_STATE_LOCKED
+        if self.column(phone.account, Column.PIN_SET_NS):
+            return customers_pb2.PIN_STATE_TEMPORARY if flags & _TEMPORARY else customers_pb2.PIN_STATE_SET
+        if self.registration(phone) is not None:
+            return customers_pb2.PIN_STATE_FIRST_DUE
+        return customers_pb2.PIN_STATE_NOT_SET if phone.account else customers_pb2.PIN_STATE_UNSPECIFIED
+
+    def registration(self, phone: Phone) -> Registration | None:
+        """That waits for this phone's first PIN: also one whose account was opened just before a leader was lost."""
+        waiting = read(self.store, Registration, phone.key)
+        if waiting is None:
+            return None
+        opened = self.store.remembered(waiting.customer.registration_id)
+        if phone.account:
+            is_its_own = opened is not None and opened.outcome.account_number == phone.account
+            is_shut = self.column(phone.account, Column.FLAGS) & (SHUT | _LOCKED)
+            return waiting if is_its_own and not is_shut and not self.column(phone.account, Column.PIN_SET_NS) else None
+        # Freezing an agent also stops what that agent has begun.
+        is_stopped = self.column(waiting.customer.agent_account, Column.FLAGS) & SHUT
+        return waiting if opened is None and not is_stopped and self.view.time_ns() <= waiting.expire_time_ns else None
+
+    def reset(self, account: int) -> PinReset | None:
+        """Of the present PIN and ID. One that nobody finished lapses, or the next thief would not have to wait."""
+        reset = read(self.store, PinReset, account)
+        if reset is None or reset.pin_set_ns != self.column(account, Column.PIN_SET_NS):
+            return None
+        customer = self.customer(account)
+        if customer is None or customer.registration_id != reset.registration_id:
+            return None
+        has_lapsed = self.view.time_ns() > reset.ready_time_ns + RESET_READY_DAYS * DAY_NS
+        return replace(reset, ready_time_ns=0) if has_lapsed else reset
+
+    def customer(self, account: int) -> Customer | None:
+        return read(self.store, Customer, account)
+
+    def id_is_used(self, currency: str, customer: Customer, *, but_by: int = 0) -> bool:
+        """An ID that was only typed does not keep out the person who shows it."""
+        claims = self._claims(currency, customer.identity)
+        holders = {self._holder(one) for one in claims if one.id_was_seen or not customer.id_was_seen}
+        return bool(holders - {0, but_by})
+
+    def with_claim(self, currency: str, customer: Customer, account: int = 0) -> tuple[str, IdClaims]:
+        """The record by which this customer's ID is found, and its key."""
+        claim = Claim(customer.registration_id, customer.id_was_seen, account)
+        return customer.identity.key(currency), IdClaims((*self._claims(currency, customer.identity), claim))
+
+    def _claims(self, currency: str, identity: Identity) -> tuple[Claim, ...]:
+        return (read(self.store, IdClaims, identity.key(currency)) or IdClaims()).claims
+
+    def _holder(self, claim: Claim) -> int:
+        """0 = the account is closed, was never opened, or has another record by now."""
+        opened = self.store.remembered(claim.registration_id)
+        account = claim.account or (opened.outcome.account_number if opened is not None else 0)
+        customer = self.customer(account)
+        counts = customer.registration_id == claim.registration_id if customer is not None else not claim.account
+        return account if counts and not self.column(account, Column.FLAGS) & AccountFlag.CLOSED else 0
+
+    def column(self, account: int, column: Column) -> int:
+        """0 where there is no account."""
+        if row := self.rows_at_hand.get(account):
+            return row[column]
+        return int(self.store.columns.item(account, column)) if account else 0
+
+    def is_dormant(self, account: int) -> bool:
+        used = usage_of(self.store.columns[account], self.store.tiers, self.view.time_ns())
+        return used is not None and used.is_dormant
+
+    def today(self, currency: str) -> date:
+        return CURRENCIES[currency].clock.date_of(self.view.time_ns())

@@ -1,0 +1,89 @@
+"""Lists and cancels a business's consents with all of its customers, for one of its keys or for an operator."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import islice
+
+from kibubu.business.v1 import accounts_pb2 as pb
+from kibubu.business.v1.common_pb2 import REASON_INVALID, REASON_NOT_FOUND
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ, Key
+
+from node.ledger.history import Document
+from node.service.api_keys.limits import BUSINESS_FORM
+from node.service.operations import paging, parties
+from node.service.operations.draft import Draft
+from node.service.operations.operations import Operations
+from node.service.operations.refusals import RefusedError
+from node.service.payments.view import LedgerView
+from node.service.products.mandates.orders import require_rights
+from node.service.products.mandates.store import OF_BUSINESS, OPEN, ConsentBook, is_held_by
+from node.storage.books.ledger_store import LedgerStore
+
+PAGE_CONSENTS_MAX = 500  # how many one page examines
+_PAGE_TOKEN = re.compile(r"([0-9]{1,20}/[0-9])/([1-9][0-9]{0,8})")  # account and kind, then a version of that list
+
+
+class BusinessConsents:
+    """Each method takes the caller's key, or None for an operator, who names the business in the request."""
+
+    def __init__(self, view: LedgerView, operations: Operations) -> None:
+        self._view, self._operations = view, operations
+
+    async def page(self, key: Key | None, request: pb.ListBusinessConsentsRequest) -> pb.ListBusinessConsentsResponse:
+        if key is not None:
+            parties.require(key, RIGHT_READ, RIGHT_COLLECT)
+        business = request.business if key is None else key.business
+        if not BUSINESS_FORM.fullmatch(business):
+            raise RefusedError(REASON_INVALID, "business", "must be 2 to 32 small letters, digits and -")
+        book, response = ConsentBook(self._view), pb.ListBusinessConsentsResponse()
+        entries = list(islice(_entries(self._view.store, business, request.page_token), PAGE_CONSENTS_MAX))
+        async for entry in paging.paced(entries):
+            stored = book.find(entry.body.decode())
+            if stored is not None and (key is None or is_held_by(key, stored)):
+                consent = book.described(stored)
+                if request.kind in (0, consent.kind) and (not request.states or consent.state in request.states):
+                    response.consents.append(consent)
+        if len(entries) == PAGE_CONSENTS_MAX:
+            response.next_page_token = f"{entries[-1].key.removeprefix(f'{business}/')}/{entries[-1].version}"
+        return response
+
+    async def cancel(self, key: Key | None, request: pb.CancelConsentRequest) -> pb.CancelConsentResponse:
+        def change(draft: Draft) -> pb.CancelConsentResponse:
+            book = ConsentBook(self._view, draft)
+            stored = book.find(request.consent_id)
+            if stored is None or not (stored.business == request.business if key is None else is_held_by(key, stored)):
+                raise RefusedError(REASON_NOT_FOUND, "consent_id", "this business has no such mandate, link or code")
+            if key is not None:
+                require_rights(key, stored.consent.kind, stored.consent.terms)
+            if stored.HasField("request"):
+                self._operations.wake(stored.request.operation_id)
+            if stored.consent.state in OPEN:  # also a used-up consent, which a failed payment would revive
+                book.cancel(stored)
+            return pb.CancelConsentResponse(consent=book.described(stored))
+
+        return await self._operations.write(change)
+
+
+def _entries(store: LedgerStore, business: str, page_token: str) -> Iterator[Document]:
+    """Walks the business's lists after the token. There is one list for each customer and kind, newest first."""
+    prefix = after_key = f"{business}/"
+    if page_token:
+        if (place := _PAGE_TOKEN.fullmatch(page_token)) is None:
+            raise RefusedError(REASON_INVALID, "page_token", "must be the token of the previous page")
+        after_key = prefix + place[1]
+        yield from _older(store, after_key, int(place[2]))
+    while lists := store.documents(OF_BUSINESS, after_key):
+        for newest in lists:
+            if not newest.key.startswith(prefix):
+                return
+            yield newest
+            yield from _older(store, newest.key, newest.version)
+        after_key = lists[-1].key
+
+
+def _older(store: LedgerStore, key: str, version: int) -> Iterator[Document]:
+    while version > 1 and (page := store.document_versions(OF_BUSINESS, key, version)):
+        yield from page
+        version = page[-1].version

@@ -1,0 +1,36 @@
+"""What a business reads of its own consents."""
+
+from __future__ import annotations
+
+from kibubu.business.v1 import accounts_pb2 as pb
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ, Key
+
+from node.ledger.history import Document
+from node.service.operations import paging, parties
+from node.service.payments.view import LedgerView
+from node.service.products.business_accounts import account_lookup
+from node.service.products.mandates.store import OF_BUSINESS, ConsentBook, business_key, is_held_by, shown_to
+
+
+async def get_consent(view: LedgerView, key: Key, request: pb.GetConsentRequest) -> pb.GetConsentResponse:
+    parties.require(key, RIGHT_READ, RIGHT_COLLECT)
+    book = ConsentBook(view)
+    stored = account_lookup.consent(view, book, key, request.account, request.consent_id, request.code)
+    return pb.GetConsentResponse(consent=shown_to(key, book.reveal(stored, book.described(stored))))
+
+
+async def list_consents(view: LedgerView, key: Key, request: pb.ListConsentsRequest) -> pb.ListConsentsResponse:
+    parties.require(key, RIGHT_READ, RIGHT_COLLECT)
+    book, account = ConsentBook(view), account_lookup.needed(view, key, request.account).account_number
+
+    def matching(listed: Document) -> pb.StoredConsent | None:
+        stored = book.find(listed.body.decode())
+        if stored is None or (request.states and book.state(stored) not in request.states):
+            return None
+        return stored if is_held_by(key, stored) else None
+
+    listed = paging.appended(view.store, OF_BUSINESS, business_key(key.business, account, request.kind), request.window)
+    found, count = await paging.cut(map(matching, listed), request.window)
+    return pb.ListConsentsResponse(
+        consents=[shown_to(key, book.reveal(one, book.described(one))) for one in found], **count
+    )

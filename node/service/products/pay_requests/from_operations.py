@@ -1,0 +1,60 @@
+"""Puts an operation among the requests that wait on a customer's phone."""
+
+from __future__ import annotations
+
+from kibubu.business.v1.common_pb2 import REASON_PAYER_BUSY, REASON_UNAVAILABLE
+from kibubu.business.v1.operations_pb2 import WAIT_CUSTOMER, Operation
+from kibubu.payments.v1.payments_pb2 import PAY_REQUEST_STATE_OPEN, OpenPayRequests
+
+from node.ledger.tiers import NS
+from node.service.operations.draft import Draft
+from node.service.operations.operation_limits import ANSWER_S_DEFAULT, REQUESTS_OF_BUSINESS_MAX
+from node.service.operations.refusals import RefusedError
+from node.service.products.pay_requests.requests import OPEN, OPEN_REQUESTS_MAX, PayRequests, list_claim
+
+
+def ask(draft: Draft, requests: PayRequests, operation: Operation) -> None:
+    account = operation.transaction.payer.account_number
+    if not draft.claim(list_claim(account)):
+        sentence = "another request to this customer is being written; nothing was applied"
+        raise RefusedError(REASON_UNAVAILABLE, "payer", sentence, retry_after_s=1)
+    version, body = draft.newest(OPEN, str(account))
+    askers = _others(draft, requests, OpenPayRequests.FromString(body), operation) if body else {}
+    askers[operation.operation_id] = operation.business
+    listed = OpenPayRequests(pay_request_ids=[*askers], businesses=[*askers.values()])
+    draft.append(OPEN, str(account), listed.SerializeToString())
+    operation.wait, operation.request_number = WAIT_CUSTOMER, version + 1
+    operation.expire_time_ns = draft.now_ns + (operation.order.pay.expire_s or ANSWER_S_DEFAULT) * NS
+
+
+def _others(draft: Draft, requests: PayRequests, listed: OpenPayRequests, operation: Operation) -> dict[bytes, str]:
+    """What stays on the list. The requests themselves are read only where the list does not show that there is room."""
+    business = operation.business
+    if (businesses := listed.businesses[:]) and all(businesses):
+        pairs = zip(listed.pay_request_ids[:], businesses, strict=True)
+        askers = {request_id: asker for request_id, asker in pairs if draft.may_be_open(request_id)}
+        if _has_room(askers, business):
+            return askers
+    askers = _still_open(draft, requests, listed)
+    # Requests that the same account has made from its phone count as the business's too.
+    by_phone = (requests.find(request_id) for request_id, asker in askers.items() if not asker)
+    own = [one for one in by_phone if one is not None and requests.merchant_account(one) == operation.account_number]
+    if not _has_room(askers | {one.pay_request_id: business for one in own}, business):
+        raise RefusedError(REASON_PAYER_BUSY, "payer", "too many requests wait for this customer's answer")
+    return askers
+
+
+def _has_room(askers: dict[bytes, str], business: str) -> bool:
+    return len(askers) < OPEN_REQUESTS_MAX and [*askers.values()].count(business) < REQUESTS_OF_BUSINESS_MAX
+
+
+def _still_open(draft: Draft, requests: PayRequests, listed: OpenPayRequests) -> dict[bytes, str]:
+    """Each with the business that asks; a request that was made without the API has none."""
+    askers = {}
+    for request_id in listed.pay_request_ids:
+        if (operation := draft.operation(request_id)) is not None:
+            if operation.wait == WAIT_CUSTOMER and draft.now_ns < operation.expire_time_ns:
+                askers[request_id] = operation.business
+        elif (request := requests.find(request_id)) is not None and requests.state(request) == PAY_REQUEST_STATE_OPEN:
+            askers[request_id] = ""
+    return askers

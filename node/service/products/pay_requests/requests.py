@@ -1,0 +1,283 @@
+"""Requests to pay: a merchant asks, the customer approves with the PIN, declines, or lets it expire.
+
+A request is a document of its own, and one more lists what is open for a customer (both in node/ledger/documents). What
+became of it is no document: the payment's first leg has an id that follows from the request's and from how often the
+ledger has refused it (past.py), so the ledger itself lets it be paid once; and that it was declined is a command
+under an id that follows from it as well.
+
+A request through the API is kept in its operation instead (node/service/operations), and has one try: the first leg has
+the operation's own id, and a refusal leaves a document in the same log entry.
+"""
+
+from __future__ import annotations
+
+from kibubu.business.v1.common_pb2 import REASON_EXPIRED
+from kibubu.business.v1.operations_pb2 import Operation
+from kibubu.payments.v1 import payments_pb2
+from kibubu.raft.v1 import raft_pb2
+
+from kibubu_client.phones import normalised
+from node.ledger import layout
+from node.ledger.columns import AccountKind
+from node.ledger.history import Document
+from node.ledger.records import REFERENCE_BYTES_MAX, TransferFlag, reference_of
+from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.payments.kinds import MERCHANT_KEYS, PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL, KindTerms
+from node.payments.plan import content_hash, derived_id
+from node.service.operations import stored as operations
+from node.service.payments.long_references import beginning
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import StoredPayment
+
+REQUEST, OPEN, REFUSED = "pay-request", "pay-requests-open", "pay-request-refused"  # kinds of documents
+AUTHOR = "payments"
+OPEN_REQUESTS_MAX = 10  # of one customer
+EXPIRE_S_MIN, EXPIRE_S_MAX, EXPIRE_S_DEFAULT = 60, 7 * 24 * 3_600, 24 * 3_600
+_State = payments_pb2.PayRequestState
+
+
+class PayRequests:
+    def __init__(self, view: LedgerView) -> None:
+        self._store = view.store
+        self._past = view.past
+        self._parties = view.parties
+        self._tariffs = view.tariffs
+        self._time_ns = view.time_ns
+
+    # --- asking -----------------------------------------------------------------------------------------------------
+
+    def checked(self, request: payments_pb2.RequestPaymentRequest) -> payments_pb2.PayRequest | PaymentStatus:
+        ledger = self._tariffs.ledger_of(request.currency)
+        if not any(request.pay_request_id):
+            return PaymentStatus.PAYMENT_ID_MUST_NOT_BE_ZERO
+        if not ledger:
+            return PaymentStatus.CURRENCY_DIFFERS
+        if request.amount_minor <= 0:
+            return PaymentStatus.AMOUNT_MUST_BE_POSITIVE
+        if len(request.reference.encode()) > REFERENCE_BYTES_MAX or not request.reference.isprintable():
+            return PaymentStatus.REFERENCE_MALFORMED
+        customer = normalised(request.payer_msisdn, request.currency)
+        payer = self._parties.account(ledger, "msisdn", customer)
+        if not payer:
+            return PaymentStatus.PAYER_NOT_FOUND
+        merchant, now_ns = request.merchant or self._merchant_of(ledger, request.merchant_msisdn), self._time_ns()
+        payee = self._parties.by_keys(ledger, MERCHANT_KEYS, merchant)
+        if not payee:
+            return PaymentStatus.PAYEE_NOT_FOUND
+        if payer == payee:
+            return PaymentStatus.PAYER_IS_PAYEE
+        if not self._has_price(ledger, payee, request.amount_minor, now_ns):
+            return PaymentStatus.AMOUNT_OUTSIDE_TARIFF
+        return payments_pb2.PayRequest(
+            pay_request_id=request.pay_request_id,
+            merchant=merchant,
+            payer_msisdn=customer,
+            amount_minor=request.amount_minor,
+            currency=request.currency,
+            reference=request.reference,
+            ask_time_ns=now_ns,
+            expire_time_ns=now_ns + (request.expire_s or EXPIRE_S_DEFAULT) * 1_000_000_000,
+        )
+
+    def _has_price(self, ledger: int, payee: int, amount_minor: int, now_ns: int) -> bool:
+        """What could not be paid is not asked for: the customer would be told so, and not who asks."""
+        kind = self.terms_for(payee).priced_as
+        tariff = self._tariffs.in_force(ledger, now_ns)
+        return tariff is not None and kind is not None and tariff.fee(kind, amount_minor) is not None
+
+    def terms_for(self, merchant_account: int) -> KindTerms:
+        is_biller = self._parties.kind_of(merchant_account) == AccountKind.PAYBILL
+        return PAY_REQUEST_OF_BILLER if is_biller else PAY_REQUEST_OF_TILL
+
+    def merchant_account(self, request: payments_pb2.PayRequest) -> int:
+        ledger = self._tariffs.ledger_of(request.currency)
+        return request.merchant_account or self._parties.by_keys(ledger, MERCHANT_KEYS, request.merchant)
+
+    def merchant_name(self, request: payments_pb2.PayRequest) -> str:
+        return self._parties.name_of(self.merchant_account(request))
+
+    def _merchant_of(self, ledger: int, msisdn: str) -> str:
+        """The till or paybill number of a merchant's phone, "" = it is none's."""
+        account = self._parties.customer(self._tariffs.currency_of(ledger), msisdn)
+        return self._parties.handle_of(account, *MERCHANT_KEYS)
+
+    def numbered(self, account: int, number: int) -> bytes:
+        """The id of a customer's request by its number, "" = there is none: each list ends with the one that it is
+        for, and lists are kept for ever."""
+        found = self._store.document_versions(OPEN, str(account), number + 1, 1) if number else []
+        if not found or found[0].version != number:
+            return b""
+        return _ids(found[0])[-1]
+
+    def find(self, pay_request_id: bytes) -> payments_pb2.PayRequest | None:
+        found = self.find_stored(pay_request_id)
+        return request_of(found) if isinstance(found, Operation) else found
+
+    def find_stored(self, pay_request_id: bytes) -> payments_pb2.PayRequest | Operation | None:
+        """Returns the request as it is stored: by itself, or in the operation that made it."""
+        stored = self._store.document(REQUEST, pay_request_id.hex()) if len(pay_request_id) == 16 else None
+        if stored is not None:
+            return payments_pb2.PayRequest.FromString(stored.body)
+        operation = operations.read(self._store, pay_request_id)
+        return operation if operation is not None and operation.request_number else None
+
+    def account_of(self, request: payments_pb2.PayRequest) -> int:
+        ledger = self._tariffs.ledger_of(request.currency)
+        return request.payer_account or self._parties.account(ledger, "msisdn", request.payer_msisdn)
+
+    def open_of(self, account: int) -> list[payments_pb2.PayRequest]:
+        """What waits for a customer, oldest first."""
+        listed = self._listed(account)
+        ids = _ids(listed) if listed is not None else []
+        found = [request for one in ids if (request := self.find(one)) is not None]
+        return [request for request in found if self.state(request) == _State.PAY_REQUEST_STATE_OPEN]
+
+    def _listed(self, account: int) -> Document | None:
+        return self._store.document(OPEN, str(account))
+
+    def commands(self, new: payments_pb2.PayRequest, account: int) -> list[raft_pb2.Command]:
+        """The request, and the customer's list with it; the list is refused when another was written meanwhile."""
+        request_id = new.pay_request_id
+        listed = self._listed(account)
+        version = listed.version if listed is not None else 0
+        new.number = version + 1
+        ids = [one.pay_request_id for one in self.open_of(account) if one.pay_request_id != request_id]
+        listing = payments_pb2.OpenPayRequests(pay_request_ids=[*ids, request_id]).SerializeToString()
+        stored_as = derived_id(_number(request_id), "asked")
+        listed_as = derived_id(_number(request_id), "listed", version)
+        return [
+            put_command(stored_as, REQUEST, request_id.hex(), new.SerializeToString(), 0),
+            put_command(listed_as, OPEN, str(account), listing, version),
+        ]
+
+    # --- what became of it ------------------------------------------------------------------------------------------
+
+    def state(self, request: payments_pb2.PayRequest) -> payments_pb2.PayRequestState.ValueType:
+        paid = self._store.lookup_transfer(self.paid_id(request))
+        if paid is not None and not int(paid.outcome["status"]):
+            if not int(paid.record["flags"]) & TransferFlag.PENDING:
+                return _State.PAY_REQUEST_STATE_PAID
+            return _OF_HELD[self._store.pending_end(reference_of(paid.position, paid.offset))]
+        operation = operations.read(self._store, request.pay_request_id) if request.kind else None
+        if operation is not None and operations.is_final(operation):
+            has_expired = operation.refusal.reason == REASON_EXPIRED
+            return _State.PAY_REQUEST_STATE_EXPIRED if has_expired else _State.PAY_REQUEST_STATE_DECLINED
+        if (request.kind and paid is not None) or self.refusal(request.pay_request_id):
+            return _State.PAY_REQUEST_STATE_DECLINED
+        is_over = self._time_ns() >= request.expire_time_ns
+        return _State.PAY_REQUEST_STATE_EXPIRED if is_over else _State.PAY_REQUEST_STATE_OPEN
+
+    def refusal(self, pay_request_id: bytes) -> int:
+        """The status with which the customer's answer has ended it unpaid; 0 = none has."""
+        if (refused := self._store.document(REFUSED, pay_request_id.hex())) is not None:
+            return int(refused.body)
+        declined = self._store.remembered(derived_id(_number(pay_request_id), "declined").to_bytes(16, "big"))
+        return PaymentStatus.REQUEST_WAS_DECLINED if declined is not None else 0
+
+    def paid_id(self, request: payments_pb2.PayRequest) -> int:
+        """Of the leg that pays it, or will if the next try does."""
+        number = _number(request.pay_request_id)
+        if request.kind:
+            return number
+        tries = self._past.tries(lambda tries: derived_id(number, "paid", tries), PaymentKind.PAY_REQUEST)
+        return derived_id(number, "paid", tries)
+
+    def decline(self, request: payments_pb2.PayRequest) -> raft_pb2.Command:
+        request_id = derived_id(_number(request.pay_request_id), "declined").to_bytes(16, "big")
+        note = raft_pb2.NoteDeclined(pay_request_id=request.pay_request_id)
+        return raft_pb2.Command(request_id=request_id, note_declined=note)
+
+    def paid_by(self, stored: StoredPayment) -> bytes:
+        """The id of the request that a payment was to pay, "" = none is found. The record has no place for it, but its
+        hash says which one was meant, and what was open then is listed."""
+        if (operation := operations.of_payment(self._store, stored)) is not None:
+            return operation.operation_id
+        account, wanted = int(stored.record["payer_account"]), int(stored.record["content_hash"])
+        lists = self._store.document_versions(
+            OPEN, str(account), self._lists_before(account, stored.position) + 1, OPEN_REQUESTS_MAX
+        )
+        ids = dict.fromkeys(one for listed in lists for one in reversed(_ids(listed)))
+        for request in filter(None, map(self.find, ids)):
+            if wanted in (payment_hash(request, 0), payment_hash(request, request.amount_minor)):
+                return request.pay_request_id
+        return b""
+
+    def _lists_before(self, account: int, position: int) -> int:
+        """How many lists of a customer there were before this position: their versions count from 1, so they are
+        halved, however many there are."""
+        newest = self._listed(account)
+        low, high = 0, newest.version if newest is not None else 0
+        while low < high:
+            middle = (low + high + 1) // 2
+            (listed,) = self._store.document_versions(OPEN, str(account), middle + 1, 1)
+            low, high = (middle, high) if listed.position < position else (low, middle - 1)
+        return low
+
+
+_OF_HELD = {  # what an analyst's verdict made of it
+    0: _State.PAY_REQUEST_STATE_HELD,
+    layout.POSTED: _State.PAY_REQUEST_STATE_PAID,
+    layout.VOIDED: _State.PAY_REQUEST_STATE_DECLINED,
+    layout.EXPIRED: _State.PAY_REQUEST_STATE_DECLINED,
+}
+_PROBLEMS = {
+    _State.PAY_REQUEST_STATE_HELD: PaymentStatus.REQUEST_ALREADY_PAID,
+    _State.PAY_REQUEST_STATE_PAID: PaymentStatus.REQUEST_ALREADY_PAID,
+    _State.PAY_REQUEST_STATE_DECLINED: PaymentStatus.REQUEST_WAS_DECLINED,
+    _State.PAY_REQUEST_STATE_EXPIRED: PaymentStatus.REQUEST_EXPIRED,
+}
+
+
+def problem_of(state: payments_pb2.PayRequestState.ValueType) -> PaymentStatus | None:
+    """Why a request in this state can be neither paid nor declined."""
+    return _PROBLEMS.get(state)
+
+
+def request_of(operation: Operation) -> payments_pb2.PayRequest:
+    """An operation as the customer's phone gets it."""
+    made, kind = operation.transaction, operation.transaction.kind
+    merchant = made.requester if made.HasField("requester") else made.payee
+    if kind == PaymentKind.PAY_REQUEST:
+        kind = PaymentKind.PAY_BILL if made.payee.kind == "paybill" else PaymentKind.PAY_TILL
+    reference = beginning(made.reference)
+    return payments_pb2.PayRequest(
+        pay_request_id=operation.operation_id, merchant=merchant.number, payer_msisdn=made.payer.number,
+        amount_minor=made.amount_minor, currency=made.currency, reference=reference,
+        ask_time_ns=operation.create_time_ns, expire_time_ns=operation.expire_time_ns, number=operation.request_number,
+        kind=payments_pb2.PaymentKind.ValueType(kind), payer_account=made.payer.account_number,
+        merchant_account=merchant.account_number, whole_reference=made.reference if made.reference != reference else "",
+    )  # fmt: skip
+
+
+def list_claim(account: int) -> int:
+    """What is claimed while a customer's list is being written (claims.py). No id is negative."""
+    return -account
+
+
+def payment_hash(request: payments_pb2.PayRequest, amount_minor: int) -> int:
+    """The content hash of a payment of this request; it may name the amount, or leave it out."""
+    return _hash(request.pay_request_id, request.payer_msisdn, amount_minor, request.currency, request.reference)
+
+
+def operation_hash(operation: Operation) -> int:
+    """Returns `payment_hash(request_of(operation), 0)` without building the request."""
+    made = operation.transaction
+    return _hash(operation.operation_id, made.payer.number, 0, made.currency, beginning(made.reference))
+
+
+def _hash(pay_request_id: bytes, payer_msisdn: str, amount_minor: int, currency: str, reference: str) -> int:
+    number = f"{_number(pay_request_id):032x}"
+    return content_hash(PaymentKind.PAY_REQUEST, payer_msisdn, number, amount_minor, currency, reference)
+
+
+def _ids(listed: Document) -> list[bytes]:
+    return list(payments_pb2.OpenPayRequests.FromString(listed.body).pay_request_ids)
+
+
+def _number(pay_request_id: bytes) -> int:
+    return int.from_bytes(pay_request_id, "big")
+
+
+def put_command(number: int, kind: str, key: str, body: bytes, replaces: int) -> raft_pb2.Command:
+    put = raft_pb2.PutDocument(kind=kind, key=key, body=body, author=AUTHOR, replaces_version=replaces)
+    return raft_pb2.Command(request_id=number.to_bytes(16, "big"), put_document=put)

@@ -1,0 +1,36 @@
+"""How old the rates between currencies are: whoever puts new ones may have stopped long ago."""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Callable, Iterable
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from node.payments.rates import parse_rate
+from node.service.products.remittances.orders import RATES
+from node.storage.books.ledger_store import LedgerStore
+
+
+class RateAges:
+    """Read when Prometheus asks."""
+
+    def __init__(self, store: LedgerStore, time_ns: Callable[[], int]) -> None:
+        self._store, self._time_ns = store, time_ns
+
+    def collect(self) -> Iterable[Metric]:
+        age = GaugeMetricFamily("kibubu_rate_age_seconds", "Since the newest rate was put", labels=["pair"])
+        most = GaugeMetricFamily(
+            "kibubu_rate_age_max_seconds",
+            "Of rates that have an end: the age from which they are none",
+            labels=["pair"],
+        )
+        key = ""
+        while page := self._store.documents(RATES, key):
+            for one in page:
+                age.add_metric([one.key], max(self._time_ns() - one.timestamp_ns, 0) / 1e9)
+                age_s_max = parse_rate(tomllib.loads(one.body.decode())).age_s_max
+                if age_s_max:
+                    most.add_metric([one.key], age_s_max)
+            key = page[-1].key
+        yield from (age, most)

@@ -1,0 +1,47 @@
+"""The fee that goes back with a reversal, by the operator's setting for the original's kind."""
+
+from __future__ import annotations
+
+from node.ledger.statuses import PaymentKind, TransferCode
+from node.payments.plan import Leg, derived_id
+from node.payments.reversal_fees import KIND, FeeReturn, parse_reversal_fees
+from node.service.payments.history import id_of
+from node.service.payments.order import Order
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import StoredPayment
+
+
+def setting(view: LedgerView, original: StoredPayment) -> FeeReturn:
+    record = view.past.paid_by(original).record
+    document = view.store.document(KIND, view.tariffs.currency_of(int(record["ledger"])))
+    settings = parse_reversal_fees(document.body) if document is not None else {}
+    return settings.get(int(record["kind"]), FeeReturn.ON_REQUEST)
+
+
+def legs(view: LedgerView, order: Order, original: StoredPayment, number: int, reserved_s: int) -> list[Leg]:
+    """Back to the payer, out of revenue and tax. `number`: the reversal's."""
+    record = view.past.paid_by(original).record
+    excise_minor, ledger = int(record["excise_minor"]), int(record["ledger"])
+    fees, excise = view.parties.operators(ledger)
+    parts = [
+        (fees, int(record["fee_minor"]) - excise_minor, TransferCode.FEE_RETURNED, "fee"),
+        (excise, excise_minor, TransferCode.EXCISE_RETURNED, "excise"),
+    ]
+    return [
+        Leg(account, order.payee_account, minor, code, ledger, reserved_s,
+            transfer_id=derived_id(id_of(original), f"{purpose}-returned", number))
+        for account, minor, code, purpose in parts if minor
+    ]  # fmt: skip
+
+
+def legs_unasked(view: LedgerView, order: Order, original: StoredPayment, number: int, reserved_s: int) -> list[Leg]:
+    """Only with the last of the whole amount, or a cent given back would make any payment free. And only where the
+    operator's accounts have it: that they were emptied must not keep anybody from the amount itself."""
+    if order.refusal or order.terms.kind is not PaymentKind.REVERSAL or setting(view, original) is not FeeReturn.ALWAYS:
+        return []
+    whole_minor = view.past.received(original).amount_minor
+    is_whole = view.past.returned_minor(id_of(original)) + order.amount_minor == whole_minor
+    if not is_whole or view.past.fees_returned_minor(id_of(original), number):
+        return []
+    due = legs(view, order, original, number, reserved_s)
+    return due if all(view.past.available_minor(leg.debit) >= leg.amount_minor for leg in due) else []

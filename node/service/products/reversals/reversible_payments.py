@@ -1,0 +1,139 @@
+"""What a phone may give back or ask back, each by a number of three digits: the ten letters and digits of a receipt are
+hard to type with a keypad, and who sent to a wrong number is in a hurry."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, islice
+
+from kibubu.payments.v1 import payments_pb2
+
+from node.ledger import layout
+from node.ledger.records import asked_id, reference_of
+from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.service.limits import RECEIVED_SHOWN_MIN, RECENT_WALK_MAX, RETURNABLE_SHOWN_MAX
+from node.service.payments.history import id_of, payment_id_of, receipt_text, reference_text
+from node.service.payments.stops import number_of
+from node.service.payments.view import LedgerView
+from node.service.products.reversals import disputes
+from node.service.products.reversals.orders import WINDOW_S, decide_by_ns, payee_may_be_offered, payer_may_ask
+from node.service.products.reversals.sent_back import sent_back_in
+from node.storage.books.ledger_store import StoredPayment, StoredTransfer
+
+_CODES = (TransferCode.PRINCIPAL, TransferCode.VOUCHER, TransferCode.REVERSAL)
+_RECEIVED_CODES = (TransferCode.PRINCIPAL, TransferCode.CONVERTED)
+_OTHERS = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REVERSAL)  # beside what was paid to a wrong number
+
+
+class PaymentReturns:
+    def __init__(self, view: LedgerView) -> None:
+        self._store = view.store
+        self._past = view.past
+        self._parties = view.parties
+        self._time_ns = view.time_ns
+
+    def of_customer(
+        self, currency: str, msisdn: str, as_of_ns: int = 0, *, with_received: bool = False
+    ) -> list[payments_pb2.Returnable]:
+        """Lists what the phone has paid or is asked for, newest first, and then what it has received."""
+        account = self._parties.customer(currency, msisdn)
+        transfers = list(self._transfers(account)) if account else []
+        undecided = (one for one in self._paid(account, transfers) if not self._past.was_left_with_receiver(one))
+        own = self._listed(undecided, transfers, as_of_ns, self.described)
+        if not with_received:
+            return own
+        received = self._listed(self._received(account, transfers), transfers, as_of_ns, self._described_as_received)
+        if received:  # a number means a payment of the phone's own if there is one
+            numbers = {number_of(id_of(one)) for one in self._paid(account, transfers)}
+            received = [one for one in received if one.number not in numbers]
+        own = own[: RETURNABLE_SHOWN_MAX - min(len(received), RECEIVED_SHOWN_MIN)]
+        return [*own, *received][:RETURNABLE_SHOWN_MAX]
+
+    def _listed(
+        self, candidates: Iterable[StoredPayment], transfers: Sequence[StoredTransfer], as_of_ns: int,
+        describe: Callable[[StoredPayment, int], payments_pb2.Returnable],
+    ) -> list[payments_pb2.Returnable]:  # fmt: skip
+        found: dict[int, payments_pb2.Returnable] = {}
+        for stored in candidates:
+            left_minor = self._left_minor(stored, transfers)
+            if left_minor > 0 and not 0 < as_of_ns < stored.timestamp_ns:
+                shown = describe(stored, left_minor)
+                found.setdefault(shown.number, shown)  # of two with the same number the newer one is meant
+            if len(found) == RETURNABLE_SHOWN_MAX:
+                break
+        return list(found.values())
+
+    def numbered(self, currency: str, msisdn: str, number: int) -> bytes:
+        """The id of the payment, "" = there is none. Also of one that has been returned: a retry must find it."""
+        account = self._parties.customer(currency, msisdn)
+        if not account:
+            return b""
+        found = chain(self._paid(account, self._transfers(account)), self._received(account, self._transfers(account)))
+        return next((_public_id(one) for one in found if number_of(id_of(one)) == number), b"")
+
+    def _paid(self, account: int, transfers: Iterable[StoredTransfer]) -> Iterator[StoredPayment]:
+        """What this account has paid, and what of it others have had reserved, newest first."""
+        for transfer in transfers:
+            record = transfer.record
+            if int(record["debit_account"]) != account or int(record["code"]) not in _CODES:
+                continue
+            stored = self._past.payment(payment_id_of(transfer))
+            if stored is not None and (int(stored.record["kind"]) in _OTHERS or payer_may_ask(stored)):
+                yield stored
+
+    def _received(self, account: int, transfers: Iterable[StoredTransfer]) -> Iterator[StoredPayment]:
+        for transfer in transfers:
+            record = transfer.record
+            if int(record["credit_account"]) == account and int(record["code"]) in _RECEIVED_CODES:
+                stored = self._past.payment_of(transfer)
+                if stored is not None and payee_may_be_offered(stored):
+                    yield stored
+
+    def _transfers(self, account: int) -> Iterator[StoredTransfer]:
+        """The last RECENT_WALK_MAX, then older reversals that still wait: a shop has that many sales in a day."""
+        oldest = 0
+        for transfer in islice(self._past.transfers(account), RECENT_WALK_MAX):
+            oldest = reference_of(transfer.position, transfer.offset)
+            yield transfer
+        waiting = self._store.waiting_references((TransferCode.REVERSAL,), debit_account=account)[-RECENT_WALK_MAX:]
+        yield from (self._store.transfer_at(reference) for reference in reversed(waiting) if reference < oldest)
+
+    def _left_minor(self, stored: StoredPayment, transfers: Sequence[StoredTransfer]) -> int:
+        """What can still go back of it."""
+        record = stored.record
+        amount_minor = int(record["amount_minor"])
+        if int(record["kind"]) == PaymentKind.REVERSAL or int(record["status"]) == PaymentStatus.VOUCHER_WAITS:
+            return amount_minor if self._past.end(stored) == layout.ACTIVE else 0
+        if self._time_ns() > stored.timestamp_ns + WINDOW_S * 1_000_000_000 or not self._past.moved(stored):
+            return 0
+        left_minor = self._past.received(stored).amount_minor - self._past.reversals(id_of(stored))[1]
+        back = sent_back_in(self._past, stored, transfers) if left_minor > 0 else None
+        return left_minor - (back.amount_minor if back is not None else 0)
+
+    def _described_as_received(self, stored: StoredPayment, left_minor: int) -> payments_pb2.Returnable:
+        shown = self.described(stored, left_minor)
+        shown.other_name, shown.other_number = self._parties.shown(
+            int(self._past.paid_by(stored).record["payer_account"])
+        )
+        shown.is_received = True
+        return shown
+
+    def described(self, stored: StoredPayment, left_minor: int) -> payments_pb2.Returnable:
+        record = stored.record
+        is_voucher = int(record["kind"]) == PaymentKind.SEND_TO_UNREGISTERED
+        number = reference_text(stored) if is_voucher else self._parties.shown(int(record["payee_account"]))[1]
+        return payments_pb2.Returnable(
+            number=number_of(id_of(stored)),
+            other_name=number if is_voucher else self._parties.name_of(int(record["payee_account"])),
+            amount_minor=left_minor,
+            is_asked=int(record["kind"]) == PaymentKind.REVERSAL,
+            pay_time_ns=stored.timestamp_ns,
+            other_number=number,
+            expire_time_ns=decide_by_ns(stored),
+            is_disputed=disputes.time_ns(self._store, stored) > 0,
+            receipt=receipt_text(self._store, stored),
+        )
+
+
+def _public_id(stored: StoredPayment) -> bytes:
+    return asked_id(stored.record).to_bytes(16, "big")

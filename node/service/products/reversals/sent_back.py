@@ -1,0 +1,82 @@
+"""Finds what the receiver of a payment has returned by ordinary payments instead of a reversal.
+
+A swindler sends money, persuades the receiver to send it back, and then asks for a reversal as well. So whatever the
+receiver has paid the payer since counts as returned. Each shilling counts once, against the newest earlier payment
+that has arrived. One that is only reserved does not count, because the swindler could stop it afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import NamedTuple
+
+from node.ledger import layout
+from node.ledger.statuses import TransferCode
+from node.ledger.usage import LAST_OUT
+from node.payments.kinds import Agent, terms_of
+from node.service.limits import RECENT_WALK_MAX
+from node.service.payments.history import PaymentPast, id_of
+from node.storage.books.ledger_store import StoredPayment, StoredTransfer
+
+_CODES = (TransferCode.PRINCIPAL, TransferCode.CONVERTED)
+
+
+class SentBack(NamedTuple):
+    amount_minor: int = 0
+    payments: tuple[StoredPayment, ...] = ()  # from the receiver to the payer, newest first
+
+
+def sent_back(past: PaymentPast, original: StoredPayment) -> SentBack | None:
+    """Returns None if both parties have had too many transfers since the payment to tell."""
+    payer, receiver = _parties(past, original)
+    if int(past.row_of(receiver)[LAST_OUT]) < original.timestamp_ns:
+        return SentBack()
+    found = (sent_back_in(past, original, past.transfers(account)) for account in (receiver, payer))
+    return next((one for one in found if one is not None), None)
+
+
+def sent_back_in(past: PaymentPast, original: StoredPayment, transfers: Iterable[StoredTransfer]) -> SentBack | None:
+    """Does the same with the history of either party, newest first."""
+    payer, receiver = _parties(past, original)
+    between, ledger = ((payer, receiver), (receiver, payer)), past.received(original).ledger
+    is_abroad = ledger != int(original.record["ledger"])
+    unmatched_minor, payments = 0, []
+    for walked, transfer in enumerate(islice(transfers, RECENT_WALK_MAX + 1)):
+        if transfer.position <= original.position:
+            break
+        if walked == RECENT_WALK_MAX:
+            return None
+        sides = int(transfer.record["debit_account"]), int(transfer.record["credit_account"])
+        if (sides not in between and not is_abroad) or (stored := _payment(past, transfer)) is None:
+            continue
+        if is_abroad:  # each leg of a remittance has a liquidity account on one side
+            sides = _parties(past, stored)
+        if sides == (payer, receiver) and past.moved(stored):
+            unmatched_minor = max(unmatched_minor - _left_minor(past, stored, ledger), 0)
+        elif sides == (receiver, payer) and (left_minor := _left_minor(past, stored, ledger)) > 0:
+            unmatched_minor += left_minor
+            payments.append(stored)
+    amount_minor = min(unmatched_minor, past.received(original).amount_minor)
+    return SentBack(amount_minor, tuple(payments)) if amount_minor else SentBack()
+
+
+def _left_minor(past: PaymentPast, stored: StoredPayment, ledger: int) -> int:
+    """Returns what has not been reversed of a payment. `ledger` is the currency of one of its two parties."""
+    received = past.received(stored)
+    left_minor = received.amount_minor - past.reversals(id_of(stored))[1]
+    if received.ledger == ledger:
+        return left_minor
+    return int(stored.record["amount_minor"]) * left_minor // received.amount_minor
+
+
+def _parties(past: PaymentPast, original: StoredPayment) -> tuple[int, int]:
+    return int(past.paid_by(original).record["payer_account"]), past.received(original).account
+
+
+def _payment(past: PaymentPast, transfer: StoredTransfer) -> StoredPayment | None:
+    """Returns the transfer's payment if its money has moved or is reserved, and no cash was given in exchange."""
+    stored = past.payment_of(transfer) if int(transfer.record["code"]) in _CODES else None
+    if stored is None or terms_of(int(stored.record["kind"]), int(stored.record["signer"])).agent is not Agent.NEITHER:
+        return None
+    return stored if past.moved(stored) or past.end(stored) == layout.ACTIVE else None

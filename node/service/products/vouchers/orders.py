@@ -1,0 +1,196 @@
+"""Money for somebody without an account: it waits with the operator, reserved and with its fee, for a week.
+
+The receipt of the payment names the voucher; its secret, six digits that the sender passes on by another way, follows
+from the payment's id under the PIN key, so it is stored nowhere. An agent pays it out in cash against both; or the
+number's holder opens an account and collects it there, also against both; or the sender takes it back; or the week
+ends, and everything goes back, the fee as well. Wrong secrets are counted in the replicated state, and while one is
+being decided no other is compared.
+"""
+
+from __future__ import annotations
+
+import hmac
+from functools import partial
+
+from kibubu.feed.v1 import feed_pb2
+from kibubu.payments.v1 import payments_pb2
+from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
+
+from kibubu_client.phones import normalised
+from node.ledger import layout
+from node.ledger.columns import AccountFlag, Column
+from node.ledger.records import TransferFlag
+from node.ledger.statuses import PaymentStatus, TransferCode
+from node.ledger.tiers import NS
+from node.payments.kinds import VOUCHER_TO_ACCOUNT, KindTerms
+from node.payments.plan import Leg, content_hash, derived_id
+from node.service.accounts.notices import notice_command
+from node.service.limits import VOUCHERS_SHOWN_MAX
+from node.service.payments import plain_orders
+from node.service.payments.history import id_as_reference, id_of, receipt_text, reference_text
+from node.service.payments.number_types import is_abroad
+from node.service.payments.order import OK, Order, Posting, Promise, Request, Signing
+from node.service.payments.view import LedgerView
+from node.service.products.vouchers import wrong_secrets
+from node.service.settings.key_ring import ON_ITS_WAY_S
+from node.storage.books.ledger_store import StoredPayment
+
+VOUCHER_S = 7 * 24 * 3_600
+SECRET_DIGITS = 6
+SECRET_TRIES_MAX = 5
+_NOTICES = {  # that the sender gets, by the number of wrong secrets
+    wrong_secrets.FOR_A_VOUCHER_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG,
+    SECRET_TRIES_MAX: feed_pb2.ACCOUNT_CHANGE_VOUCHER_LOCKED,
+}
+_ENDED = {layout.POSTED: PaymentStatus.VOUCHER_ALREADY_REDEEMED, layout.VOIDED: PaymentStatus.VOUCHER_EXPIRED,
+          layout.EXPIRED: PaymentStatus.VOUCHER_EXPIRED}  # fmt: skip
+
+
+def secret_of(key: bytes, voucher_id: int) -> str:
+    number = int.from_bytes(hmac.digest(key, b"voucher" + voucher_id.to_bytes(16, "big"), "sha256")[:8], "big")
+    return f"{number % 10**SECRET_DIGITS:0{SECRET_DIGITS}}"
+
+
+def _secrets(view: LedgerView, voucher_id: int) -> list[str]:
+    """Under the key of its time, and under the one before if it may have been on its way when that was replaced."""
+    ring = view.key_ring
+    stored = view.store.lookup_payment(voucher_id) if len(ring.all) > 1 else None
+    if stored is None:
+        return [secret_of(ring.current, voucher_id)]
+    return [secret_of(ring.at(stored.timestamp_ns - ago_s * NS), voucher_id) for ago_s in (0, ON_ITS_WAY_S)]
+
+
+def issue(view: LedgerView, request: Request) -> Order | PaymentStatus:
+    order = plain_orders.pay(view, request)
+    if isinstance(order, PaymentStatus):
+        return order
+    if view.parties.account(order.ledger, "msisdn", order.payee_name):
+        order = order.refused(PaymentStatus.PAYEE_IS_REGISTERED)
+    elif is_abroad(order.payee_name, request.payment.currency):
+        order = order.refused(PaymentStatus.PAYEE_IS_ABROAD)
+    if order.payee_name and order.refusal is PaymentStatus.PAYEE_NOT_FOUND:
+        order = replace(order, refusal=PaymentStatus.OPERATOR_ACCOUNT_MISSING)
+    promise = Promise(voucher_secret=_secrets(view, order.payment_id)[0])
+    return replace(order, promise=promise, posting=Posting(waits_s=VOUCHER_S, waits_as=PaymentStatus.VOUCHER_WAITS))
+
+
+def waiting(view: LedgerView, sender: int) -> list[payments_pb2.WaitingVoucher]:
+    """Newest first, with their secrets: only for who has just shown the PIN."""
+    references = view.store.waiting_references((TransferCode.VOUCHER,), debit_account=sender)[-VOUCHERS_SHOWN_MAX:]
+    payments = (view.past.payment_of(view.store.transfer_at(one)) for one in reversed(references))
+    return [
+        payments_pb2.WaitingVoucher(
+            receipt=receipt_text(view.store, stored),
+            payee_msisdn=reference_text(stored),
+            amount_minor=int(stored.record["amount_minor"]),
+            secret=_secrets(view, id_of(stored))[0],
+            expire_time_ns=stored.timestamp_ns + VOUCHER_S * NS,
+            is_locked=_tries(view, id_of(stored)) >= SECRET_TRIES_MAX,
+        )
+        for stored in payments
+        if stored is not None and _is_voucher(stored)
+    ]
+
+
+def redeem(view: LedgerView, request: Request) -> Order | PaymentStatus:
+    """By an agent, who enters the PIN and hands out the cash; or by the voucher's number, into its own account."""
+    payment_id, terms, payment = request.payment_id, request.terms, request.payment
+    named, account = view.parties.caller(view.tariffs.ledger_of(payment.currency), ("agent",), payment)
+    is_agent = view.parties.kind_of(account) in terms.payer_kinds
+    # A retry gets its first outcome, even if the setting was switched on in between.
+    needs_number = view.voucher_needs_number and is_agent and (request.is_quote or not view.past.payment(payment_id))
+    if needs_number and not payment.payee:
+        return PaymentStatus.PAYEE_NOT_FOUND
+    voucher = view.past.named(payment.original_payment_id)
+    if voucher is None or not _is_voucher(voucher):
+        return PaymentStatus.VOUCHER_NOT_FOUND
+    if needs_number and normalised(payment.payee, payment.currency) != reference_text(voucher):
+        return PaymentStatus.VOUCHER_NOT_FOUND
+    if int(voucher.record["ledger"]) != view.tariffs.ledger_of(payment.currency):
+        return PaymentStatus.CURRENCY_DIFFERS
+    if not account:
+        return PaymentStatus.PAYER_NOT_FOUND
+    is_own = not is_agent and not payment.payer and named == reference_text(voucher)
+    content = content_hash(terms.kind, named, f"{id_of(voucher):032x}", payment.amount_minor, payment.currency, "")
+    order = _order(view, payment_id, VOUCHER_TO_ACCOUNT if is_own else terms, voucher, account, content)
+    if not is_agent and not is_own:
+        order = order.refused(terms.not_of_payer_kind)
+    if payment.amount_minor not in (0, order.amount_minor):
+        order = order.refused(PaymentStatus.PAYMENT_DIFFERS_FROM_REQUEST)
+    # The secret and the phone stand for the PIN where the money can only go to that phone's account.
+    order = replace(order, signing=replace(order.signing, is_authorised=is_own))
+    return _with_secret(view, order, voucher, request.secret)
+
+
+def _is_voucher(stored: StoredPayment) -> bool:
+    is_sent = int(stored.record["status"]) == PaymentStatus.VOUCHER_WAITS and len(stored.legs) > 0
+    return is_sent and not any(stored.legs["status"].tolist())
+
+
+def _order(
+    view: LedgerView, payment_id: int, terms: KindTerms, voucher: StoredPayment, payee: int, content: int
+) -> Order:
+    record = voucher.record
+    order = Order(
+        payment_id=payment_id,
+        terms=terms,
+        ledger=int(record["ledger"]),
+        payer_account=int(record["payee_account"]),
+        payee_account=payee,
+        amount_minor=int(record["amount_minor"]),
+        reference=id_as_reference(id_of(voucher)),
+        content_hash=content,
+        signer_account=payee,
+        payee_name=view.parties.name_of(payee),
+    )
+    out = Leg(order.payer_account, payee, order.amount_minor, TransferCode.PRINCIPAL, order.ledger)
+    ends = view.past.ending_legs(voucher, b"redeemed", TransferFlag.POST, TransferCode.VOUCHER_END)
+    order = replace(order, posting=Posting([*ends, out], is_covered=True), signing=Signing(alone_on=id_of(voucher)))
+    if int(view.store.columns[int(record["payer_account"]), Column.FLAGS]) & AccountFlag.FROZEN:
+        # What somebody has put into vouchers before the account was frozen stays there, too, or goes back.
+        order = order.refused(PaymentStatus.PAYER_FROZEN)
+    return order.refused(_ENDED.get(view.past.end(voucher), OK))
+
+
+def _with_secret(view: LedgerView, order: Order, voucher: StoredPayment, secret: str) -> Order:
+    """At an agent, a wrong secret counts, and is revealed, only when the agent's PIN is right."""
+    voucher_id, tries = id_of(voucher), _tries(view, id_of(voucher))
+
+    def lock() -> PaymentStatus:
+        is_barred = wrong_secrets.is_barred(view.store, order.signer_account, voucher_id, view.time_ns())
+        return PaymentStatus.VOUCHER_LOCKED if is_barred or tries >= SECRET_TRIES_MAX else OK
+
+    if order.refusal:
+        return order.refused(lock())
+    signing = replace(order.signing, last_look=lock)  # the account's other tries may be counted while this one waits
+    if not any(hmac.compare_digest(one.encode(), secret.encode()) for one in _secrets(view, voucher_id)):
+        counting = partial(_counting, view, voucher, order.signer_account, tries)
+        signing = replace(signing, refusal=PaymentStatus.VOUCHER_SECRET_WRONG, with_refusal=counting)
+    return replace(order, signing=signing).refused(lock())
+
+
+def _counting(view: LedgerView, voucher: StoredPayment, account: int, tries: int) -> list[raft_pb2.Command]:
+    """Return the commands that count one more wrong secret, for the voucher and for the account that entered it."""
+    voucher_id, record = id_of(voucher), voucher.record
+    note = raft_pb2.NoteWrongSecret(payment_id=voucher_id.to_bytes(16, "big"), number=tries)
+    commands = [
+        raft_pb2.Command(request_id=_try_id(voucher_id, tries), note_wrong_secret=note),
+        wrong_secrets.command(view.store, account, voucher_id, tries, view.time_ns()),
+    ]
+    if change := _NOTICES.get(tries + 1):
+        number = derived_id(voucher_id, "wrong-secret-notice", tries)
+        commands.append(notice_command(number, change, int(record["payer_account"]), int(record["ledger"])))
+    return commands
+
+
+def _tries(view: LedgerView, voucher_id: int) -> int:
+    """Wrong secrets so far: each is a command whose id has its number."""
+    for number in range(SECRET_TRIES_MAX):
+        if view.store.remembered(_try_id(voucher_id, number)) is None:
+            return number
+    return SECRET_TRIES_MAX
+
+
+def _try_id(voucher_id: int, number: int) -> bytes:
+    return derived_id(voucher_id, "wrong-secret", number).to_bytes(16, "big")

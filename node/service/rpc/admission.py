@@ -1,0 +1,394 @@
+"""Group commit: whatever waits, from all clients, goes into the next log entry.
+
+Runs on the service's event loop alone. Entries are pipelined: while some are being replicated the next one gathers;
+one waiting caller is proposed at once, a thousand share one entry and one sync. A round costs all nodes as much as some
+tens of calls: so of small entries only two are on their way at once, and few callers of a crowd wait for the rest, at
+most twice as long as a round takes. Rounds take longer on a busy machine, so they become fewer and larger there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from typing import Protocol
+
+import numpy as np
+from kibubu.raft.v1 import raft_pb2
+
+from node.consensus.contract import Consensus, ProposalOutcome, ProposalStatus
+from node.ledger.entry import BATCH_PAYMENTS_MAX, COMMANDS_BYTES_MAX, encode_entry
+from node.ledger.records import BATCH_TRANSFERS_MAX, PAYMENT, TRANSFER, Records, TransferFlag
+from node.service.limits import (
+    CROWD_ENTRIES,
+    CROWD_MIN,
+    ENTRIES_IN_FLIGHT_MAX,
+    LINGER_MAX_S,
+    LINGER_MIN_S,
+    LINGER_ROUNDS,
+    OUTCOME_WAIT_S,
+    QUEUED_COMMANDS_MAX,
+    QUEUED_TRANSFERS_MAX,
+    SMALL_ENTRIES_IN_FLIGHT_MAX,
+    SMALL_ENTRY_MAX,
+    TINY_ENTRY_MAX,
+)
+from node.service.rpc.actors import Authors, authors_of
+from node.service.rpc.audit_records import AuditWriter, bytes_max
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
+from node.service.rpc.metrics import NodeMetrics
+from node.service.rpc.revocations import Revocations
+
+_LINKED = int(TransferFlag.LINKED)
+_LAST_FLAGS_AT = 90 - TRANSFER.itemsize  # their low byte, from the end of a batch
+_ROUND_WEIGHT = 0.2  # of the newest round in the usual time
+
+
+class CommandOutcome(Protocol):
+    @property
+    def status(self) -> int: ...
+    @property
+    def account_number(self) -> int: ...
+    @property
+    def position(self) -> int: ...
+    @property
+    def timestamp_ns(self) -> int: ...
+
+
+class EntryResult(Protocol):
+    """What the state machine answers for one entry."""
+
+    @property
+    def position(self) -> int: ...
+    @property
+    def timestamp_ns(self) -> int: ...
+    @property
+    def commands(self) -> Sequence[CommandOutcome]: ...
+    @property
+    def replies(self) -> Records: ...
+    @property
+    def pin_tries(self) -> Sequence[int]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Applied:
+    """One caller's share of an applied entry."""
+
+    position: int
+    timestamp_ns: int
+    commands: Sequence[CommandOutcome]
+    replies: Records
+    pin_tries: Sequence[int]
+    first_payment: int = 0  # offset of the share's payments among the entry's
+
+
+@dataclass(slots=True)
+class _Item:
+    commands: Sequence[raft_pb2.Command]
+    written: list[bytes]  # the same commands as the log gets them
+    command_bytes: int
+    payments: bytes | bytearray
+    transfers: bytes
+    future: asyncio.Future[Applied]
+    admitted_at: float
+    payment_count: int
+    transfer_count: int
+    scored: bool
+    model_version: int
+    thresholds_version: int
+    term: int | None
+    authors: Authors  # the persons who asked for it
+    revokes: bool = False  # see revocations.py
+
+    @property
+    def scoring(self) -> tuple[bool, int, int] | None:
+        """Whose the transfers' scoring words are: an entry says it of all at once. None = of no matter, since there are
+        no transfers, or only the legs of payments, which the leader has made."""
+        if self.payments or not self.transfers:
+            return None
+        return self.scored, self.model_version, self.thresholds_version
+
+    @property
+    def chain_is_open(self) -> bool:
+        """The last transfer says that the next one belongs to it: nobody else's may come next."""
+        return bool(self.transfers and self.transfers[_LAST_FLAGS_AT] & _LINKED)
+
+
+class Admission:
+    def __init__(
+        self,
+        consensus: Consensus,
+        metrics: NodeMetrics,
+        *,
+        leader_address: Callable[[], str],
+        time_ns: Callable[[], int] = time.time_ns,
+        shortage: Callable[[], str] = lambda: "its disk is nearly full",
+    ) -> None:
+        """`shortage`: what has no room, in words."""
+        self._consensus = consensus
+        self._metrics = metrics
+        self._leader_address = leader_address
+        self._time_ns, self._shortage = time_ns, shortage
+        self._loop = asyncio.get_running_loop()
+        self._waiting: deque[_Item] = deque()
+        self._proposed: dict[int, list[_Item]] = {}  # by identity: what became of them is not known here yet
+        self._queued_transfers = 0
+        self._queued_commands = 0
+        self._in_flight = self._callers_in_flight = 0
+        self._pump_is_due = False
+        self._lingering: asyncio.TimerHandle | None = None
+        self._round_s = 0.0  # usual time of an entry until it is applied
+        self._callers: deque[int] = deque([0], CROWD_ENTRIES)  # how many had a call here, at each of the last entries
+        self._audit = AuditWriter(lambda: self.ready_term)
+        self.revocations = Revocations(self.commands_on_their_way)
+        self.on_applied: Callable[[], None] = lambda: None  # after each entry that was proposed here
+
+    @property
+    def queue_length(self) -> int:
+        return self._queued_transfers + self._queued_commands
+
+    @property
+    def ready_term(self) -> int:
+        """The term in which this node leads and has applied all earlier entries; 0 = it does not."""
+        status = self._consensus.status()
+        return status.term if status.ready else 0
+
+    @property
+    def queues(self) -> dict[str, tuple[int, int]]:
+        """How many wait, and how many may."""
+        return {
+            "transfers": (self._queued_transfers, QUEUED_TRANSFERS_MAX),
+            "commands": (self._queued_commands, QUEUED_COMMANDS_MAX),
+        }
+
+    def on_their_way(self) -> list[tuple[Records, bool]]:
+        """Transfers that this node made or scored and that are not applied yet, with whether they are legs of payments.
+        What is submitted now comes behind them in the log."""
+        items = [*chain.from_iterable(self._proposed.values()), *self._waiting]
+        return [
+            (np.frombuffer(item.transfers, TRANSFER), bool(item.payments))
+            for item in items
+            if item.payments or item.scored
+        ]
+
+    def commands_on_their_way(self) -> list[raft_pb2.Command]:
+        """That this node has taken in, and does not know to be applied or lost."""
+        return [command for item in chain(*self._proposed.values(), self._waiting) for command in item.commands]
+
+    async def submit(
+        self,
+        *,
+        commands: Sequence[raft_pb2.Command] = (),
+        payments: bytes | bytearray = b"",
+        transfers: bytes = b"",
+        scored: bool = False,
+        model_version: int = 0,
+        thresholds_version: int = 0,
+        wait_s: float | None = OUTCOME_WAIT_S,
+        term: int | None = None,
+    ) -> Applied:
+        """Propose and wait; wait_s None = until the engine knows. `scored`: the transfers' scoring words are the
+        leader's own, after a look at them by this model and these thresholds. Raises NotAppliedError, QueueFullError or
+        UnknownOutcomeError, and InvalidRequestError for commands that fit no entry. `term`: the ready_term in which it
+        was decided; in any other it is not proposed."""
+        future: asyncio.Future[Applied] = self._loop.create_future()
+        written = [command.SerializeToString() for command in commands]
+        command_bytes = sum(map(len, written)) + 8 * len(written)
+        if authors := authors_of(payments):
+            command_bytes += bytes_max(authors)
+        if command_bytes > COMMANDS_BYTES_MAX:
+            counted = f"{command_bytes} with its audit record" if authors else command_bytes
+            raise InvalidRequestError(f"commands: at most {COMMANDS_BYTES_MAX} bytes in one call, is {counted}")
+        n_commands, n_transfers = len(commands), len(transfers) // TRANSFER.itemsize
+        n_payments = len(payments) // PAYMENT.itemsize
+        item = _Item(
+            commands, written, command_bytes, payments, transfers, future, time.perf_counter(), n_payments, n_transfers,
+            scored, model_version, thresholds_version, term, authors,
+        )  # fmt: skip
+        if self._queued_transfers + n_transfers > QUEUED_TRANSFERS_MAX:
+            raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
+        if self._queued_commands + n_commands > QUEUED_COMMANDS_MAX:
+            raise self._metrics.queue_full("commands", "the queue of this node is full; nothing was applied")
+        self._queued_transfers += n_transfers
+        self._queued_commands += n_commands
+        item.revokes = n_commands > 0 and self.revocations.note(commands)
+        self._waiting.append(item)
+        self._wake()
+        if wait_s is None:
+            return await future
+        limit = self._loop.call_later(wait_s, _give_up, future)
+        try:
+            return await future
+        finally:
+            limit.cancel()
+
+    def _wake(self) -> None:
+        if self._pump_is_due or not self._waiting or not self._has_turn():
+            return
+        if self._waits_for_a_crowd():
+            if self._lingering is None:
+                linger_s = min(max(self._round_s * LINGER_ROUNDS, LINGER_MIN_S), LINGER_MAX_S)
+                self._lingering = self._loop.call_later(linger_s, self._pump)
+            return
+        self._pump_is_due = True
+        self._loop.call_soon(self._pump)  # a turn of the loop later: calls that arrived together share an entry
+
+    def _pump(self) -> None:
+        self._pump_is_due = False
+        if self._lingering is not None:
+            self._lingering.cancel()
+            self._lingering = None
+        while self._waiting and self._has_turn():
+            items = self._gather()
+            if items:
+                self._propose(items)
+
+    def _has_turn(self) -> bool:
+        if self.queue_length > SMALL_ENTRY_MAX:
+            return self._in_flight < ENTRIES_IN_FLIGHT_MAX
+        return self._in_flight < (1 if self._waits_for_a_crowd() else SMALL_ENTRIES_IN_FLIGHT_MAX)
+
+    def _waits_for_a_crowd(self) -> bool:
+        """Few wait, and not all that had a call here a moment ago: those are still about to come again."""
+        crowd = max(self._callers)
+        return crowd >= CROWD_MIN and self.queue_length <= TINY_ENTRY_MAX and len(self._waiting) < crowd
+
+    def _gather(self) -> list[_Item]:
+        """The longest prefix of the queue that fits one entry; what its caller has given up is left out."""
+        items: list[_Item] = []
+        scoring: tuple[bool, int, int] | None = None
+        transfers = payments = command_bytes = 0
+        while self._waiting:
+            item = self._waiting[0]
+            transfers += item.transfer_count
+            payments += item.payment_count
+            command_bytes += item.command_bytes
+            too_much = (
+                transfers > BATCH_TRANSFERS_MAX or payments > BATCH_PAYMENTS_MAX or command_bytes > COMMANDS_BYTES_MAX
+            )
+            if items and (too_much or (scoring and item.scoring and scoring != item.scoring)):
+                break
+            if item.revokes and payments > item.payment_count:
+                break  # an entry's commands are applied first, so it would overtake the payments before it
+            self._waiting.popleft()
+            self._queued_transfers -= item.transfer_count
+            self._queued_commands -= len(item.commands)
+            if item.term is not None and not 0 < item.term == self.ready_term and not item.future.done():
+                item.future.set_exception(self.not_leader())
+            if item.future.done():
+                transfers -= item.transfer_count
+                payments -= item.payment_count
+                command_bytes -= item.command_bytes
+                continue
+            items.append(item)
+            scoring = scoring or item.scoring
+            if item.chain_is_open:
+                break
+        return items
+
+    def _propose(self, items: list[_Item]) -> None:
+        commands = [command for item in items for command in item.written]
+        transfers = b"".join([item.transfers for item in items]) if len(items) > 1 else items[0].transfers
+        scored, model, thresholds = next((item.scoring for item in items if item.scoring), (False, 0, 0))
+        written = raft_pb2.WrittenCommands(commands=commands).SerializeToString() if commands else b""
+        written, stamp_ns = self._audit.add_records(items, written, self._time_ns())
+        data = encode_entry(
+            stamp_ns,
+            commands=written,
+            payments=_joined_payments(items),
+            transfers=transfers,
+            scored=scored,
+            model_version=model,
+            thresholds_version=thresholds,
+        )
+        proposed_at, proposed_s = time.perf_counter(), self._loop.time()
+        self._in_flight += 1
+        self._callers_in_flight += len(items)
+        self._proposed[id(items)] = items
+        self._callers.append(self._callers_in_flight + len(self._waiting))
+
+        def on_engine_thread(outcome: ProposalOutcome) -> None:
+            self._loop.call_soon_threadsafe(self._settle, items, outcome, proposed_at, proposed_s)
+
+        self._consensus.propose(data, on_engine_thread)
+
+    def _settle(self, items: list[_Item], outcome: ProposalOutcome, proposed_at: float, proposed_s: float) -> None:
+        self._in_flight -= 1
+        self._callers_in_flight -= len(items)
+        del self._proposed[id(items)]
+        self._audit.settled(items, is_applied=outcome.status is ProposalStatus.APPLIED)
+        self._round_s += (self._loop.time() - proposed_s - self._round_s) * _ROUND_WEIGHT
+        if outcome.status is ProposalStatus.APPLIED:
+            self._hand_out(items, outcome.result)  # type: ignore[arg-type]
+            self.on_applied()
+        else:
+            error = self._error(outcome.status)
+            for item in items:
+                if not item.future.done():
+                    item.future.set_exception(error())
+        self._wake()
+        self._loop.call_soon(self._observe, items, proposed_at, time.perf_counter())
+
+    def _observe(self, items: list[_Item], proposed_at: float, settled_at: float) -> None:
+        """Runs after the callers have resumed, so that no response waits for the histograms."""
+        metrics = self._metrics
+        metrics.batch_transfers.observe(sum([item.transfer_count for item in items]))
+        metrics.stage_replicate.observe(settled_at - proposed_at)
+        for item in items:
+            metrics.stage_admit.observe(proposed_at - item.admitted_at)
+            metrics.stage_total.observe(settled_at - item.admitted_at)
+
+    def not_leader(self) -> NotAppliedError:
+        return NotAppliedError("this node is not the leader; nothing was applied", self._leader_address())
+
+    def _error(self, status: ProposalStatus) -> Callable[[], Exception]:
+        leader = self._leader_address()
+        match status:
+            case ProposalStatus.REFUSED_QUEUE_FULL:
+                text = "the log of this node takes no more now; nothing was applied"
+                return lambda: self._metrics.queue_full("log", text, leader)
+            case ProposalStatus.REFUSED_NO_ROOM:
+                text = f"this node takes no new work: {self._shortage()}; nothing was applied"
+                return lambda: self._metrics.queue_full("storage", text, leader)
+            case ProposalStatus.UNKNOWN:
+                return lambda: UnknownOutcomeError("leadership was lost; ask again with the same id")
+            case _:
+                return self.not_leader
+
+    @staticmethod
+    def _hand_out(items: list[_Item], result: EntryResult) -> None:
+        command = transfer = payment = 0
+        for item in items:
+            commands, transfers, payments = len(item.commands), item.transfer_count, item.payment_count
+            if not item.future.done():
+                share = Applied(
+                    result.position,
+                    result.timestamp_ns,
+                    result.commands[command : command + commands],
+                    result.replies[transfer : transfer + transfers],
+                    result.pin_tries[payment : payment + payments],
+                    payment,
+                )
+                item.future.set_result(share)
+            command, transfer, payment = command + commands, transfer + transfers, payment + payments
+
+
+def _give_up(future: asyncio.Future[Applied]) -> None:
+    if not future.done():
+        future.set_exception(UnknownOutcomeError("no outcome in time; ask again with the same id"))
+
+
+def _joined_payments(items: list[_Item]) -> bytes:
+    """The payment records of all callers, their first-leg offsets moved to where their transfers now lie."""
+    parts: list[bytes] = []
+    base = 0
+    for item in items:
+        if item.payments:
+            records = np.frombuffer(bytearray(item.payments), PAYMENT)
+            records["first_transfer"] += base
+            parts.append(records.tobytes())
+        base += item.transfer_count
+    return b"".join(parts)

@@ -1,0 +1,170 @@
+"""Writes the audit records of a log entry, and the index that leads to such entries.
+
+The records are a field of the entry's command section (`Commands.audit`). They are replicated, hashed, backed up and
+archived with the change itself. Applying an entry ignores them, so they are cheap, and older nodes accept them.
+
+The index is the history of one document. Each version is written in an entry that has records. Its body is a window:
+the number of milliseconds after that entry in which further entries may have records. An isolated action points only
+at its own entry, and a stream of writes costs about one version a second.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
+from typing import Protocol
+
+import numpy as np
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.entry import PAYMENT_TICK_NS
+from node.ledger.records import TRANSFER
+from node.service.rpc.actors import Actor, Authors, Share
+
+INDEX_KIND, INDEX_KEY = "audit_index", "all"
+WINDOW_MS = 1_000
+MANUAL_CODE = 1_001  # the transfer code of `kibubu transfer` (manual_debits.py)
+MANUAL_METHODS = frozenset({"CreateTransfers", "DecideProposal"})  # programs send CreateTransfersPacked
+_MANUAL_LEAD_NS = 1_000_000  # leaves room for entries that do not pass admission, and for the last leader's clock
+_STREAM_GAP_NS = 100_000_000  # entries that follow each other more closely open a window
+_RECORD_BYTES, _INDEX_BYTES = 64, 128  # upper bounds, without the texts of a record
+_WORD_BYTES = 8
+_PADDINGS = [  # by the length modulo 8: the kernels would have to copy transfers that are not aligned
+    raft_pb2.Commands(padding=bytes((-length - 3) % _WORD_BYTES + 1)).SerializeToString() if length else b""
+    for length in range(_WORD_BYTES)
+]
+_Spans = tuple[list[int], list[int], list[int]]  # of commands, payments and transfers
+
+
+class Submission(Protocol):
+    @property
+    def authors(self) -> Authors: ...
+    @property
+    def commands(self) -> Sequence[raft_pb2.Command]: ...
+    @property
+    def transfers(self) -> bytes: ...
+    @property
+    def payment_count(self) -> int: ...
+    @property
+    def transfer_count(self) -> int: ...
+
+
+def bytes_max(authors: Actor | Sequence[Share]) -> int:
+    """The most that a submission's records add to the command section of an entry."""
+    if isinstance(authors, Actor):
+        return _INDEX_BYTES + _RECORD_BYTES + _text_bytes(authors)
+    return _INDEX_BYTES + _RECORD_BYTES * len(authors) + sum(map(_text_bytes, {share.actor for share in authors}))
+
+
+@lru_cache(maxsize=256)
+def _text_bytes(actor: Actor) -> int:
+    return len((actor.role + actor.person + actor.method + actor.reason).encode())
+
+
+class AuditWriter:
+    def __init__(self, ready_term: Callable[[], int]) -> None:
+        self._ready_term = ready_term
+        self._latest_ns = 0  # the ledger's time after the last entry, which does not go back with the clock
+        self._last_ns = 0  # of the last entry with records
+        self._proposed_until_ns = 0  # the end of the last window that was proposed
+        self._open_until_ns = self._open_term = 0  # the last window that is known to be in the log
+        self._proposed: dict[int, tuple[int, int]] = {}  # end and term of a window, by the identity of its entry
+
+    def add_records(self, items: Sequence[Submission], commands: bytes, stamp_ns: int) -> tuple[bytes, int]:
+        """Returns an entry's command section with the records of its submissions, and the entry's time.
+
+        A receipt is made of a tick of the ledger's time. Applying an entry reserves ticks only for its payments, so an
+        entry with manual debits is stamped late enough to have ticks for them too.
+        """
+        records, has_manual, ticks = _records_of(items)
+        if has_manual and (manual := _manual_count(items)):
+            stamp_ns = max(stamp_ns + _MANUAL_LEAD_NS, self._latest_ns) + (ticks + manual) * PAYMENT_TICK_NS
+        now_ns = self._latest_ns = max(stamp_ns, self._latest_ns + ticks * PAYMENT_TICK_NS)
+        if not records:
+            return commands, stamp_ns
+        term = self._ready_term()
+        if now_ns >= self._open_until_ns or term != self._open_term:
+            commands += raft_pb2.Commands(commands=[self._index_command(id(items), now_ns, term)]).SerializeToString()
+        self._last_ns = now_ns
+        section = commands + records  # protobuf joins the fields of concatenated messages
+        return section + _PADDINGS[len(section) % _WORD_BYTES], stamp_ns
+
+    def _index_command(self, entry: int, now_ns: int, term: int) -> raft_pb2.Command:
+        """A reader follows a window only up to the next version, so a version inside a window opens one too."""
+        self._open_until_ns = window_ms = 0
+        if now_ns - self._last_ns < _STREAM_GAP_NS or now_ns < self._proposed_until_ns:
+            window_ms, self._proposed_until_ns = WINDOW_MS, now_ns + WINDOW_MS * 1_000_000
+            self._proposed[entry] = self._proposed_until_ns, term
+        put = raft_pb2.PutDocument(kind=INDEX_KIND, key=INDEX_KEY, body=b"%d" % window_ms, author="audit")
+        return raft_pb2.Command(request_id=now_ns.to_bytes(8, "big") + os.urandom(8), put_document=put)
+
+    def settled(self, items: Sequence[Submission], *, is_applied: bool) -> None:
+        """Later entries rely on a window only once its version has been applied."""
+        window = self._proposed.pop(id(items), None)
+        if window is not None and is_applied:
+            self._open_until_ns, self._open_term = window
+
+
+def _manual_count(items: Iterable[Submission]) -> int:
+    codes = (np.frombuffer(item.transfers, TRANSFER)["code"] for item in items if item.authors)
+    return sum(int(np.count_nonzero(one == MANUAL_CODE)) for one in codes)
+
+
+def _records_of(items: Sequence[Submission]) -> tuple[bytes, bool, int]:
+    """Returns the serialized records, whether their methods can make manual debits, and the number of payments."""
+    only, commands, payments, transfers = items[0].authors, 0, 0, 0
+    for item in items:
+        if item.authors != only:
+            only = ()
+        commands += len(item.commands)
+        payments += item.payment_count
+        transfers += item.transfer_count
+    if only is None:
+        return b"", False, payments
+    if isinstance(only, Actor):  # a program that sends a stream of calls, such as a benchmark
+        return _record_of_all(only, commands, payments, transfers), only.method in MANUAL_METHODS, payments
+    spans = _spans_by_actor(items)
+    records = b"".join([_record(actor, one) for actor, one in spans.items()])
+    return records, any(actor.method in MANUAL_METHODS for actor in spans), payments
+
+
+@lru_cache(maxsize=1_024)
+def _record_of_all(actor: Actor, *counts: int) -> bytes:
+    commands, payments, transfers = ([0, count] if count else [] for count in counts)
+    return _record(actor, (commands, payments, transfers))
+
+
+def _record(actor: Actor, spans: _Spans) -> bytes:
+    record = raft_pb2.AuditRecord(
+        role=actor.role, person=actor.person, method=actor.method, reason=actor.reason,
+        commands=spans[0], payments=spans[1], transfers=spans[2],
+    )  # fmt: skip
+    return raft_pb2.Commands(audit=[record]).SerializeToString()
+
+
+def _spans_by_actor(items: Iterable[Submission]) -> dict[Actor, _Spans]:
+    spans: dict[Actor, _Spans] = {}
+    commands = payments = transfers = 0
+    for item in items:
+        shares = item.authors or ()
+        if isinstance(shares, Actor):
+            shares = [Share(shares, range(len(item.commands)), range(item.payment_count), range(item.transfer_count))]
+        for share in shares:
+            of_commands, of_payments, of_transfers = spans.setdefault(share.actor, ([], [], []))
+            _extend(of_commands, commands, share.commands)
+            _extend(of_payments, payments, share.payments)
+            _extend(of_transfers, transfers, share.transfers)
+        commands += len(item.commands)
+        payments += item.payment_count
+        transfers += item.transfer_count
+    return spans
+
+
+def _extend(bounds: list[int], base: int, offsets: range) -> None:
+    if not offsets:
+        return
+    if bounds and bounds[-1] == base + offsets.start:
+        bounds[-1] = base + offsets.stop
+    else:
+        bounds += base + offsets.start, base + offsets.stop

@@ -1,0 +1,258 @@
+"""Who may call what: the role in the caller's certificate decides, before a request is even read.
+
+An edge faces the internet's side of the operator, so it may do what a phone may and nothing else: it cannot create
+money, read IDs or steer nodes.
+
+The check also names the person behind a call, so that whatever the call writes is attributed (node/service/audit).
+"""
+
+from __future__ import annotations
+
+import inspect
+import logging
+import unicodedata
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import unquote
+
+import grpc
+
+from kibubu_client import reasons
+from kibubu_client.streams import ACCEPTED_KEY
+from kibubu_process.memory import port_options
+from node.ledger.records import BATCH_TRANSFERS_MAX, TRANSFER
+from node.service.rpc.actors import Actor, write_for
+from node.service.rpc.edge_limits import EdgeWatch
+from node.service.rpc.errors import NOT_APPLIED_KEY
+from node.service.rpc.roles import BUSINESS, ROLES_BY_METHOD, STAFF
+
+_log = logging.getLogger("kibubu.service")
+SPIFFE_PREFIX = "spiffe://kibubu/"
+MESSAGE_BYTES_MAX = BATCH_TRANSFERS_MAX * TRANSFER.itemsize + 64 * 1_024
+STREAMS_PER_CONNECTION_MAX = 1_024
+# Calls of all connections that have arrived and wait for a busy loop; gRPC cancels further ones. Left to itself it
+# begins to do so at random from 1,000 on, fewer than one connection may send.
+CALLS_ARRIVED_MAX = 3 * STREAMS_PER_CONNECTION_MAX
+_ALLOWED: Mapping[str, frozenset[str]] = {
+    "kibubu.ledger.v1.LedgerService": frozenset({"operator"}),
+    "kibubu.payments.v1.PaymentsService": frozenset({"operator", "edge"}),
+    "kibubu.payments.v1.PayRequestsService": frozenset({"operator", "edge"}),
+    "kibubu.screens.v1.ScreenReadsService": frozenset({"operator", "edge"}),
+    "kibubu.customers.v1.CustomersService": frozenset({"operator", "edge"}),
+    "kibubu.consents.v1.ConsentsService": frozenset({"operator", "edge"}),
+    "kibubu.review.v1.ReviewService": frozenset({"operator"}),
+    "kibubu.config.v1.ConfigService": frozenset({"operator"}),
+    "kibubu.bulk.v1.BulkService": frozenset({"operator"}),
+    "kibubu.business.v1.OperationsService": frozenset({"operator", "api"}),
+    "kibubu.business.v1.AccountsService": frozenset({"operator", "api"}),
+    "kibubu.business.v1.CredentialsService": frozenset({"operator", "api"}),
+    "kibubu.business.v1.KeysService": frozenset({"operator"}),
+    "kibubu.business.v1.CallbacksService": frozenset({"operator", "api"}),
+    "kibubu.business.v1.CourierService": frozenset({"api"}),
+    "kibubu.feed.v1.FeedService": frozenset({"operator", "auditor", "outbox"}),
+    "kibubu.feed.v1.OutboxService": frozenset({"outbox"}),
+    "kibubu.staff.v1.StaffService": frozenset({"operator"}),
+    "kibubu.audit.v1.AuditService": frozenset({"operator", "auditor"}),
+    "kibubu.admin.v1.AdminService": frozenset({"operator"}),
+    "grpc.health.v1.Health": frozenset({"operator", "edge", "api", "node", "prometheus"}),
+    "grpc.reflection.v1alpha.ServerReflection": frozenset({"operator"}),
+}
+
+
+_CUSTOMERS = "/kibubu.customers.v1.CustomersService/"
+# Some methods have fewer callers than their service. The console's people are added from staff/roles.py.
+_ALLOWED_BY_METHOD: Mapping[str, frozenset[str]] = {
+    _CUSTOMERS + "GetRegistration": frozenset({"operator"}),
+    _CUSTOMERS + "RecordId": frozenset({"operator"}),
+}
+PERSONS = STAFF | {"operator", "auditor", BUSINESS}  # the other roles belong to processes
+# These act on one node and write no log entry, so the node's own log names the person.
+NODE_ACTIONS = frozenset({"Begin", "MoveToArchive", "TransferLeadership"})
+
+
+_STREAMS = "/kibubu.streams.v1.StreamsService/"
+# A stream that repeats a unary method. It has no handler or roles of its own: each request goes through that method's.
+STREAMED: Mapping[str, str] = {
+    _STREAMS + "CreateTransfersPacked": "/kibubu.ledger.v1.LedgerService/CreateTransfersPacked",
+    _STREAMS + "MakePayments": "/kibubu.payments.v1.PaymentsService/MakePayments",
+}
+
+
+def server_options() -> list[tuple[str, int]]:
+    return [
+        *port_options(),
+        ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
+        ("grpc.max_send_message_length", 4 * MESSAGE_BYTES_MAX),
+        ("grpc.max_concurrent_streams", STREAMS_PER_CONNECTION_MAX),
+        ("grpc.server.max_pending_requests", CALLS_ARRIVED_MAX),
+        ("grpc.server.max_pending_requests_hard_limit", CALLS_ARRIVED_MAX),
+        ("grpc.max_metadata_size", 16 * 1_024),
+        ("grpc.so_reuseport", 0),
+        ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
+    ]
+
+
+def role_of(auth_context: Mapping[str, Iterable[bytes]]) -> str:
+    """The role that a certificate proves: `spiffe://kibubu/<role>/<name>` as its only URI name; "" = none."""
+    uris = tuple(auth_context.get("peer_uri", ()))
+    if len(uris) != 1:
+        return ""
+    uri = uris[0].decode(errors="replace")
+    role, _, name = uri.removeprefix(SPIFFE_PREFIX).partition("/")
+    return role if uri.startswith(SPIFFE_PREFIX) and name and "/" not in name else ""
+
+
+def person_of(auth_context: Mapping[str, Iterable[bytes]]) -> str:
+    """The name in the certificate; "" = none."""
+    if not role_of(auth_context):
+        return ""
+    return next(iter(auth_context.get("peer_uri", ()))).decode(errors="replace").rpartition("/")[2]
+
+
+def person_key(name: str) -> str:
+    """One form of a name, to compare by: an operator's own authority may write Amina in one certificate and amina in
+    the next. What is stored stays as the certificate has it."""
+    return unicodedata.normalize("NFKC", unquote(name)).strip().casefold()
+
+
+def is_same_person(one: str, other: str) -> bool:
+    return person_key(one) == person_key(other)
+
+
+AuthContext = Mapping[str, Any]  # names to lists of bytes, as gRPC tells them of a caller
+
+
+class RoleChecks:
+    """Stands for a server while services are added to it, and wraps each of their methods with the check; a method
+    that is not in the table is refused to everybody. (An interceptor would do the same for every call, at a price.)
+    `is_refused`: whether a certificate was withdrawn."""
+
+    def __init__(
+        self, server: grpc.aio.Server, is_refused: Callable[[AuthContext], bool] = lambda shown: False,
+        edges: EdgeWatch | None = None,
+    ) -> None:  # fmt: skip
+        self._server = server
+        self._is_refused, self._edges = is_refused, edges or EdgeWatch()
+
+    def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
+        checked = (_Checked(handler, self._is_refused, self._edges) for handler in handlers)
+        self._server.add_generic_rpc_handlers(tuple(checked))
+
+    def add_registered_method_handlers(self, service_name: str, method_handlers: Mapping[str, Any]) -> None:
+        """The generic handlers hold the same methods."""
+
+
+class _Checked(grpc.GenericRpcHandler):
+    def __init__(
+        self, inner: grpc.GenericRpcHandler, is_refused: Callable[[AuthContext], bool], edges: EdgeWatch
+    ) -> None:
+        self._inner, self._is_refused, self._edges = inner, is_refused, edges
+        self._wrapped: dict[str, Any] = {}
+
+    def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
+        path = handler_call_details.method
+        wrapped = self._wrapped.get(path)
+        if wrapped is None:
+            method = STREAMED.get(path, path)
+            handler = self._inner.service(handler_call_details if method == path else _Details(method))
+            if handler is None:
+                return None  # another service's; gRPC answers UNIMPLEMENTED where it is nobody's
+            service = method.lstrip("/").partition("/")[0]
+            allowed = _ALLOWED_BY_METHOD.get(method) or _ALLOWED.get(service, frozenset())
+            allowed |= ROLES_BY_METHOD.get(method, frozenset())
+            door = _Door(method.lstrip("/"), allowed, self._is_refused)
+            wrapped = _with_check(handler, door, self._edges)
+            wrapped = self._wrapped[path] = wrapped if method == path else _repeated(wrapped, door)
+        return wrapped
+
+
+class _Details(grpc.HandlerCallDetails):
+    def __init__(self, method: str) -> None:
+        self.method, self.invocation_metadata = method, ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Door:
+    """Of one method."""
+
+    called: str
+    allowed: frozenset[str]
+    is_refused: Callable[[AuthContext], bool]
+
+    async def check(self, context: Any) -> None:
+        shown = context.auth_context()
+        if self.is_refused(shown):
+            context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "this certificate was withdrawn")
+        if (role := role_of(shown)) not in self.allowed:
+            whom = f"a certificate of the role {role!r}" if role else "a certificate without a role"
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, f"{whom} may not call {self.called}")
+
+
+def _repeated(checked: Any, door: _Door) -> Any:
+    """Returns a stream handler that passes one request after the other to a checked unary handler."""
+
+    async def stream(_: Any, context: Any) -> None:
+        await door.check(context)
+        await context.send_initial_metadata(((ACCEPTED_KEY, "1"),))
+        while (request := await context.read()) is not grpc.aio.EOF:
+            await context.write(await checked.unary_unary(request, context))
+
+    return grpc.stream_stream_rpc_method_handler(stream, checked.request_deserializer, checked.response_serializer)
+
+
+def _with_check(handler: Any, door: _Door, edges: EdgeWatch) -> Any:
+    if handler.request_streaming:
+        inner_stream = handler.stream_stream
+
+        async def stream(requests: Any, context: Any) -> Any:
+            await door.check(context)
+            async for response in inner_stream(requests, context):
+                await door.check(context)  # the certificate may have been revoked since the last response
+                yield response
+
+        return grpc.stream_stream_rpc_method_handler(stream, handler.request_deserializer, handler.response_serializer)
+    if handler.response_streaming:
+        inner_watch = handler.unary_stream
+
+        async def watch(request: Any, context: Any) -> None:
+            await door.check(context)
+            if not inspect.isasyncgenfunction(inner_watch):
+                await inner_watch(request, context)
+                return
+            async for response in inner_watch(request, context):
+                await door.check(context)  # it may have been withdrawn since the last one
+                await context.write(response)
+
+        return grpc.unary_stream_rpc_method_handler(watch, handler.request_deserializer, handler.response_serializer)
+    inner, allowed, is_refused = handler.unary_unary, door.allowed, door.is_refused
+    method = door.called.rpartition("/")[2]
+
+    async def unary(request: Any, context: Any) -> Any:
+        shown = context.auth_context()
+        role = role_of(shown)
+        if role not in allowed or is_refused(shown):
+            await door.check(context)
+        if role == "edge":
+            return await edges.answer(shown["peer_uri"][0], inner, request, context)
+        if role in PERSONS:
+            person = shown["peer_uri"][0].decode(errors="replace").rpartition("/")[2]
+            reason = _reason_of(context)
+            if reason is None:
+                await context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"{reasons.REASON_KEY}: {reasons.RULE}")
+            write_for(Actor(role, person, method, reason or ""))
+            if method in NODE_ACTIONS:
+                _log.info("%s/%s called %s, reason: %r", role, person, method, reason)
+        return await inner(request, context)
+
+    return grpc.unary_unary_rpc_method_handler(unary, handler.request_deserializer, handler.response_serializer)
+
+
+def _reason_of(context: Any) -> str | None:
+    """Returns the caller's reason, "" if there is none, and None if it breaks the rule."""
+    for key, value in context.invocation_metadata() or ():
+        if key == reasons.REASON_KEY:
+            text: str = value.decode(errors="surrogateescape")
+            return text if reasons.is_valid(text) else None
+    return ""

@@ -1,0 +1,312 @@
+"""Limits what one edge certificate may do without customers' PINs, so that a stolen certificate can neither lock many
+accounts nor read the names of all customers.
+
+Each phone that enters a correct PIN raises the limits: a busy edge has thousands a second, and a thief has none. Calls
+beyond a limit are refused, and certainly not applied, until the window ends.
+
+The public reaches these limits through an honest edge, so one calling phone adds only a few wrong PINs to them, and a
+repeated request counts once. A phone that keeps guessing other people's PINs is refused instead of the edge.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
+from itertools import chain
+from typing import Any
+
+import grpc
+from kibubu.consents.v1 import consents_pb2
+from kibubu.customers.v1 import customers_pb2 as c
+from kibubu.payments.v1 import payments_pb2 as p
+from kibubu.screens.v1 import screens_pb2
+
+from kibubu_client.phones import normalised
+from node.ledger.statuses import PaymentStatus
+from node.payments.kinds import KINDS
+from node.service.rpc.customer_statuses import CustomerStatus
+from node.service.rpc.errors import NOT_APPLIED_KEY
+from node.service.rpc.metrics import NodeMetrics
+
+_SLOTS = 1 << 20
+BUSY_PHONES, BUSY_SHARE = 5_000, 0.1  # with so many right PINs, one call in ten says as much as all of them
+WRONG_PINS_PER_PHONE_MAX = 3  # that one calling phone adds to its edge's count in a window
+GUESSES_PER_PHONE_MAX = 6  # wrong PINs of other people's accounts, after which the calling phone is refused
+_LOCKED = int(PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)
+_WRONG = frozenset({int(PaymentStatus.PIN_WRONG), _LOCKED})
+PERMISSION_DENIED, RESOURCE_EXHAUSTED = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.RESOURCE_EXHAUSTED
+Answering = Callable[[Any, Any], Awaitable[Any]]
+_log = logging.getLogger("kibubu.service")
+
+
+@dataclass(frozen=True, slots=True)
+class EdgeLimits:
+    """Of one certificate in one window; `_per_pin`: more for each phone whose PIN was right. Of an edge's PINs a few
+    per cent are wrong, and one in a thousand locks an account. Before the first PIN comes, the customers of 2,000
+    payments a second have asked for two names each, for up to half a minute."""
+
+    window_s: float = 600.0
+    wrong_pins: float = 300.0
+    wrong_pins_per_pin: float = 0.2
+    locked: float = 20.0
+    locked_per_pin: float = 0.02
+    phones: float = 200_000.0
+    phones_per_pin: float = 20.0
+    tries_at_once: float = 1_000.0  # and one more for each right one
+
+
+class _Distinct:
+    """Counts phones once each, or a few of many as one, in a megabyte."""
+
+    __slots__ = ("_seen", "count")
+
+    def __init__(self) -> None:
+        self._seen = bytearray(_SLOTS)
+        self.count = 0
+
+    def add(self, phone: str) -> None:
+        slot = hash(phone) % _SLOTS  # hash() has a secret of this process, so nobody can choose the slot
+        if not self._seen[slot]:
+            self._seen[slot] = 1
+            self.count += 1
+
+
+class _Window:
+    __slots__ = (
+        "counted",
+        "ends_s",
+        "guesses",
+        "is_logged",
+        "locked",
+        "phones",
+        "proved",
+        "trying",
+        "wrong",
+        "wrong_total",
+    )
+
+    def __init__(self, ends_s: float) -> None:
+        self.ends_s = ends_s
+        self.phones, self.proved = _Distinct(), _Distinct()
+        self.wrong: Counter[str] = Counter()  # by calling phone
+        self.guesses: Counter[str] = Counter()  # the same, at other people's accounts
+        self.locked: set[str] = set()
+        self.counted: set[int] = set()  # hashes of the requests that had a wrong PIN
+        self.wrong_total = self.trying = 0
+        self.is_logged = False
+
+
+class EdgeWatch:
+    def __init__(
+        self, limits: EdgeLimits | None = None, metrics: NodeMetrics | None = None,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:  # fmt: skip
+        self._limits = limits or EdgeLimits()
+        self._metrics = metrics
+        self._monotonic = monotonic
+        self._windows: dict[bytes, _Window] = {}  # by the certificate's URI name
+
+    async def answer(self, name: bytes, inner: Answering, request: Any, context: Any) -> Any:
+        """What `inner` answers, unless this certificate may ask nothing more for now."""
+        is_counted, window, tries = await self.admit(name, request, context), self._window(name), _tries(request)
+        if window.guesses[_guessing_phone(request)] >= GUESSES_PER_PHONE_MAX:
+            return p.OwnAccountResponse(status=PaymentStatus.PIN_LOCKED, status_name="pin_locked")
+        # Many at once are decided before the first wrong one is counted: so they become more as right ones come back.
+        if tries and window.trying and window.trying + tries > self._limits.tries_at_once + window.proved.count:
+            context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
+            await context.abort(RESOURCE_EXHAUSTED, "this certificate has many PINs under way; nothing was applied")
+        if not tries:
+            return await inner(request, context)
+        window.trying += tries
+        # A task of its own, so that a PIN is counted whose caller hangs up before it hears the answer.
+        answering = asyncio.ensure_future(inner(request, context))
+        answering.add_done_callback(lambda done: _note(window, request, done, tries, is_counted=is_counted))
+        return await asyncio.shield(answering)
+
+    async def admit(self, name: bytes, request: Any, context: Any) -> bool:
+        """Abort the call if this certificate is over a limit. Otherwise count the request's phones, and return whether
+        the request belongs to the sample that is counted."""
+        window = self._window(name)
+        if reason := self._too_much(window):
+            self._log_once(name, window, reason)
+            context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
+            await context.abort(PERMISSION_DENIED, f"this certificate {reason}; nothing was applied")
+        is_counted = window.proved.count < BUSY_PHONES or random.random() < BUSY_SHARE
+        if is_counted and (phones_of := _PHONES_OF.get(type(request))):
+            for phone in phones_of(request):
+                window.phones.add(phone)
+        return is_counted
+
+    def note_payment(self, name: bytes, payer: int) -> None:
+        """Count a payment that followed this certificate's quote like a correct PIN. Followers see no PINs."""
+        self._window(name).proved.add(str(payer))
+
+    def _window(self, name: bytes) -> _Window:
+        window, now_s = self._windows.get(name), self._monotonic()
+        if window is None or now_s >= window.ends_s:
+            window = self._windows[name] = _Window(now_s + self._limits.window_s)
+        return window
+
+    def _too_much(self, window: _Window) -> str:
+        limits, proved = self._limits, window.proved.count
+        if len(window.locked) > limits.locked + proved * limits.locked_per_pin:
+            return "locked too many accounts by wrong PINs"
+        if window.wrong_total > limits.wrong_pins + proved * limits.wrong_pins_per_pin:
+            return "sent too many wrong PINs"
+        if window.phones.count > limits.phones + proved * limits.phones_per_pin:
+            return "asked about too many phones"
+        return ""
+
+    def _log_once(self, name: bytes, window: _Window, reason: str) -> None:
+        if self._metrics is not None:
+            self._metrics.edge_refusals.inc()
+        if not window.is_logged:
+            window.is_logged = True
+            _log.error("%s %s: was it stolen? It is refused until this window ends", name.decode(), reason)
+
+
+def _tries(request: Any) -> int:
+    """How many PINs it holds, or may hold."""
+    return len(request.payments) if type(request) is p.MakePaymentsRequest else int(type(request) in _TRIED)
+
+
+def _note(window: _Window, request: Any, answered: asyncio.Future[Any], tries: int, *, is_counted: bool) -> None:
+    window.trying -= tries
+    if not is_counted or answered.cancelled() or answered.exception() is not None:
+        return
+    for phone, status in _TRIED[type(request)](request, answered.result()):
+        if status == 0:
+            window.proved.add(phone)
+        elif status in _WRONG:
+            _note_wrong(window, request, phone, locks=status == _LOCKED)
+
+
+def _note_wrong(window: _Window, request: Any, phone: str, *, locks: bool) -> None:
+    """A gateway that sends whole paths repeats each wrong PIN with every later key press, so requests count once.
+    Payments need no hash, because their outcome says whether they are duplicates."""
+    if type(request) is not p.MakePaymentsRequest:
+        if (digest := hash(request.SerializeToString())) in window.counted:
+            return
+        window.counted.add(digest)
+    if guesser := _guessing_phone(request):
+        window.guesses[guesser] += 1
+        window.wrong_total += 1
+    elif window.wrong[phone] < WRONG_PINS_PER_PHONE_MAX:
+        window.wrong[phone] += 1
+        window.wrong_total += 1
+    if locks:
+        window.locked.add(phone)
+
+
+def _guessing_phone(request: Any) -> str:
+    """Return the calling phone if the request tries the PIN of another phone's account, and otherwise ""."""
+    if type(request) is not p.BlockAccountRequest or not request.from_msisdn:
+        return ""
+    caller = _one_form(request.from_msisdn, request.currency)
+    return caller if caller != _one_form(request.msisdn, request.currency) else ""
+
+
+def _of_payment(payment: p.Payment) -> tuple[str, str]:
+    return payment.payer_msisdn, payment.payee
+
+
+def _of_payments(request: p.QuotePaymentsRequest) -> Iterable[str]:
+    return (phone for payment in request.payments for phone in _of_payment(payment))
+
+
+def _of_screens(request: screens_pb2.ReadRequest) -> Iterable[str]:
+    payments = (phone for payment in request.quotes for phone in _of_payment(payment))
+    return chain((one.msisdn for one in request.dials), (one.msisdn for one in request.habits), payments)
+
+
+def _msisdn(request: Any) -> tuple[str]:
+    return (request.msisdn,)
+
+
+def _payer(request: Any) -> tuple[str]:
+    return (request.payer_msisdn,)
+
+
+# Whose names, payments or settings are told or changed without a PIN.
+_PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
+    c.GetStandingRequest: _msisdn,
+    c.RegisterRequest: _msisdn,
+    c.CheckIdNumberRequest: _msisdn,
+    c.CancelRequest: _msisdn,
+    consents_pb2.ListPhoneConsentsRequest: _msisdn,
+    consents_pb2.EndConsentRequest: _msisdn,
+    p.QuotePaymentRequest: lambda request: _of_payment(request.payment),
+    p.QuotePaymentsRequest: _of_payments,
+    screens_pb2.ReadRequest: _of_screens,
+    p.ListReturnableRequest: _msisdn,
+    p.ListStoppableRequest: _msisdn,
+    p.ListWaitingRequest: _msisdn,
+    p.SetLanguageRequest: _msisdn,
+    p.GetProfilesRequest: lambda request: (one.msisdn for one in request.phones),
+    p.GetHabitsRequest: lambda request: (one.msisdn for one in request.queries),
+    p.IdentifyNumbersRequest: lambda request: (one.number for one in request.numbers),
+    p.ForgetBillerRequest: _msisdn,
+    p.DisputeReversalRequest: _msisdn,
+    p.StopPaymentRequest: _payer,
+    p.DeclinePayRequestRequest: _payer,
+}
+
+
+def _paid(request: p.MakePaymentRequest, outcome: p.Outcome) -> tuple[str, int]:
+    """A payment that is told again proves nothing: no PIN was compared."""
+    status = -1 if outcome.duplicate else outcome.status
+    payment = request.payment
+    if payment.payer and (terms := KINDS.get(payment.kind)) is not None and terms.payer_keys:
+        return payment.payer, status
+    return _one_form(payment.payer_msisdn, payment.currency), status
+
+
+def _one_form(msisdn: str, currency: str) -> str:
+    """Or one phone with its right PIN would count anew in each of its spellings."""
+    return normalised(msisdn, currency) or msisdn
+
+
+def _own(request: Any, response: Any) -> tuple[tuple[str, int]]:
+    return ((_one_form(request.msisdn, request.currency), response.status),)
+
+
+def _of_agent(request: c.RegisterRequest, response: c.CustomerResponse) -> tuple[tuple[str, int]]:
+    is_compared = request.agent_msisdn and not request.validate_only and not response.duplicate
+    return ((_one_form(request.agent_msisdn, request.currency), response.status if is_compared else -1),)
+
+
+def _of_id_number(request: c.CheckIdNumberRequest, response: c.CustomerResponse) -> tuple[tuple[str, int]]:
+    """A wrong one counts like a wrong PIN, also under the id of a right one. A right one is no secret and proves
+    nothing."""
+    is_wrong = response.status in (CustomerStatus.ID_NUMBER_WRONG, PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
+    return ((request.msisdn, PaymentStatus.PIN_WRONG if is_wrong and not response.duplicate else -1),)
+
+
+# Whose PIN was tried, and what came of it.
+_TRIED: dict[type[Any], Callable[[Any, Any], Iterable[tuple[str, int]]]] = {
+    p.MakePaymentRequest: lambda request, response: (_paid(request, response.outcome),),
+    p.MakePaymentsRequest: lambda request, response: (
+        _paid(one, item.outcome)
+        for one, item in zip(request.payments, response.items, strict=True)
+        if not item.error_code
+    ),
+    p.CheckBalanceRequest: _own,
+    p.ChangePinRequest: _own,
+    c.CheckPinRequest: _own,
+    consents_pb2.ApproveConsentRequest: _own,
+    c.RegisterRequest: _of_agent,
+    c.CheckIdNumberRequest: _of_id_number,
+    p.BlockAccountRequest: _own,
+    p.SetRepeatRuleRequest: lambda request, response: ((request.business, response.status),),
+    p.RequestPaymentRequest: lambda request, response: (
+        (
+            request.merchant or _one_form(request.merchant_msisdn, request.currency),
+            -1 if response.duplicate else response.status,
+        ),
+    ),
+}

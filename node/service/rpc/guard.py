@@ -1,0 +1,113 @@
+"""What every call goes through: leadership, errors to gRPC codes, counting. One place, so that no servicer guesses."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import traceback
+from collections.abc import Callable, Sequence
+from types import TracebackType
+from typing import Any
+
+import grpc
+from kibubu.payments.v1 import payments_pb2
+from prometheus_client import Counter
+
+from node.consensus.contract import Consensus
+from node.service.rpc.errors import NotAppliedError, QueueFullError, ServiceError, UnknownOutcomeError
+from node.service.rpc.metrics import NodeMetrics
+from node.storage.archive.catalog import ArchiveError
+from node.storage.disk.damage import STORAGE_FAILURES
+
+_log = logging.getLogger("kibubu.service")
+READY_POLL_S = 0.002
+READY_POLLS_MAX = 100
+
+
+class Guard:
+    def __init__(self, consensus: Consensus, metrics: NodeMetrics, leader_address: Callable[[], str]) -> None:
+        self._consensus = consensus
+        self._metrics = metrics
+        self.registry = metrics.registry  # for services with metrics of their own
+        self._leader_address = leader_address
+        self._answered: dict[str, Counter] = {}  # by method: looking a label up costs more than counting
+        self.on_storage_failure: Callable[[BaseException], None] = lambda error: None  # ends the process
+
+    def check_leader(self) -> None:
+        """Raises NotAppliedError unless this node is a leader that has applied an entry of its own term."""
+        if not self._consensus.status().ready:
+            raise NotAppliedError("this node is not the leader; nothing was applied", self._leader_address())
+
+    async def wait_until_ready(self) -> None:
+        """A leader of a moment ago may admit in a few milliseconds; refusing now would cost its callers more."""
+        for _ in range(READY_POLLS_MAX):
+            status = self._consensus.status()
+            if status.ready or status.role != "leader":
+                return
+            await asyncio.sleep(READY_POLL_S)
+
+    def queue_full(self, queue: str, message: str) -> QueueFullError:
+        """See NodeMetrics.queue_full."""
+        return self._metrics.queue_full(queue, message)
+
+    def count_answers(self, results: Sequence[payments_pb2.Outcome | bytes | ServiceError]) -> None:
+        """Of payments, as their callers hear them."""
+        self._metrics.count_answers(results)
+
+    def call(self, method: str, context: Any, *, leader_only: bool = False) -> _Guarded:
+        return _Guarded(self, method, context, leader_only)
+
+    def is_ready(self) -> bool:
+        return self._consensus.status().ready
+
+    def answered(self, method: str) -> None:
+        counter = self._answered.get(method)
+        if counter is None:
+            counter = self._answered[method] = self._metrics.calls.labels(method, "OK")
+            self._metrics.calls.labels(method, "INTERNAL")  # Prometheus sees no increase in a counter's first value
+        counter.inc()
+
+    async def failed(self, method: str, context: Any, error: Exception) -> None:
+        if isinstance(error, ArchiveError):  # This may be the retry of a payment that was made.
+            _log.error("call %s failed: %s", method, error)
+            error = UnknownOutcomeError("this node cannot read a file of its archive: `kibubu archive check` names it")
+        if isinstance(error, ServiceError):
+            self._metrics.calls.labels(method, error.code.name).inc()
+            context.set_trailing_metadata(error.trailing_metadata())
+            await context.abort(error.code, str(error))
+            return
+        if isinstance(error, STORAGE_FAILURES):
+            self.on_storage_failure(error)
+        # Where it happened, never what the error says: that may quote the request, which holds a PIN or a number.
+        where = "".join(traceback.format_tb(error.__traceback__))
+        _log.error("call %s failed: %s, nothing is known of the outcome\n%s", method, type(error).__name__, where)
+        self._metrics.calls.labels(method, "INTERNAL").inc()
+        await context.abort(grpc.StatusCode.DEADLINE_EXCEEDED, "internal error; ask again with the same id")
+
+
+class _Guarded:
+    """Around one call. A class, since a generator as context manager takes three times as long, at each call."""
+
+    __slots__ = ("_context", "_guard", "_leader_only", "_method")
+
+    def __init__(self, guard: Guard, method: str, context: Any, leader_only: bool) -> None:
+        self._guard, self._method, self._context, self._leader_only = guard, method, context, leader_only
+
+    async def __aenter__(self) -> None:
+        if self._leader_only and not self._guard.is_ready():
+            try:
+                await self._guard.wait_until_ready()
+                self._guard.check_leader()
+            except NotAppliedError as error:
+                await self._guard.failed(self._method, self._context, error)
+                raise
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, where: TracebackType | None
+    ) -> bool | None:
+        if error is None:
+            self._guard.answered(self._method)
+        elif isinstance(error, Exception):
+            await self._guard.failed(self._method, self._context, error)
+            return True
+        return False

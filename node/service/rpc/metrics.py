@@ -1,0 +1,239 @@
+"""The node's Prometheus metrics; units stand in the names."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter as Counts
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
+
+from kibubu.payments.v1 import payments_pb2
+from prometheus_client import CollectorRegistry, Counter, Histogram
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+
+from node.consensus.contract import EngineStatus
+from node.payments.faults import FAULTS, Fault
+from node.service.rpc.errors import InvalidRequestError, QueueFullError, ServiceError, UnknownOutcomeError
+from node.storage.disk.room import RoomWatch
+from node.storage.ledger_end import LAST_BACKUP, LAST_CHECKED_BACKUP, STORE_DAMAGED, read_mark
+
+STAGE_BUCKETS_S = (0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.25, 0.5, 1, 2, 5)
+BATCH_BUCKETS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 4_000, 8_190)
+CALL_BUCKETS_S = (0.0005, 0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.05, 0.1)
+QUEUES = ("transfers", "commands", "scoring", "payments", "feed", "log", "storage", "reports")
+"""Where all callers are refused once it is full."""
+QUEUES_OF_ONE_CUSTOMER = ("pin", "same_payment", "pay_requests", "validations", "resends")
+
+
+class NodeMetrics:
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self.registry = registry
+        stages = Histogram(
+            "kibubu_commit_seconds",
+            "Time of a request by stage: admit = in the queue, score = fraud check, replicate = log to applied, total",
+            ["stage"],
+            buckets=STAGE_BUCKETS_S,
+            registry=registry,
+        )
+        self.stage_admit = stages.labels("admit")
+        self.stage_score = stages.labels("score")
+        self.stage_replicate = stages.labels("replicate")
+        self.stage_apply = stages.labels("apply")
+        self.stage_total = stages.labels("total")
+        self.batch_transfers = Histogram(
+            "kibubu_batch_transfers", "Transfers in a log entry", buckets=BATCH_BUCKETS, registry=registry
+        )
+        self._queue_refusals = Counter(
+            "kibubu_queue_refusals", "Calls and payments refused because a queue was full", ["queue"], registry=registry
+        )
+        for queue in (*QUEUES, *QUEUES_OF_ONE_CUSTOMER):
+            self._queue_refusals.labels(queue)
+        self.payments = Counter(
+            "kibubu_payments", "Payments answered by this node", ["kind", "outcome"], registry=registry
+        )
+        self._payment_answers = Counter(
+            "kibubu_payment_answers",
+            "Answers to payments, by whose fault it is that they did not go through",
+            ["fault"],
+            registry=registry,
+        )
+        for fault in Fault:
+            self._payment_answers.labels(fault)
+        self.operator_lacks_money = Counter(
+            "kibubu_operator_lacks_money",
+            "Payments refused because an account of the operator that pays a part of them was empty",
+            registry=registry,
+        )
+        self.pin_wrong = Counter("kibubu_pin_wrong", "Wrong PIN tries", registry=registry)
+        self.edge_refusals = Counter(
+            "kibubu_edge_refusals", "Calls refused to an edge's certificate that did too much", registry=registry
+        )
+        self.fraud_decisions = Counter(
+            "kibubu_fraud_decisions", "Fraud decisions made by this node", ["decision"], registry=registry
+        )
+        self.fraud_watched = Counter(
+            "kibubu_fraud_watched", "Payments that a model that watches would stop", ["decision"], registry=registry
+        )
+        self.fraud_answers = Counter(
+            "kibubu_fraud_answers", "Answers to questions of the fraud check", ["question", "answer"], registry=registry
+        )
+        self.fraud_call = Histogram(
+            "kibubu_fraud_call_seconds", "Time of a sidecar call", buckets=CALL_BUCKETS_S, registry=registry
+        )
+        self.fraud_misses = Counter(
+            "kibubu_fraud_misses", "Sidecar calls without a usable answer", ["reason"], registry=registry
+        )
+        for reason in ("deadline_exceeded", "unavailable", "bad_answer", "breaker_open"):
+            self.fraud_misses.labels(reason)
+        self.calls = Counter("kibubu_calls", "gRPC calls by method and code", ["method", "code"], registry=registry)
+
+    def queue_full(self, queue: str, message: str, leader_address: str = "") -> QueueFullError:
+        """To be raised; it is counted, for nobody hears of a refusal that is not. `queue`: one of QUEUES or
+        QUEUES_OF_ONE_CUSTOMER."""
+        self._queue_refusals.labels(queue).inc()
+        return QueueFullError(message, leader_address, is_of_one_customer=queue in QUEUES_OF_ONE_CUSTOMER)
+
+    def count_answers(self, results: Sequence[payments_pb2.Outcome | bytes | ServiceError]) -> None:
+        """Packed outcomes are of payments that went through."""
+        for fault, count in Counts(map(_fault_of, results)).items():
+            if fault is not None:
+                self._payment_answers.labels(fault).inc(count)
+
+
+def _fault_of(result: payments_pb2.Outcome | bytes | ServiceError) -> Fault | None:
+    """None = it is asked again at the leader."""
+    if isinstance(result, bytes):
+        return Fault.NOBODY
+    if isinstance(result, payments_pb2.Outcome):
+        return FAULTS[result.status]
+    if isinstance(result, InvalidRequestError) or (isinstance(result, QueueFullError) and result.is_of_one_customer):
+        return Fault.CUSTOMER
+    return Fault.OPERATOR if isinstance(result, QueueFullError | UnknownOutcomeError) else None
+
+
+class EngineCollector:
+    """Reads the engine and the ledger when scraped, so that the hot path counts nothing twice."""
+
+    def __init__(
+        self,
+        status: Callable[[], EngineStatus],
+        clock_ahead_s: Callable[[], float],
+        transfers: Callable[[], dict[tuple[str, str], int]],
+        accounts_total: Callable[[], int],
+        queues: Callable[[], Mapping[str, tuple[int, int]]],
+        held: Callable[[], tuple[int, int]],
+    ) -> None:
+        """`queues`: how many wait in each of QUEUES that has a length, and how many may; `held`: how many transfers
+        wait for an analyst, and how many of them end soon."""
+        self._status = status
+        self._clock_ahead_s = clock_ahead_s
+        self._transfers = transfers
+        self._accounts_total = accounts_total
+        self._queues = queues
+        self._held = held
+
+    def collect(self) -> Iterable[Metric]:
+        status = self._status()
+        transfers = CounterMetricFamily(
+            "kibubu_transfers", "Transfers applied by this node since it started", labels=["kind", "outcome"]
+        )
+        for (kind, outcome), count in self._transfers().items():
+            transfers.add_metric([kind, outcome], count)
+        yield transfers
+        role = GaugeMetricFamily("kibubu_raft_role", "1 for the role that this node has", labels=["role"])
+        for name in ("leader", "follower", "candidate"):
+            role.add_metric([name], float(status.role == name))
+        yield role
+        lag = GaugeMetricFamily("kibubu_raft_lag_entries", "Log entries that a peer lacks", labels=["peer"])
+        for peer, position in status.match_position.items():
+            lag.add_metric([peer], max(0, status.last_index - position))
+        yield lag
+        yield GaugeMetricFamily("kibubu_raft_term", "Current term", value=status.term)
+        yield GaugeMetricFamily("kibubu_raft_commit_position", "Committed", value=status.commit_position)
+        yield GaugeMetricFamily("kibubu_raft_applied_position", "Applied", value=status.applied_position)
+        yield GaugeMetricFamily("kibubu_raft_durable_position", "In a checkpoint", value=status.durable_position)
+        yield GaugeMetricFamily("kibubu_raft_voter", "0 = its disk was lost, and it joins", value=float(status.voter))
+        yield GaugeMetricFamily("kibubu_raft_peers_connected", "Peers connected", value=status.peers_connected)
+        yield GaugeMetricFamily(
+            "kibubu_state_differs", "Other nodes that have another ledger than this one", value=status.differing
+        )
+        yield GaugeMetricFamily(
+            "kibubu_clock_ahead_seconds", "This node's wall clock against most nodes'", value=self._clock_ahead_s()
+        )
+        yield GaugeMetricFamily("kibubu_accounts", "Accounts", value=self._accounts_total())
+        yield from self._queue_metrics(self._queues())
+        held, ending = self._held()
+        yield GaugeMetricFamily("kibubu_held_transfers", "Reserved until an analyst decides", value=held)
+        yield GaugeMetricFamily(
+            "kibubu_held_ending_transfers", "Of these, those that end by themselves within six hours", value=ending
+        )
+
+    @staticmethod
+    def _queue_metrics(queues: Mapping[str, tuple[int, int]]) -> Iterable[Metric]:
+        waiting = GaugeMetricFamily("kibubu_queue_entries", "What waits in each queue", labels=["queue"])
+        most = GaugeMetricFamily("kibubu_queue_limit_entries", "Beyond it, callers are refused", labels=["queue"])
+        for queue, (length, length_max) in queues.items():
+            waiting.add_metric([queue], length)
+            most.add_metric([queue], length_max)
+        yield from (waiting, most)
+        admitted = sum(queues[queue][0] for queue in ("transfers", "commands", "scoring"))
+        yield GaugeMetricFamily("kibubu_queue_length", "Transfers and commands that wait for admission", value=admitted)
+        yield GaugeMetricFamily(
+            "kibubu_payment_queue_length", "Payments without an outcome yet", value=queues["payments"][0]
+        )
+
+
+class StorageCollector:
+    """What ends when a disk is full, and what is left when disks are lost."""
+
+    def __init__(self, room: RoomWatch, data_folder: Path) -> None:
+        self._room, self._data_folder = room, data_folder
+
+    def collect(self) -> Iterable[Metric]:
+        free = GaugeMetricFamily(
+            "kibubu_storage_free_bytes", "What may still be written, by what ends it", labels=["where"]
+        )
+        for where, size in self._room.free._asdict().items():
+            free.add_metric([where], size)
+        yield free
+        yield GaugeMetricFamily(
+            "kibubu_storage_room", "0 = enough, 1 = no new work is taken, 2 = nothing is", value=self._room.room
+        )
+        yield GaugeMetricFamily(
+            "kibubu_backup_timestamp_seconds", "When the ledger in this node's last backup ends, 0 = there is none",
+            value=read_mark(self._data_folder / LAST_BACKUP).time_s,
+        )  # fmt: skip
+        checked = read_mark(self._data_folder / LAST_CHECKED_BACKUP)
+        yield GaugeMetricFamily(
+            "kibubu_backup_checked_timestamp_seconds",
+            "When the ledger ends in the last copy that this node stored and restored, 0 = there is none",
+            value=checked.time_s,
+        )
+        yield GaugeMetricFamily("kibubu_backup_checked_position", "Where that ledger ends", value=checked.position)
+        yield GaugeMetricFamily(
+            "kibubu_backup_store_damaged",
+            "1 if the backup store had damaged copies at this node's last backup",
+            value=(self._data_folder / STORE_DAMAGED).exists(),
+        )
+
+
+class RateMeter:
+    """Transfers per second over the last ten seconds, for the status table."""
+
+    def __init__(self, total: Callable[[], int], window_s: float = 10.0) -> None:
+        self._total = total
+        self._window_s = window_s
+        self._samples: deque[tuple[float, int]] = deque()
+
+    def sample(self) -> None:
+        now = time.monotonic()
+        self._samples.append((now, self._total()))
+        while len(self._samples) > 2 and now - self._samples[1][0] >= self._window_s:
+            self._samples.popleft()
+
+    def per_second(self) -> float:
+        if len(self._samples) < 2:
+            return 0.0
+        (t0, n0), (t1, n1) = self._samples[0], self._samples[-1]
+        return (n1 - n0) / (t1 - t0) if t1 > t0 else 0.0

@@ -1,0 +1,233 @@
+"""AdminService: status, state hash, verification, export, archive, leadership. Operators only."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Callable, Mapping
+from functools import partial
+from typing import Any
+
+from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
+
+from kibubu_process.memory import spare_bytes
+from node.consensus.contract import Consensus
+from node.ledger.history import AppliedBatch
+from node.ledger.state import CHAIN_START
+from node.service.config import NodeConfig
+from node.service.jobs.archiving import Archiver
+from node.service.limits import EXPORT_PAGE_BYTES_MAX
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError
+from node.service.rpc.guard import Guard
+from node.service.rpc.leadership import transfer_leadership
+from node.service.rpc.metrics import RateMeter
+from node.service.rpc.report_threads import IsOver, OneAtATime, ReportThreads
+from node.service.servicers.bootstrap import Beginning
+from node.storage.archive.mover import Cutoff
+from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.long_readers import ReaderCancelledError
+from node.storage.books.scrub import Journal, Scrubber
+from node.storage.books.verify import VerifyReport
+from node.storage.disk.damage import STORAGE_FAILURES
+
+CHECKPOINT_S_MAX = 30.0  # what a slow disk has not written by then is left out
+_POLL_S = 0.01
+
+
+class AdminServicer(admin_pb2_grpc.AdminServiceServicer):
+    def __init__(
+        self,
+        config: NodeConfig,
+        consensus: Consensus,
+        store: LedgerStore,
+        guard: Guard,
+        rate: RateMeter,
+        queue_length: Callable[[], int],
+        scrubber: Scrubber | None = None,
+        journal: Journal | None = None,
+        payments: Callable[[], str] = lambda: "",
+        free_bytes: Callable[[], int] = lambda: 0,
+        settings: Mapping[str, str] | None = None,
+        reports: ReportThreads | None = None,
+        archiver: Archiver | None = None,
+    ) -> None:
+        self._config, self._settings = config, settings
+        self._consensus = consensus
+        self._store = store
+        self._guard = guard
+        self._rate = rate
+        self._queue_length = queue_length
+        self._scrubber, self._journal = scrubber, journal
+        self._payments, self._free_bytes = payments, free_bytes
+        self._started_at = time.monotonic()
+        self._reports = reports or ReportThreads(guard.queue_full)
+        self._archiver = archiver or Archiver(store)
+        self._proof = OneAtATime(self._verify, "kibubu-verify")
+        node_ids = [config.node_id, *(peer.node_id for peer in config.peers)]
+        self._beginning = Beginning(node_ids, consensus, lambda: store.applied_position)
+
+    def close(self) -> None:
+        """Before the store is closed."""
+        self._proof.close()
+        self._archiver.close()
+
+    async def GetStatus(  # noqa: N802
+        self, request: admin_pb2.GetStatusRequest, context: Any
+    ) -> admin_pb2.GetStatusResponse:
+        async with self._guard.call("GetStatus", context):
+            status = self._consensus.status()
+            # The pair belongs together: read the hash of the very position that is reported.
+            position = self._store.applied_position
+            return admin_pb2.GetStatusResponse(
+                node_id=self._config.node_id,
+                cluster_id=self._config.cluster_id,
+                settings=self._settings,
+                role=status.role if status.role != "leader" or status.ready else "candidate",
+                term=status.term,
+                leader_id=status.leader_id,
+                leader_address=self._config.api_address_of(status.leader_id),
+                last_index=status.last_index,
+                commit_position=status.commit_position,
+                applied_position=position,
+                durable_position=status.durable_position,
+                chain_hash=self._store.chain_hash_at(position) or b"",
+                transfers_total=self._store.transfers_total,
+                accounts_total=self._store.accounts_total,
+                transfers_per_second=self._rate.per_second(),
+                queue_length=self._queue_length(),
+                peers_connected=status.peers_connected,
+                uptime_ms=int((time.monotonic() - self._started_at) * 1_000),
+                voter=status.voter,
+                storage=status.room,
+                log_first_index=status.log_first_index,
+                log_bytes=status.log_bytes,
+                snapshot_bytes_received=status.snapshot_progress[0],
+                snapshot_bytes_total=status.snapshot_progress[1],
+                scrub_passes=self._scrubber.passes if self._scrubber is not None else 0,
+                payments=self._payments(),
+                storage_free_bytes=self._free_bytes(),
+            )
+
+    async def Begin(self, request: admin_pb2.BeginRequest, context: Any) -> admin_pb2.BeginResponse:  # noqa: N802
+        async with self._guard.call("Begin", context):
+            if not request.ticket:
+                return admin_pb2.BeginResponse(ticket=self._beginning.ticket(request.node_ids))
+            await self._beginning.take_vote(request.ticket)
+            return admin_pb2.BeginResponse()
+
+    async def GetStateHash(  # noqa: N802
+        self, request: admin_pb2.GetStateHashRequest, context: Any
+    ) -> admin_pb2.GetStateHashResponse:
+        async with self._guard.call("GetStateHash", context):
+            position = request.position or self._store.applied_position
+            found = self._store.chain_hash_at(position)
+            hashed_at, state_hash = await self._reports.run(lambda _: self._store.state_hash_at(position))
+            return admin_pb2.GetStateHashResponse(
+                position=position,
+                chain_hash=found or b"",
+                found=found is not None,
+                state_hash=state_hash,
+                state_hash_position=hashed_at,
+            )
+
+    async def Verify(  # noqa: N802
+        self, request: admin_pb2.VerifyRequest, context: Any
+    ) -> admin_pb2.VerifyResponse:
+        async with self._guard.call("Verify", context):
+            report = await self._proof.answer()
+            return admin_pb2.VerifyResponse(
+                ok=report.ok,
+                position=report.position,
+                batches=report.batches,
+                transfers=report.transfers,
+                accounts=report.accounts,
+                problems=report.problems,
+                chain_hash=report.chain_hash,
+                state_hash=report.state_hash,
+            )
+
+    def _verify(self, is_unwanted: Callable[[], bool]) -> VerifyReport:
+        """The books by their history, with all that is applied by now, then every stored byte by its checksum."""
+        applied, end_s = self._store.applied_position, time.monotonic() + CHECKPOINT_S_MAX
+        self._store.write_soon()
+        while self._store.durable_position < applied and time.monotonic() < end_s and not is_unwanted():
+            time.sleep(_POLL_S)
+        try:
+            report = self._store.verify(is_unwanted, spare_bytes())
+        except ReaderCancelledError as error:
+            raise NotAppliedError(str(error)) from error
+        scrubber = Scrubber(self._store.database, self._journal)
+        try:
+            for problem in self._archiver.scrubber.check(is_unwanted):
+                report.problem(problem)
+            while not is_unwanted() and scrubber.step():
+                pass
+        except STORAGE_FAILURES as error:
+            report.problem(f"{type(error).__name__}: {error}")
+        if is_unwanted():
+            raise NotAppliedError("this node stops, and nothing is proven; ask again")
+        return report
+
+    async def ExportLog(  # noqa: N802
+        self, request: admin_pb2.ExportLogRequest, context: Any
+    ) -> AsyncIterator[admin_pb2.ExportLogResponse]:
+        async with self._guard.call("ExportLog", context):
+            first = request.from_position or 1
+            last = min(request.to_position or self._store.applied_position, self._store.applied_position)
+            if request.to_position and request.to_position < first:
+                raise InvalidRequestError(f"to_position: {request.to_position} is before from_position {first}")
+            if (stored := self._store.stored_from(first)) != first:
+                first, last = stored, max(last, stored)  # whoever asks part by part gets over what a restore left out
+            is_begun = False
+            while first <= last:
+                previous = self._store.chain_hash_at(first - 1) if first > 1 else CHAIN_START
+                batches = await self._reports.run(partial(self._export, first, last), goes_on=is_begun)
+                is_begun = True
+                yield admin_pb2.ExportLogResponse(
+                    previous_chain_hash=previous or b"", entries=[_exported(batch) for batch in batches]
+                )
+                first = self._store.stored_from(batches[-1].position + 1)
+
+    def _export(self, first: int, last: int, is_over: IsOver) -> list[AppliedBatch]:
+        return self._store.export(first, last, EXPORT_PAGE_BYTES_MAX, is_over)
+
+    async def GetArchive(  # noqa: N802
+        self, request: admin_pb2.GetArchiveRequest, context: Any
+    ) -> admin_pb2.GetArchiveResponse:
+        async with self._guard.call("GetArchive", context):
+            if request.check:
+                await self._archiver.check()
+            return admin_pb2.GetArchiveResponse(archive=self._archiver.state())
+
+    async def MoveToArchive(  # noqa: N802
+        self, request: admin_pb2.MoveToArchiveRequest, context: Any
+    ) -> admin_pb2.MoveToArchiveResponse:
+        async with self._guard.call("MoveToArchive", context):
+            if request.before_time_ns <= 0:
+                raise InvalidRequestError("before_time_ns: must be a time after 1970")
+            applied = self._store.applied_position
+            if not 0 < request.before_position <= applied:
+                raise InvalidRequestError(f"before_position: must be 1 to {applied}, which this node has applied")
+            return await self._archiver.move(Cutoff(request.before_time_ns, request.before_position))
+
+    async def TransferLeadership(  # noqa: N802
+        self, request: admin_pb2.TransferLeadershipRequest, context: Any
+    ) -> admin_pb2.TransferLeadershipResponse:
+        async with self._guard.call("TransferLeadership", context):
+            target = request.target_node_id
+            if target and target not in {peer.node_id for peer in self._config.peers}:
+                raise InvalidRequestError(f"target_node_id: {target!r} is no other node of this cluster")
+            transferred = await transfer_leadership(self._consensus, target)
+            return admin_pb2.TransferLeadershipResponse(
+                transferred=transferred, leader_id=self._consensus.status().leader_id
+            )
+
+
+def _exported(batch: AppliedBatch) -> admin_pb2.ExportedEntry:
+    return admin_pb2.ExportedEntry(
+        position=batch.position,
+        timestamp_ns=batch.timestamp_ns,
+        entry=batch.entry,
+        outcomes=batch.outcomes.tobytes(),
+        expired=batch.expired,
+        chain_hash=batch.chain_hash,
+    )

@@ -1,0 +1,208 @@
+"""CredentialsService for API edges, and KeysService for operators and the console's people."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
+from msgspec.structs import replace
+
+from node.ledger.statuses import CommandStatus
+from node.payments.kinds import MERCHANT_KEYS
+from node.service.accounts.customer_records import decoded, read
+from node.service.api_keys import changes
+from node.service.api_keys.keys import Keys
+from node.service.api_keys.limits import KEY_ID_FORM, KEYS_PAGE, TOKEN_LIFETIME_S
+from node.service.api_keys.records import BusinessAccount, SecretOwner, StoredKey, putting
+from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.proposals import Proposals
+from node.service.outputs.callbacks.records import REGISTRATION
+from node.service.outputs.callbacks.registrations import ONE_URL_FOR_BOTH, has_one_url
+from node.service.outputs.callbacks.signing import first_salts
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import person_of, role_of
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.roles import BUSINESS, OPERATIONS
+from node.storage.books.ledger_store import LedgerStore
+
+_CHANGED_MEANWHILE = "version: somebody else has changed it meanwhile; look again"
+
+
+class CredentialsServicer(keys_pb2_grpc.CredentialsServiceServicer):
+    def __init__(self, keys: Keys, barrier: ReadBarrier, guard: Guard) -> None:
+        self._keys, self._barrier, self._guard = keys, barrier, guard
+
+    async def CheckCredential(  # noqa: N802
+        self, request: keys_pb2.CheckCredentialRequest, context: Any
+    ) -> keys_pb2.CheckCredentialResponse:
+        async with self._guard.call("CheckCredential", context):
+            await self._barrier()
+            key = self._keys.check(request.credential)
+            if key is None or not request.issue_token:
+                return keys_pb2.CheckCredentialResponse(key=key)
+            if request.credential.token:
+                return keys_pb2.CheckCredentialResponse()
+            token = self._keys.new_token(key.key_id, request.credential.secret)
+            return keys_pb2.CheckCredentialResponse(key=key, token=token, token_lifetime_s=TOKEN_LIFETIME_S)
+
+
+class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
+    def __init__(
+        self, keys: Keys, store: LedgerStore, admission: Admission, barrier: ReadBarrier, guard: Guard,
+        time_ns: Callable[[], int],
+    ) -> None:  # fmt: skip
+        self._keys, self._store, self._admission = keys, store, admission
+        self._barrier, self._guard = barrier, guard
+        self._two_persons = TwoPersonRules(store)
+        self._proposals = Proposals(store, admission, time_ns)
+
+    async def PutKey(self, request: keys_pb2.PutKeyRequest, context: Any) -> keys_pb2.PutKeyResponse:  # noqa: N802
+        async with self._guard.call("PutKey", context, leader_only=True):
+            await self._barrier()
+            key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
+            own, document = self._own_key(request, context), self._keys.document(key_id)
+            before, version = (decoded(document.body, StoredKey), document.version) if document else (None, 0)
+            after = self._key_after(request, before, author, own)
+            if after != before:
+                if request.key.version != version:
+                    raise InvalidRequestError(_CHANGED_MEANWHILE if request.key.version else "key_id: it exists")
+                if not after.withdrawn:
+                    salts = [] if before else first_salts(self._store, self._keys.key_ring, after.business)
+                    await self._write([*salts, *self._claims(key_id, after, author)])
+                command = putting(key_id, after, author, version)
+                needs_two = self._two_persons.of_api_key() or role_of(context.auth_context()) in (OPERATIONS, BUSINESS)
+                is_faster = before is not None and after.requests_per_s_max > before.requests_per_s_max
+                widens = changes.widens_key(before, after) or (own is not None and is_faster)
+                proposal_id = await self._write_or_propose(command, waits=needs_two and widens)
+            return keys_pb2.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
+
+    def _key_after(
+        self, request: keys_pb2.PutKeyRequest, before: StoredKey | None, author: str, own: keys_pb2.Key | None
+    ) -> StoredKey:
+        if own is None:
+            return changes.key_after(self._store, request, before, author)
+        if before is not None:
+            changes.check_power(own, before)  # first, since other refusals tell whose key it is
+        after = changes.key_after(self._store, request, before, author)
+        changes.check_power(own, after)
+        if before is not None and after.secret_hash == before.secret_hash:
+            return after
+        makers = (*after.secret_makers, *sorted(self._keys.hands_on(own.key_id)))
+        return replace(after, secret_makers=tuple(dict.fromkeys(makers)))
+
+    async def GetKey(self, request: keys_pb2.GetKeyRequest, context: Any) -> keys_pb2.GetKeyResponse:  # noqa: N802
+        async with self._guard.call("GetKey", context):
+            await self._barrier()
+            return keys_pb2.GetKeyResponse(key=self._described(request.key_id))
+
+    async def ListKeys(  # noqa: N802
+        self, request: keys_pb2.ListKeysRequest, context: Any
+    ) -> keys_pb2.ListKeysResponse:
+        async with self._guard.call("ListKeys", context):
+            if request.page_token and not KEY_ID_FORM.fullmatch(request.page_token):
+                raise InvalidRequestError("page_token: not one that this service gave")
+            await self._barrier()
+            page = self._store.documents(StoredKey.KIND, request.page_token, KEYS_PAGE)
+            own = self._own_key(request, context)
+            wanted = (
+                one for one in page
+                if request.business in ("", (key := decoded(one.body, StoredKey)).business)
+                and (own is None or changes.is_within(key, own))
+            )  # fmt: skip
+            return keys_pb2.ListKeysResponse(
+                keys=map(self._keys.described, wanted), next_page_token=page[-1].key if len(page) == KEYS_PAGE else ""
+            )
+
+    async def PutBusinessAccount(  # noqa: N802
+        self, request: keys_pb2.PutBusinessAccountRequest, context: Any
+    ) -> keys_pb2.PutBusinessAccountResponse:
+        async with self._guard.call("PutBusinessAccount", context, leader_only=True):
+            await self._barrier()
+            account = changes.bound_account(self._store, request.account)
+            document = self._store.document(BusinessAccount.KIND, str(account.account_number))
+            before, version = (decoded(document.body, BusinessAccount), document.version) if document else (None, 0)
+            after, proposal_id = changes.account_after(account, request, before), ""
+            if after != before:
+                if before is None or before.business != after.business:
+                    await self._write(first_salts(self._store, self._keys.key_ring, after.business))
+                command = putting(account.account_number, after, person_of(context.auth_context()), version)
+                waits = self._two_persons.of_api_key() and changes.widens_account(before, after)
+                proposal_id = await self._write_or_propose(command, waits=waits)
+            return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
+
+    async def GetBusinessAccount(  # noqa: N802
+        self, request: keys_pb2.GetBusinessAccountRequest, context: Any
+    ) -> keys_pb2.GetBusinessAccountResponse:
+        async with self._guard.call("GetBusinessAccount", context):
+            await self._barrier()
+            return keys_pb2.GetBusinessAccountResponse(business=self._keys.business_of(request.account_number))
+
+    async def SetValidation(  # noqa: N802
+        self, request: keys_pb2.SetValidationRequest, context: Any
+    ) -> keys_pb2.SetValidationResponse:
+        async with self._guard.call("SetValidation", context, leader_only=True):
+            await self._barrier()
+            account = changes.bound_account(self._store, request.account)
+            number = str(account.account_number)
+            document = self._store.document(BusinessAccount.KIND, number)
+            if document is None or account.kind not in MERCHANT_KEYS:
+                raise InvalidRequestError("account: must be a till or paybill that belongs to a business with a key")
+            before, registration = decoded(document.body, BusinessAccount), REGISTRATION.read(self._store, number)
+            if request.is_on and registration.business == before.business and has_one_url(registration):
+                raise InvalidRequestError(f"validation_url: {ONE_URL_FOR_BOTH}; the business must register another")
+            if before.has_validation != request.is_on:
+                after = replace(before, has_validation=request.is_on)
+                await self._write([putting(number, after, person_of(context.auth_context()), document.version)])
+            return keys_pb2.SetValidationResponse(business=before.business)
+
+    def _own_key(self, request: keys_pb2.PutKeyRequest | keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.Key | None:
+        """Of a business's person; None = one of the operator's calls."""
+        if role_of(context.auth_context()) != BUSINESS:
+            return None
+        own = self._keys.check(request.credential)
+        if own is None:
+            raise InvalidRequestError("credential: it proves no key")
+        return own
+
+    def _described(self, key_id: str) -> keys_pb2.Key | None:
+        document = self._keys.document(key_id)
+        return self._keys.described(document) if document is not None else None
+
+    def _claims(self, key_id: str, key: StoredKey, author: str) -> Iterator[raft_pb2.Command]:
+        """Reserves the secret for the key and the accounts for its business. Neither allows anything without the key,
+        so they need no second person. Raises InvalidRequestError."""
+        owner = read(self._store, SecretOwner, key.secret_hash)
+        if owner is None:
+            yield putting(key.secret_hash, SecretOwner(key_id), author, 0)
+        elif owner.key_id != key_id:
+            raise InvalidRequestError("secret: must be one that no other key has had")
+        for account in key.accounts:
+            business = self._keys.business_of(account.account_number)
+            if not business:
+                yield putting(
+                    account.account_number, BusinessAccount(account, key.business, has_validation=False), author, 0
+                )
+            elif business != key.business:
+                raise InvalidRequestError(f"account: {account.kind} {account.number} belongs to {business}")
+
+    async def _write_or_propose(self, command: raft_pb2.Command, *, waits: bool) -> str:
+        """The id of the proposal, if it waits for another operator."""
+        proposal_id = ""
+        if waits:
+            proposal_id, command = self._proposals.proposing(command.put_document.author, [command])
+            earlier = self._proposals.find(proposal_id)
+            if earlier is not None and earlier.decision is not None:
+                raise InvalidRequestError(f"{earlier.decision.author} has decided about this: proposal {proposal_id}")
+        await self._write([command])
+        return proposal_id
+
+    async def _write(self, commands: Sequence[raft_pb2.Command]) -> None:
+        for outcome in (await self._admission.submit(commands=commands)).commands if commands else ():
+            if outcome.status == CommandStatus.DOCUMENT_VERSION_DIFFERS:
+                raise InvalidRequestError(_CHANGED_MEANWHILE)
+            if outcome.status != CommandStatus.OK:
+                raise InvalidRequestError(f"the ledger refuses it: {CommandStatus(outcome.status).name.lower()}")

@@ -1,0 +1,38 @@
+"""How a node of a new cluster gets its first vote.
+
+An empty data folder may be a lost one, whose votes and acknowledgements are forgotten. That is harmless only if no node
+has a ledger, so the operator's command first collects a ticket from every node, and then hands each one back. A ticket
+holds as long as its process, which forgets nothing: so it still holds when the others have elected a leader meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Callable, Collection
+
+from node.consensus.contract import Consensus
+from node.service.rpc.errors import InvalidRequestError
+
+_TICKET_BYTES = 16
+_POLL_S = 0.01
+
+
+class Beginning:
+    def __init__(self, node_ids: Collection[str], consensus: Consensus, applied_position: Callable[[], int]) -> None:
+        self._node_ids, self._consensus, self._applied_position = sorted(node_ids), consensus, applied_position
+        self._ticket = secrets.token_bytes(_TICKET_BYTES)
+
+    def ticket(self, node_ids: Collection[str]) -> bytes:
+        """Empty once this node has seen an election or holds a ledger. Raises InvalidRequestError."""
+        if sorted(node_ids) != self._node_ids:
+            raise InvalidRequestError(f"node_ids: must be all nodes of the cluster, {', '.join(self._node_ids)}")
+        return b"" if self._consensus.status().term or self._applied_position() else self._ticket
+
+    async def take_vote(self, ticket: bytes) -> None:
+        """Raises InvalidRequestError."""
+        if not secrets.compare_digest(ticket, self._ticket):
+            raise InvalidRequestError("ticket: must be the one that this node gave since its last start")
+        self._consensus.begin()
+        while not self._consensus.status().voter:
+            await asyncio.sleep(_POLL_S)

@@ -1,0 +1,332 @@
+"""ConfigService: documents go into the log, and are read from it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import Any
+
+from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.commands import content_of
+from node.ledger.currencies import CURRENCIES
+from node.ledger.documents import AUTHOR_BYTES_MAX, BODY_BYTES_MAX, KEY_FORM
+from node.ledger.history import Document
+from node.ledger.statuses import CommandStatus, PaymentKind
+from node.ledger.tiers import KIND as TIERS
+from node.ledger.tiers import Tiers, parse_tiers
+from node.payments.tariff_changes import Changes
+from node.payments.tariffs import KIND_NAMES, Table, Tariff
+from node.service.approvals import staff_rules
+from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.proposals import Proposals
+from node.service.fraud.rules import NO_LISTS, FraudRules
+from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import is_same_person, person_of, role_of
+from node.service.rpc.codec import id_from_bytes, page_size
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.roles import CARE, STAFF
+from node.service.settings.changes import DocumentChanges
+from node.service.settings.kinds import KINDS
+from node.service.settings.tariffs import TariffsInForce
+from node.storage.books.ledger_store import LedgerStore
+
+_UNUSUAL_LISTED = 5
+
+
+class ConfigServicer(config_pb2_grpc.ConfigServiceServicer):
+    def __init__(
+        self,
+        store: LedgerStore,
+        admission: Admission,
+        barrier: ReadBarrier,
+        guard: Guard,
+        tariffs: TariffsInForce,
+        time_ns: Callable[[], int] = time.time_ns,
+        fraud_rules: FraudRules = NO_LISTS,
+    ) -> None:
+        """`fraud_rules`: of this node's configuration."""
+        self._tariffs = tariffs
+        self._changes = DocumentChanges(store, tariffs, time_ns, fraud_rules)
+        self._time_ns = time_ns
+        self._store = store
+        self._admission = admission
+        self._barrier = barrier
+        self._guard = guard
+        self._two_persons = TwoPersonRules(store)
+        self._proposals = Proposals(store, admission, time_ns)
+
+    async def PutDocument(  # noqa: N802
+        self, request: config_pb2.PutDocumentRequest, context: Any
+    ) -> config_pb2.PutDocumentResponse:
+        async with self._guard.call("PutDocument", context, leader_only=True):
+            staff_rules.check_document(role := role_of(context.auth_context()), request.kind)
+            put = _checked(request, self._store.tiers, person_of(context.auth_context()) or request.author)
+            command, proposal_id = self._as_first_requested(request, put), ""
+            is_new, version = self._store.remembered(request.request_id) is None, self._version(put)
+            differs = put.HasField("replaces_version") and put.replaces_version != version
+            if (role in STAFF or self._two_persons.of_document(put)) and is_new:
+                if differs:
+                    # Said here, since another version may be on its way, with which the ledger would take it at once.
+                    status = CommandStatus.DOCUMENT_VERSION_DIFFERS
+                    return config_pb2.PutDocumentResponse(
+                        status=status,
+                        status_name=status.name.lower(),
+                        version=version,
+                        key=put.key,
+                        author=put.author,
+                    )
+                proposal_id, command = self._proposals.proposing(put.author, [command])
+            if is_new and not differs:  # else the ledger changes nothing
+                # Whoever approves a proposal sees both versions, and says by that that it is meant.
+                self._check_changes(put, accept_unusual=request.accept_unusual or bool(proposal_id))
+            (outcome,) = (await self._admission.submit(commands=[command])).commands
+            response = config_pb2.PutDocumentResponse(
+                status=outcome.status,
+                status_name=CommandStatus(outcome.status).name.lower(),
+                version=outcome.account_number,
+                position=outcome.position,
+                timestamp_ns=outcome.timestamp_ns,
+                key=put.key,
+                author=put.author,
+            )
+            response.in_force_from, response.superseded_by = self._changes.begins(put)
+            if proposal_id:
+                response.version = self._proposals.fill_result(proposal_id, response)
+            return response
+
+    async def PreviewDocument(  # noqa: N802
+        self, request: config_pb2.PreviewDocumentRequest, context: Any
+    ) -> config_pb2.PreviewDocumentResponse:
+        async with self._guard.call("PreviewDocument", context):
+            staff_rules.check_document(role_of(context.auth_context()), request.kind)
+            await self._barrier()
+            put = _checked_document(request, self._store.tiers)
+            changes, (in_force_from, superseded_by) = self._changes_of(put), self._changes.begins(put)
+            return config_pb2.PreviewDocumentResponse(
+                key=put.key,
+                version=self._version(put),
+                changes=changes.lines,
+                unusual=changes.unusual,
+                in_force_from=in_force_from,
+                superseded_by=superseded_by,
+            )
+
+    def _version(self, put: raft_pb2.PutDocument) -> int:
+        """That is in force, 0 = none."""
+        before = self._store.document(put.kind, put.key)
+        return before.version if before is not None else 0
+
+    def _changes_of(self, put: raft_pb2.PutDocument) -> Changes:
+        try:
+            return self._changes.of(put)
+        except ValueError as error:
+            raise InvalidRequestError(str(error)) from error
+
+    def _check_changes(self, put: raft_pb2.PutDocument, *, accept_unusual: bool) -> None:
+        unusual = self._changes_of(put).unusual
+        if unusual and not accept_unusual:
+            more = f" and {len(unusual) - _UNUSUAL_LISTED} more" if len(unusual) > _UNUSUAL_LISTED else ""
+            raise InvalidRequestError(
+                f"{put.kind} {put.key} looks like a slip: {'; '.join(unusual[:_UNUSUAL_LISTED])}{more}. Nothing was "
+                "changed; if it is meant, ask with accept_unusual (kibubu: --accept-unusual)"
+            )
+
+    def _as_first_requested(
+        self, request: config_pb2.PutDocumentRequest, put: raft_pb2.PutDocument
+    ) -> raft_pb2.Command:
+        """Release 0.1.0 wrote down whatever author a request named: a retry of that is the same request still."""
+        command = raft_pb2.Command(request_id=request.request_id, put_document=put)
+        first = self._store.remembered(request.request_id)
+        if first is not None and first.content_hash != content_of(command.SerializeToString()):
+            named = raft_pb2.Command(request_id=request.request_id, put_document=put)
+            named.put_document.author = request.author
+            return named if first.content_hash == content_of(named.SerializeToString()) else command
+        return command
+
+    async def ListProposals(  # noqa: N802
+        self, request: config_pb2.ListProposalsRequest, context: Any
+    ) -> config_pb2.ListProposalsResponse:
+        async with self._guard.call("ListProposals", context):
+            await self._barrier()
+            found = await asyncio.to_thread(self._proposals.listed, decided=request.decided)
+            return config_pb2.ListProposalsResponse(proposals=found)
+
+    async def GetProposal(  # noqa: N802
+        self, request: config_pb2.GetProposalRequest, context: Any
+    ) -> config_pb2.GetProposalResponse:
+        async with self._guard.call("GetProposal", context):
+            await self._barrier()
+            stored = self._proposals.find(request.proposal_id)
+            if stored is None:
+                return config_pb2.GetProposalResponse()
+            return config_pb2.GetProposalResponse(found=True, proposal=self._proposals.described(stored))
+
+    async def DecideProposal(  # noqa: N802
+        self, request: config_pb2.DecideProposalRequest, context: Any
+    ) -> config_pb2.DecideProposalResponse:
+        async with self._guard.call("DecideProposal", context, leader_only=True):
+            stored = self._proposals.find(request.proposal_id)
+            if stored is None:
+                raise InvalidRequestError("proposal_id: there is no such proposal")
+            checker = person_of(context.auth_context())
+            if role_of(context.auth_context()) == CARE and not is_same_person(checker, stored.header.author):
+                raise InvalidRequestError("proposal_id: customer care may only take back its own")
+            staff_rules.check_second_person(role_of(context.auth_context()), stored.proposed)
+            decided = await self._proposals.decide(stored, checker, request.digest, approve=request.approve)
+            return config_pb2.DecideProposalResponse(proposal=decided)
+
+    async def GetDocument(  # noqa: N802
+        self, request: config_pb2.GetDocumentRequest, context: Any
+    ) -> config_pb2.GetDocumentResponse:
+        async with self._guard.call("GetDocument", context):
+            staff_rules.check_document(role_of(context.auth_context()), request.kind)
+            if not request.stale_ok:
+                await self._barrier()
+            found = self._find(request.kind, request.key, request.version)
+            if found is None:
+                return config_pb2.GetDocumentResponse()
+            return config_pb2.GetDocumentResponse(found=True, document=_message(found, with_body=True))
+
+    def _find(self, kind: str, key: str, version: int) -> Document | None:
+        if not version:
+            return self._store.document(kind, key)
+        versions = self._store.document_versions(kind, key, version + 1, 1)
+        return versions[0] if versions and versions[0].version == version else None
+
+    async def ListDocuments(  # noqa: N802
+        self, request: config_pb2.ListDocumentsRequest, context: Any
+    ) -> config_pb2.ListDocumentsResponse:
+        async with self._guard.call("ListDocuments", context):
+            staff_rules.check_document(role_of(context.auth_context()), request.kind)
+            size = page_size(request.page_size, DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX)
+            token = _checked_token(request)
+            if not request.stale_ok:
+                await self._barrier()
+            if request.key:
+                page = self._store.document_versions(request.kind, request.key, int(token or 0), size)
+            else:
+                page = self._store.documents(request.kind, token, size)
+            last = page[-1] if len(page) == size else None
+            return config_pb2.ListDocumentsResponse(
+                documents=[_message(document, with_body=False) for document in page],
+                next_page_token=(str(last.version) if request.key else last.key) if last is not None else "",
+            )
+
+    async def GetTariff(  # noqa: N802
+        self, request: config_pb2.GetTariffRequest, context: Any
+    ) -> config_pb2.GetTariffResponse:
+        async with self._guard.call("GetTariff", context):
+            await self._barrier()
+            tariff = self._tariff(request.currency, request.time_ns)
+            if tariff is None:
+                return config_pb2.GetTariffResponse()
+            tables = [_table(kind, table, is_commission=False) for kind, table in tariff.tables.items()]
+            tables += [_table(kind, table, is_commission=True) for kind, table in tariff.commissions.items()]
+            return config_pb2.GetTariffResponse(
+                found=True,
+                name=tariff.name,
+                tariff_version=tariff.version,
+                excise_percent=tariff.excise_percent,
+                source=self._tariffs.source_of(tariff),
+                tables=tables,
+            )
+
+    async def QuoteTariff(  # noqa: N802
+        self, request: config_pb2.QuoteTariffRequest, context: Any
+    ) -> config_pb2.QuoteTariffResponse:
+        async with self._guard.call("QuoteTariff", context):
+            kind = next((kind for kind, name in KIND_NAMES.items() if name == request.kind), None)
+            if kind is None:
+                known = ", ".join(KIND_NAMES.values())
+                raise InvalidRequestError(f"kind: must be one of {known}, is {request.kind[:40]!r}")
+            await self._barrier()
+            tariff = self._tariff(request.currency, request.time_ns)
+            fee = tariff.fee(kind, request.amount_minor) if tariff is not None else None
+            if tariff is None or fee is None:
+                return config_pb2.QuoteTariffResponse(tariff_version=tariff.version if tariff is not None else 0)
+            return config_pb2.QuoteTariffResponse(
+                found=True,
+                tariff_version=tariff.version,
+                payer_fee_minor=fee.fee_minor,
+                payer_excise_minor=fee.excise_minor,
+                payee_fee_minor=fee.payee_fee_minor,
+                payee_excise_minor=fee.payee_excise_minor,
+                commission_minor=fee.commission_minor,
+            )
+
+    def _tariff(self, currency: str, time_ns: int) -> Tariff | None:
+        if currency not in CURRENCIES:
+            raise InvalidRequestError(f"currency: must be one of {', '.join(CURRENCIES)}, is {currency[:40]!r}")
+        if time_ns < 0:
+            raise InvalidRequestError("time_ns: must be a time after 1970, or 0 for now")
+        return self._tariffs.in_force(CURRENCIES[currency].number, time_ns or self._time_ns())
+
+
+def _table(kind: PaymentKind, table: Table, *, is_commission: bool) -> config_pb2.TariffTable:
+    payee_fees = table.payee_fees_minor or (0,) * len(table.fees_minor)
+    bands = [
+        config_pb2.TariffBand(upto_minor=upto, payer_fee_minor=payer, payee_fee_minor=payee)
+        for upto, payer, payee in zip(table.uppers_minor, table.fees_minor, payee_fees, strict=True)
+    ]
+    return config_pb2.TariffTable(
+        kind=KIND_NAMES[kind], is_commission=is_commission, minimum_minor=table.minimum_minor, bands=bands,
+        stop_s=table.stop_s,
+    )  # fmt: skip
+
+
+def _checked(request: config_pb2.PutDocumentRequest, tiers: Tiers, author: str) -> raft_pb2.PutDocument:
+    """By the rules of its kind. `author`: the name that a certificate proves. Raises InvalidRequestError."""
+    id_from_bytes(request.request_id, "request_id")
+    if not 0 < len(author.encode()) <= AUTHOR_BYTES_MAX:
+        raise InvalidRequestError(f"author: 1 to {AUTHOR_BYTES_MAX} bytes: a document says who answers for it")
+    put = _checked_document(request, tiers)
+    put.author = author
+    if request.HasField("replaces_version"):
+        put.replaces_version = request.replaces_version
+    return put
+
+
+def _checked_document(
+    request: config_pb2.PutDocumentRequest | config_pb2.PreviewDocumentRequest, tiers: Tiers
+) -> raft_pb2.PutDocument:
+    if len(request.body) > BODY_BYTES_MAX:
+        raise InvalidRequestError(f"body: at most {BODY_BYTES_MAX} bytes, is {len(request.body)}")
+    rule = KINDS.get(request.kind)
+    if rule is None:
+        raise InvalidRequestError(f"kind: must be one of {', '.join(sorted(KINDS))}, is {request.kind[:40]!r}")
+    try:
+        key = rule(request.key, request.body)
+        if request.kind == TIERS:
+            parse_tiers(request.body, tiers)
+    except ValueError as error:
+        raise InvalidRequestError(str(error)) from error
+    if not KEY_FORM.fullmatch(key):
+        raise InvalidRequestError(f"key: 1 to 64 letters, digits and _.:/-, is {key[:70]!r}")
+    return raft_pb2.PutDocument(kind=request.kind, key=key, body=request.body)
+
+
+def _checked_token(request: config_pb2.ListDocumentsRequest) -> str:
+    token = request.page_token
+    is_version = token.isascii() and token.isdecimal() and 0 < len(token) <= 10
+    if token and not (is_version if request.key else KEY_FORM.fullmatch(token)):
+        raise InvalidRequestError("page_token: not one that this service gave")
+    return token
+
+
+def _message(document: Document, *, with_body: bool) -> config_pb2.Document:
+    return config_pb2.Document(
+        kind=document.kind,
+        key=document.key,
+        version=document.version,
+        body=document.body if with_body else b"",
+        author=document.author,
+        position=document.position,
+        timestamp_ns=document.timestamp_ns,
+        body_bytes=len(document.body),
+    )

@@ -1,0 +1,414 @@
+"""LedgerService: accounts, transfers, lookups, statements. Operators only (node/service/rpc/auth.py)."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, TypeVar
+
+import numpy as np
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
+
+from kibubu_client.phones import normalised
+from node.ledger.columns import HANDLE_KEYS, Column
+from node.ledger.currencies import BY_NUMBER
+from node.ledger.history import Int64s
+from node.ledger.records import OFFSET_BITS, REPLY, TRANSFER, Records
+from node.ledger.statuses import CommandStatus, Status
+from node.ledger.usage import SIM_SHIFT
+from node.service.accounts.blocks import marks_for
+from node.service.accounts.suspensions import takeovers
+from node.service.approvals import staff_rules
+from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.proposals import Proposals
+from node.service.limits import (
+    ARCHIVED_ENTRIES_MAX,
+    COMMANDS_IN_CALL_MAX,
+    LOOKUPS_IN_CALL_MAX,
+    STATEMENT_PAGE_DEFAULT,
+    STATEMENT_PAGE_MAX,
+    TRANSFERS_IN_CALL_MAX,
+)
+from node.service.payments.manual_debits import ManualReceipts
+from node.service.payments.usage import usage_of
+from node.service.rpc.admission import Admission, Applied
+from node.service.rpc.audit_records import MANUAL_CODE
+from node.service.rpc.auth import person_of, role_of
+from node.service.rpc.codec import id_from_bytes, pack_transfers, page_size, result_messages, stored_message
+from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.report_threads import IsOver, ReportThreads
+from node.service.rpc.roles import STAFF
+from node.service.settings.key_ring import KeyRing, KeySource
+from node.service.statements.pages import customer_page
+from node.service.statements.periods import balance_at, statement_page
+from node.service.statements.style import style_in_force
+from node.service.statements.trial_balance import first_page, next_page, parse_parts
+from node.service.transfers.accounts import changing, creating, known_to_all, pin_setting
+from node.service.transfers.pipeline import TransferPipeline
+from node.service.transfers.reservation_owners import may_be_refused
+from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
+
+MAIN_LEDGER = 404  # KES
+_Page = TypeVar("_Page")
+
+
+class LedgerServicer(ledger_pb2_grpc.LedgerServiceServicer):
+    def __init__(
+        self,
+        store: LedgerStore,
+        admission: Admission,
+        barrier: ReadBarrier,
+        guard: Guard,
+        pin_key: KeySource | bytes,
+        pipeline: TransferPipeline,
+        time_ns: Callable[[], int] = time.time_ns,
+        reports: ReportThreads | None = None,
+    ) -> None:
+        self._time_ns = time_ns
+        self._store = store
+        self._admission = admission
+        self._barrier = barrier
+        self._guard = guard
+        self._key_ring = KeyRing(store, pin_key)
+        self._pipeline = pipeline
+        self._two_persons = TwoPersonRules(store)
+        self._proposals = Proposals(store, admission, time_ns)
+        self._statement_style = style_in_force(store)
+        self._reports = reports or ReportThreads(guard.queue_full)
+
+    # --- writes -------------------------------------------------------------------------------------------------
+
+    async def CreateTransfersPacked(  # noqa: N802
+        self, request: ledger_pb2.CreateTransfersPackedRequest, context: Any
+    ) -> ledger_pb2.CreateTransfersPackedResponse:
+        async with self._guard.call("CreateTransfersPacked", context, leader_only=True):
+            packed = request.transfers
+            if len(packed) % TRANSFER.itemsize:
+                raise InvalidRequestError(
+                    f"transfers: {len(packed)} bytes is not a whole number of {TRANSFER.itemsize}-byte records"
+                )
+            _check_count("transfers", len(packed) // TRANSFER.itemsize, TRANSFERS_IN_CALL_MAX)
+            if not packed:
+                return ledger_pb2.CreateTransfersPackedResponse()
+            replies, proposal_id = await self._create(packed, context)
+            return ledger_pb2.CreateTransfersPackedResponse(replies=replies.tobytes(), proposal_id=proposal_id)
+
+    async def CreateTransfers(  # noqa: N802
+        self, request: ledger_pb2.CreateTransfersRequest, context: Any
+    ) -> ledger_pb2.CreateTransfersResponse:
+        async with self._guard.call("CreateTransfers", context, leader_only=True):
+            _check_count("transfers", len(request.transfers), TRANSFERS_IN_CALL_MAX)
+            if not request.transfers:
+                return ledger_pb2.CreateTransfersResponse()
+            replies, proposal_id = await self._create(pack_transfers(request.transfers), context)
+            response = ledger_pb2.CreateTransfersResponse(results=result_messages(replies), proposal_id=proposal_id)
+            if MANUAL_CODE in (codes := [transfer.code for transfer in request.transfers]):
+                receipts = ManualReceipts(self._store)
+                for code, result in zip(codes, response.results, strict=True):
+                    response.receipts.append("" if result.status else receipts.at(code, result.position, result.offset))
+            return response
+
+    async def _create(self, packed: bytes, context: Any) -> tuple[Records, str]:
+        """Replies, and the proposal that some of them have become, where the operator wants two persons for them."""
+        waiting = self._two_persons.of_transfers(packed)
+        if waiting is None:
+            return await self._pipeline.create(packed), ""
+        transfers = np.frombuffer(packed, TRANSFER)
+        proposed = transfers[waiting].tobytes()
+        if may_be_refused(proposed):
+            raise InvalidRequestError("transfers: what waits for another person must not be linked to a post or void")
+        proposal_id, status = await self._proposals.propose_transfers(person_of(context.auth_context()), proposed)
+        if status is Status.OK:
+            return await self._pipeline.create(packed), proposal_id
+        replies = np.zeros(len(transfers), REPLY)
+        replies["status"] = status
+        if not waiting.all():
+            replies[~waiting] = await self._pipeline.create(transfers[~waiting].tobytes())
+        return replies, proposal_id
+
+    async def CreateAccounts(  # noqa: N802
+        self, request: ledger_pb2.CreateAccountsRequest, context: Any
+    ) -> ledger_pb2.CreateAccountsResponse:
+        async with self._guard.call("CreateAccounts", context, leader_only=True):
+            _check_count("accounts", len(request.accounts), COMMANDS_IN_CALL_MAX)
+            commands = [creating(account, f"accounts[{i}]") for i, account in enumerate(request.accounts)]
+            if not commands:
+                return ledger_pb2.CreateAccountsResponse()
+            if role_of(context.auth_context()) in STAFF:
+                return await self._propose_accounts(request, commands, person_of(context.auth_context()))
+            for i, account in enumerate(request.accounts):
+                if self._two_persons.of_new_account(account) and self._store.remembered(account.request_id) is None:
+                    raise InvalidRequestError(
+                        f"accounts[{i}]: two persons let an account owe: open it without, then change flags or limit"
+                    )
+            applied = await self._admission.submit(commands=commands)
+            await self._set_pins(
+                (account.request_id, outcome.account_number, account.pin)
+                for account, outcome in zip(request.accounts, applied.commands, strict=True)
+                if account.pin
+                and (
+                    outcome.status == CommandStatus.OK
+                    or (
+                        outcome.status == CommandStatus.EXISTS
+                        and not self._two_persons.of_later_pin(outcome.account_number)
+                    )
+                )
+            )
+            return ledger_pb2.CreateAccountsResponse(results=_command_results(applied))
+
+    async def _propose_accounts(
+        self, request: ledger_pb2.CreateAccountsRequest, commands: list[raft_pb2.Command], maker: str
+    ) -> ledger_pb2.CreateAccountsResponse:
+        for account in request.accounts:
+            staff_rules.check_new_account(self._store, account)
+        proposed = [self._proposals.proposing(maker, [command]) for command in commands]
+        results = _command_results(await self._admission.submit(commands=[command for _, command in proposed]))
+        for (proposal_id, _), result in zip(proposed, results, strict=True):
+            result.account_number = self._proposals.fill_result(proposal_id, result)
+        return ledger_pb2.CreateAccountsResponse(results=results)
+
+    async def UpdateAccounts(  # noqa: N802
+        self, request: ledger_pb2.UpdateAccountsRequest, context: Any
+    ) -> ledger_pb2.UpdateAccountsResponse:
+        async with self._guard.call("UpdateAccounts", context, leader_only=True):
+            _check_count("updates", len(request.updates), COMMANDS_IN_CALL_MAX)
+            commands = [
+                self._known_to_all(
+                    self._key_ring.command(partial(changing, update, f"updates[{i}]")), update.account_number
+                )
+                for i, update in enumerate(request.updates)
+            ]
+            if not commands:
+                return ledger_pb2.UpdateAccountsResponse()
+            proposals: dict[int, str] = {}
+            role, person = role_of(context.auth_context()), person_of(context.auth_context())
+            for i, update in enumerate(request.updates):
+                needs_two = self._two_persons.of_update(update)
+                if role in STAFF:
+                    staff_rules.check_update(self._store, role, update)
+                    needs_two = needs_two or staff_rules.needs_two(self._two_persons, update)
+                if needs_two and self._store.remembered(update.request_id) is None:
+                    proposals[i], commands[i] = self._proposals.proposing(person, commands[i : i + 1])
+            beside = [*marks_for(self._store, commands), *takeovers(self._store, commands)]
+            if role in STAFF:
+                at_once = (one for i, one in enumerate(request.updates) if i not in proposals)  # those name their maker
+                new = (one for one in at_once if self._store.remembered(one.request_id) is None)
+                beside += staff_rules.signatures(new, person, self._time_ns())
+            applied = await self._admission.submit(commands=[*commands, *beside])
+            results = _command_results(applied)[: len(commands)]
+            for i, proposal_id in proposals.items():
+                results[i].account_number = request.updates[i].account_number
+                self._proposals.fill_result(proposal_id, results[i])
+            return ledger_pb2.UpdateAccountsResponse(results=results)
+
+    def _known_to_all(self, command: raft_pb2.Command, number: int) -> raft_pb2.Command:
+        store = self._store
+        flags = int(store.columns[number, Column.FLAGS]) if 0 < number <= store.accounts_total else 0
+        return known_to_all(command, store.rules, flags)
+
+    async def _set_pins(self, wanted: Any) -> None:
+        """In a second entry, before the reply."""
+        commands = [self._key_ring.command(partial(pin_setting, *one)) for one in wanted]
+        if commands:
+            try:
+                await self._admission.submit(commands=commands)
+            except Exception as error:
+                raise UnknownOutcomeError("accounts exist, their PINs may not be set; ask again") from error
+
+    # --- reads --------------------------------------------------------------------------------------------------
+
+    async def LookupAccounts(  # noqa: N802
+        self, request: ledger_pb2.LookupAccountsRequest, context: Any
+    ) -> ledger_pb2.LookupAccountsResponse:
+        async with self._guard.call("LookupAccounts", context):
+            _check_count("handles", len(request.handles) + len(request.account_numbers), LOOKUPS_IN_CALL_MAX)
+            position = await self._read_position(request.stale_ok)
+            numbers = list(request.account_numbers)
+            numbers += [self._by_handle(handle, f"handles[{i}]") for i, handle in enumerate(request.handles)]
+            rows = self._store.applied_rows(numbers)
+            return ledger_pb2.LookupAccountsResponse(
+                accounts=[self._account(number, rows.get(number)) for number in numbers],
+                as_of_position=position,
+                as_of_timestamp_ns=self._store.last_timestamp_ns,
+                term=self._barrier.term,
+            )
+
+    async def LookupTransfers(  # noqa: N802
+        self, request: ledger_pb2.LookupTransfersRequest, context: Any
+    ) -> ledger_pb2.LookupTransfersResponse:
+        async with self._guard.call("LookupTransfers", context):
+            _check_count("ids", len(request.ids), LOOKUPS_IN_CALL_MAX)
+            ids = [id_from_bytes(raw, f"ids[{i}]") for i, raw in enumerate(request.ids)]
+            position = await self._read_position(request.stale_ok)
+            found = (stored_message(self._store.lookup_transfer(number)) for number in ids)
+            may_be_slow = self._store.database.archived_position and len(ids) > ARCHIVED_ENTRIES_MAX
+            return ledger_pb2.LookupTransfersResponse(
+                transfers=await asyncio.to_thread(lambda: list(found)) if may_be_slow else list(found),
+                as_of_position=position,
+                as_of_timestamp_ns=self._store.last_timestamp_ns,
+                term=self._barrier.term,
+            )
+
+    async def GetStatement(  # noqa: N802
+        self, request: ledger_pb2.GetStatementRequest, context: Any
+    ) -> ledger_pb2.GetStatementResponse:
+        async with self._guard.call("GetStatement", context):
+            size = page_size(request.page_size, STATEMENT_PAGE_DEFAULT, STATEMENT_PAGE_MAX)
+            _check_span(request.from_time_ns, request.to_time_ns)
+            before = _page_reference(request.page_token)
+            store, from_ns, to_ns = self._store, request.from_time_ns, request.to_time_ns
+            is_past = self._is_past(to_ns, request.account_number, before)
+            position = await self._read_position(request.stale_ok or is_past)
+            number = self._existing(request.account_number)
+            page = await self._walk(
+                lambda is_over: statement_page(store, number, before, size, from_ns, to_ns, is_over)
+            )
+            return ledger_pb2.GetStatementResponse(
+                transfers=[stored_message(stored) for stored in page.transfers],
+                next_page_token=str(page.next_reference or ""),
+                as_of_position=position,
+                as_of_timestamp_ns=self._store.last_timestamp_ns,
+                term=self._barrier.term,
+                receipts=page.receipts,
+                payment_kinds=page.payment_kinds,
+            )
+
+    async def GetCustomerStatement(  # noqa: N802
+        self, request: ledger_pb2.GetCustomerStatementRequest, context: Any
+    ) -> ledger_pb2.GetCustomerStatementResponse:
+        async with self._guard.call("GetCustomerStatement", context):
+            size = page_size(request.page_size, STATEMENT_PAGE_DEFAULT, STATEMENT_PAGE_MAX)
+            _check_span(request.from_time_ns, request.to_time_ns)
+            before = _page_reference(request.page_token)
+            if not self._is_past(request.to_time_ns, request.account_number, before):
+                await self._barrier()
+            self._existing(request.account_number)
+            style = self._statement_style()
+            return await self._walk(lambda is_over: customer_page(self._store, style, request, before, size, is_over))
+
+    async def GetBalanceAt(  # noqa: N802
+        self, request: ledger_pb2.GetBalanceAtRequest, context: Any
+    ) -> ledger_pb2.GetBalanceAtResponse:
+        async with self._guard.call("GetBalanceAt", context):
+            before = _page_reference(request.page_token)
+            if request.time_ns <= 0:
+                raise InvalidRequestError("time_ns: must be a time after 1970")
+            if not self._is_past(request.time_ns, request.account_number, before):
+                await self._barrier()
+            number = self._existing(request.account_number)
+            return await self._walk(lambda is_over: balance_at(self._store, number, before, request.time_ns, is_over))
+
+    async def GetTrialBalance(  # noqa: N802
+        self, request: ledger_pb2.GetTrialBalanceRequest, context: Any
+    ) -> ledger_pb2.GetTrialBalanceResponse:
+        async with self._guard.call("GetTrialBalance", context):
+            _check_span(request.from_time_ns, request.to_time_ns)
+            store, from_ns, to_ns, ledgers = (
+                self._store, request.from_time_ns, request.to_time_ns, list(request.ledgers)
+            )  # fmt: skip
+            if not self._is_past(to_ns):
+                await self._barrier()
+            if not request.page_token:
+                return await self._reports.run(lambda _: first_page(store, from_ns, to_ns, ledgers))
+            parts = await self._reports.run(lambda _: parse_parts(store, request.page_token, to_ns))
+            last = max((part.last for part in parts or ()), default=0)
+            if last > store.applied_position:
+                await self._barrier()  # on a follower it says that the leader has come further
+            if parts is None or last > store.applied_position:
+                raise InvalidRequestError("page_token: not one that this service gave")
+            return await self._reports.run(lambda is_over: next_page(store, parts, ledgers, is_over), goes_on=True)
+
+    async def _walk(self, work: Callable[[IsOver], _Page]) -> _Page:
+        """Along an account's history, from where a page token says."""
+        try:
+            return await self._reports.run(work)
+        except UnknownReferenceError as error:
+            raise InvalidRequestError("page_token: not one that this service gave for this account") from error
+
+    def _is_past(self, time_ns: int, account_number: int = 0, reference: int = 0) -> bool:
+        """Whether all before that time is here, so that a follower's answer is as good as the leader's."""
+        store = self._store
+        is_known = account_number <= store.accounts_total and reference >> OFFSET_BITS <= store.applied_position
+        return is_known and 0 < time_ns <= store.last_timestamp_ns
+
+    def _existing(self, number: int) -> int:
+        if not 0 < number <= self._store.accounts_total:
+            raise InvalidRequestError(f"account_number: there is no account {number}")
+        return number
+
+    async def _read_position(self, stale_ok: bool) -> int:
+        return self._store.applied_position if stale_ok else await self._barrier()
+
+    def _by_handle(self, handle: ledger_pb2.Handle, field: str) -> int:
+        if handle.key not in HANDLE_KEYS:
+            raise InvalidRequestError(f"{field}.key: must be one of {', '.join(HANDLE_KEYS)}, is {handle.key[:20]!r}")
+        ledger = handle.ledger or MAIN_LEDGER
+        number = self._store.account_by_handle(ledger, handle.key, handle.value)
+        if number or handle.key != "msisdn" or ledger not in BY_NUMBER:
+            return number
+        msisdn = normalised(handle.value, BY_NUMBER[ledger].letters)
+        return self._store.account_by_handle(ledger, handle.key, msisdn) if msisdn else 0
+
+    def _account(self, number: int, row: Int64s | None) -> ledger_pb2.Account:
+        if row is None:
+            return ledger_pb2.Account()
+        profile = self._store.profile(number)
+        balance = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
+        return ledger_pb2.Account(
+            account_number=number,
+            ledger=int(row[Column.LEDGER]),
+            kind=int(row[Column.KIND]),
+            flags=int(row[Column.FLAGS]),
+            overdraft_limit_minor=int(row[Column.OVERDRAFT_LIMIT]),
+            balance_minor=balance,
+            available_minor=balance - int(row[Column.DEBITS_PENDING]),
+            debits_posted_minor=int(row[Column.DEBITS_POSTED]),
+            credits_posted_minor=int(row[Column.CREDITS_POSTED]),
+            debits_pending_minor=int(row[Column.DEBITS_PENDING]),
+            credits_pending_minor=int(row[Column.CREDITS_PENDING]),
+            create_time_ns=int(row[Column.CREATED_NS]),
+            name=profile.name if profile else "",
+            handles=[ledger_pb2.Handle(key=key, value=value) for key, value in profile.handles] if profile else [],
+            pin_is_set=bool(np.any(row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1])),
+            last_position=int(row[Column.LAST_REFERENCE]) >> OFFSET_BITS,
+            sim_swap_time_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * 1_000_000_000,
+            usage=usage_of(row, self._store.tiers, max(self._time_ns(), self._store.last_timestamp_ns)),
+        )
+
+
+def _check_count(field: str, count: int, maximum: int) -> None:
+    if count > maximum:
+        raise InvalidRequestError(f"{field}: at most {maximum} in one call, is {count}")
+
+
+def _command_results(applied: Applied) -> Sequence[ledger_pb2.CommandResult]:
+    return [
+        ledger_pb2.CommandResult(
+            status=int(outcome.status),
+            status_name=CommandStatus(outcome.status).name.lower(),
+            account_number=outcome.account_number,
+            position=outcome.position,
+            timestamp_ns=outcome.timestamp_ns,
+        )
+        for outcome in applied.commands
+    ]
+
+
+def _check_span(from_ns: int, to_ns: int) -> None:
+    if from_ns < 0:
+        raise InvalidRequestError(f"from_time_ns: must not be negative, is {from_ns}")
+    if to_ns < 0 or (to_ns and to_ns <= from_ns):
+        raise InvalidRequestError(f"to_time_ns: must be later than from_time_ns {from_ns}, is {to_ns}")
+
+
+def _page_reference(token: str) -> int:
+    if not token:
+        return 0
+    if not (token.isascii() and token.isdecimal() and len(token) <= 20):
+        raise InvalidRequestError("page_token: not one that this service gave")
+    return int(token)

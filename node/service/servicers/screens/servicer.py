@@ -1,0 +1,83 @@
+"""Serves ScreenReadsService: batches of reads from USSD edges, answered from this node's own ledger.
+
+The answers need no quorum. They are safe because their age is bounded, because they never refuse a payment or report
+one, and because the leader validates a payment again before it moves money.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+from kibubu.payments.v1 import payments_pb2
+from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
+
+from node.consensus.contract import Consensus
+from node.service.limits import HABITS_IN_CALL_MAX, SCREEN_READ_AGE_S_MAX
+from node.service.payments.payees.history_cache import Trails
+from node.service.payments.payees.recent_payees import Payees
+from node.service.payments.view import LedgerView
+from node.service.rpc.auth import role_of
+from node.service.rpc.edge_limits import EdgeWatch
+from node.service.rpc.guard import Guard
+from node.service.servicers.payment_lookups import check_count
+from node.service.servicers.screens.dials import Dials
+from node.service.servicers.screens.paid_quotes import PaidQuotes
+from node.service.servicers.screens.quotes import Quotes
+
+
+class ScreenReadsServicer(screens_pb2_grpc.ScreenReadsServiceServicer):
+    def __init__(
+        self, view: LedgerView, consensus: Consensus, guard: Guard, edges: EdgeWatch,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:  # fmt: skip
+        self._view, self._consensus, self._guard, self._edges = view, consensus, guard, edges
+        self._monotonic = monotonic
+        self._dials, self._quotes, self._trails = Dials(view), Quotes(view), Trails()
+        self._paid_quotes = PaidQuotes(view.store, monotonic)
+        self._streams: set[asyncio.Task[Any]] = set()
+
+    async def Read(  # noqa: N802
+        self, requests: AsyncIterator[screens_pb2.ReadRequest], context: Any
+    ) -> AsyncIterator[screens_pb2.ReadResponse]:
+        task = asyncio.current_task()
+        if task is not None:
+            self._streams.add(task)
+            task.add_done_callback(self._streams.discard)
+        async for request in requests:
+            yield await self.answer(request, context)
+
+    def close(self) -> None:
+        """End all streams, which would otherwise delay the node's shutdown."""
+        for task in self._streams:
+            task.cancel()
+
+    async def answer(self, request: screens_pb2.ReadRequest, context: Any) -> screens_pb2.ReadResponse:
+        status = self._consensus.status()
+        response = screens_pb2.ReadResponse(is_leader=status.role == "leader")
+        is_recent = status.ready or self._monotonic() - status.current_at <= SCREEN_READ_AGE_S_MAX
+        if not is_recent or self._view.store.applied_position < request.position_min:
+            response.is_lagging = True
+            return response
+        for name, payer in self._paid_quotes.take():
+            self._edges.note_payment(name, payer)
+        shown = context.auth_context()
+        edge = shown["peer_uri"][0] if role_of(shown) == "edge" else b""
+        is_counted = bool(edge) and await self._edges.admit(edge, request, context)
+        async with self._guard.call("ScreenRead", context):
+            dials, quotes, queries = list(request.dials), list(request.quotes), list(request.habits)
+            check_count("dials, quotes and habits", len(dials) + len(quotes) + len(queries))
+            check_count("habits", len(queries), HABITS_IN_CALL_MAX)
+            self._dials.answer(dials, response)
+            payers = self._quotes.answer(quotes, response)
+            if is_counted and not response.is_leader:
+                self._paid_quotes.watch(edge, payers)
+            if queries:
+                response.habits.extend(await asyncio.to_thread(lambda: list(map(self._habits, queries))))
+        return response
+
+    def _habits(self, query: payments_pb2.HabitsQuery) -> payments_pb2.Habits:
+        account = self._view.parties.customer(query.currency, query.msisdn)
+        return Payees(self._view, account, 0, self._trails).habits(query.only)

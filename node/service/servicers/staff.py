@@ -1,0 +1,162 @@
+"""StaffService: float, interest, and copies of texts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.raft.v1 import raft_pb2
+from kibubu.staff.v1 import staff_pb2 as pb
+from kibubu.staff.v1 import staff_pb2_grpc
+
+from node.ledger.columns import AccountKind, Column
+from node.ledger.currencies import BY_NUMBER, CURRENCIES, Currency
+from node.ledger.records import BATCH_TRANSFERS_MAX, OutcomeFlag, Records
+from node.ledger.statuses import CommandStatus, Status, TransferCode
+from node.service.approvals import staff_rules
+from node.service.approvals.allowances import FLOAT, Allowances
+from node.service.approvals.maker_checker_rules import TwoPersonRules
+from node.service.approvals.proposals import Proposals
+from node.service.limits import INTEREST_ATTEMPTS_MAX, TEXT_COPIES_MAX
+from node.service.outputs.feed.events import FeedReader
+from node.service.outputs.feed.notices import TEXT_COPY
+from node.service.products.treasury import interest
+from node.service.rpc.admission import Admission
+from node.service.rpc.auth import AuthContext, person_of
+from node.service.rpc.codec import id_from_bytes, pack_transfers, status_name
+from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.transfers.pipeline import TransferPipeline
+from node.storage.books.ledger_store import LedgerStore
+
+_WITHOUT_FLOAT = (0, AccountKind.CUSTOMER, AccountKind.ISSUANCE, AccountKind.SUSPENSE)
+
+
+class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
+    def __init__(
+        self, store: LedgerStore, admission: Admission, barrier: ReadBarrier, guard: Guard, pipeline: TransferPipeline,
+        feed: FeedReader, time_ns: Callable[[], int],
+    ) -> None:  # fmt: skip
+        self._store, self._admission, self._barrier, self._guard = store, admission, barrier, guard
+        self._pipeline, self._feed = pipeline, feed
+        self._two_persons = TwoPersonRules(store)
+        self._proposals = Proposals(store, admission, time_ns)
+        self._allowances = Allowances(store, admission, time_ns)
+
+    async def MoveFloat(self, request: pb.MoveFloatRequest, context: Any) -> pb.MoveFloatResponse:  # noqa: N802
+        async with self._guard.call("MoveFloat", context, leader_only=True):
+            await self._barrier()
+            transfer, shown = self._float_transfer(request), context.auth_context()
+            packed = pack_transfers([transfer])
+            proposal_id, status = "", Status.OK
+            if not await self._may_move_alone(transfer, packed, shown):
+                proposal_id, status = await self._proposals.propose_transfers(person_of(shown), packed)
+            if status is Status.OK:
+                status = Status(int((await self._pipeline.create(packed))["status"][0]))
+            return pb.MoveFloatResponse(status_name=status_name(status), proposal_id=proposal_id)
+
+    async def _may_move_alone(self, transfer: ledger_pb2.Transfer, packed: bytes, shown: AuthContext) -> bool:
+        """A retry takes the way of the first try. What waits stays so under the next day's allowance, or the second
+        person would refuse money that has moved."""
+        is_known = self._store.lookup_transfer(int.from_bytes(transfer.id, "big")) is not None
+        proposal_id, _ = self._proposals.proposing(person_of(shown), transfers=packed)
+        if is_known or self._proposals.find(proposal_id) or self._two_persons.of_transfers(packed) is not None:
+            return False
+        return await self._allowances.take(shown, FLOAT, transfer.ledger, transfer.amount_minor, packed)
+
+    def _float_transfer(self, request: pb.MoveFloatRequest) -> ledger_pb2.Transfer:
+        number = request.account_number
+        if not id_from_bytes(request.transfer_id, "transfer_id"):
+            raise InvalidRequestError("transfer_id: must not be zero")
+        if not request.reference.isprintable():  # a line break would forge a line of what the second person reads
+            raise InvalidRequestError("reference: must be characters that can be printed")
+        if staff_rules.kind_of(self._store, number) in _WITHOUT_FLOAT:
+            raise InvalidRequestError("account_number: must be an agent's, a business's or one of the operator's")
+        if not 0 < abs(request.amount_minor) < 1 << 63:
+            raise InvalidRequestError("amount_minor: must not be zero")
+        currency = BY_NUMBER.get(int(self._store.columns[number, Column.LEDGER]))
+        if currency is None:
+            raise InvalidRequestError("account_number: its ledger is no currency")
+        debit, credit = (self._issuance(currency), number)[:: 1 if request.amount_minor > 0 else -1]
+        return ledger_pb2.Transfer(
+            id=request.transfer_id, debit_account=debit, credit_account=credit, amount_minor=abs(request.amount_minor),
+            ledger=currency.number, code=TransferCode.ISSUE, narrative=request.reference,
+        )  # fmt: skip
+
+    def _issuance(self, currency: Currency) -> int:
+        number = self._store.account_by_handle(currency.number, "system", f"{currency.letters}/issuance")
+        if not number:
+            raise InvalidRequestError(f"there is no account system:{currency.letters}/issuance")
+        return number
+
+    async def PayInterest(self, request: pb.PayInterestRequest, context: Any) -> pb.PayInterestResponse:  # noqa: N802
+        async with self._guard.call("PayInterest", context, leader_only=True):
+            await self._barrier()
+            agreed, shares = self._agreed(request)
+            issuance, response = self._issuance(CURRENCIES[request.key.partition("/")[0]]), pb.PayInterestResponse()
+            for attempt in range(INTEREST_ATTEMPTS_MAX):
+                transfers = interest.transfers_of(request.key, agreed, shares, issuance, attempt)
+                replies = await self._pipeline.create(transfers.tobytes())
+                statuses = replies["status"]
+                response.paid_minor += int(shares["amount_minor"][statuses == Status.OK].sum())
+                # The next id is used only once this one is known to have moved nothing, for ever.
+                again = (statuses != Status.OK) & (replies["flags"] & OutcomeFlag.DUPLICATE != 0)
+                again &= attempt + 1 < INTEREST_ATTEMPTS_MAX
+                for at in np.flatnonzero((statuses != Status.OK) & ~again).tolist():
+                    response.refused[int(shares["account"][at])] = status_name(int(statuses[at]))
+                if not len(shares := shares[again]):
+                    break
+            return response
+
+    def _agreed(self, request: pb.PayInterestRequest) -> tuple[interest.Interest, Records]:
+        document = self._store.document(interest.KIND, request.key)
+        if document is None:
+            raise InvalidRequestError("key: no such interest was agreed on")
+        agreed = interest.interest_from(document.body)
+        if (other := interest.paying_key(self._store, request.key, agreed)) != request.key:
+            raise InvalidRequestError(f"key: {other} pays for some of the same days")
+        count, rest = divmod(len(request.shares), interest.SHARE.itemsize)
+        if rest or not 0 < count <= BATCH_TRANSFERS_MAX:
+            raise InvalidRequestError(f"shares: must be 1 to {BATCH_TRANSFERS_MAX} whole records")
+        shares = np.frombuffer(request.shares, interest.SHARE)
+        amounts_minor, accounts = shares["amount_minor"].tolist(), shares["account"]
+        if min(amounts_minor) <= 0 or (interest.digest_of(request.shares), sum(amounts_minor)) not in agreed.pages:
+            raise InvalidRequestError("shares: this is no page of what was agreed on")
+        is_known = accounts.max() <= self._store.accounts_total and (accounts[1:] > accounts[:-1]).all()
+        if (
+            not is_known
+            or not np.isin(self._store.columns[accounts.astype(int), Column.KIND], staff_rules.HOLDERS).all()
+        ):
+            raise InvalidRequestError("shares: must be of customers, agents and businesses, by rising number")
+        return agreed, shares
+
+    async def TextAgain(self, request: pb.TextAgainRequest, context: Any) -> pb.TextAgainResponse:  # noqa: N802
+        async with self._guard.call("TextAgain", context, leader_only=True):
+            id_from_bytes(request.request_id, "request_id")
+            if request.party not in ("payer", "payee"):
+                raise InvalidRequestError("party: must be payer or payee")
+            await self._barrier()
+            key = f"{request.position}.{request.offset}.{request.party}"
+            if (first := self._store.remembered(request.request_id)) is not None:
+                positions = [one.position for one in self._store.document_versions(TEXT_COPY, key)]
+                if first.outcome.status != CommandStatus.OK or first.outcome.position not in positions:
+                    raise InvalidRequestError("request_id: it was refused, or was of another request; take a new one")
+                return pb.TextAgainResponse()
+            event = await asyncio.to_thread(self._feed.payment_at, request.position, request.offset)
+            if event is None or event.payment.outcome.duplicate:  # a retry's event has made no text
+                raise InvalidRequestError("position: no payment's event is there")
+            before = self._store.document(TEXT_COPY, key)
+            copies = before.version if before is not None else 0
+            if copies >= TEXT_COPIES_MAX:
+                raise InvalidRequestError(f"position: a text is sent again at most {TEXT_COPIES_MAX} times")
+            author = person_of(context.auth_context())
+            put = raft_pb2.PutDocument(kind=TEXT_COPY, key=key, author=author, replaces_version=copies)
+            command = raft_pb2.Command(request_id=request.request_id, put_document=put)
+            (outcome,) = (await self._admission.submit(commands=[command])).commands
+            if outcome.status not in (CommandStatus.OK, CommandStatus.EXISTS):
+                raise InvalidRequestError("position: somebody else has had it sent again at this moment")
+            return pb.TextAgainResponse()

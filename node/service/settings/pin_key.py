@@ -1,0 +1,153 @@
+"""The key that PIN verifiers are made with, from its file, and whether it is the one of this cluster.
+
+The ledger holds the key's fingerprint, a document of its own. With another key every PIN is wrong, and whoever pays is
+locked after three tries; so a node whose key does not fit does not start, and ends as soon as it learns of it. A
+successor comes into force by the next version of that document, which is written only when every node holds it."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+from kibubu.raft.v1 import raft_pb2
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from kibubu_process.pin_key_file import PIN_KEY_METRIC, fingerprint_of, keys_in
+from node.consensus.contract import Consensus
+from node.payments.plan import derived_id
+from node.service.background import repeat
+from node.service.rpc.admission import Admission
+from node.service.rpc.errors import ServiceError
+from node.service.settings.in_force import InForce
+from node.service.settings.key_ring import KEY, KIND, KeyRing, KeySource
+from node.storage.books.ledger_store import LedgerStore
+
+_log = logging.getLogger("kibubu.service")
+AUTHOR = "kibubu"
+POLL_S = 1.0
+REPLACES_LOST = ".replaces-lost"  # behind the key file's name: a file with the fingerprint of a key that takes over
+
+
+class KeyFileError(Exception):
+    """The PIN key file is missing, too short, readable by others, or not that of this cluster."""
+
+
+def read_keys(path: Path) -> tuple[bytes, ...]:
+    """The keys that PIN verifiers are made with, the oldest first, from a file that only its owner can read."""
+    try:
+        mode = path.stat().st_mode
+        content = path.read_bytes()
+    except OSError as error:
+        raise KeyFileError(f"pin.key_file: {error}") from error
+    if mode & 0o077:
+        raise KeyFileError(f"pin.key_file: {path} may be read by others (mode {mode & 0o777:o}); make it 0400")
+    try:
+        return keys_in(content)
+    except ValueError as error:
+        raise KeyFileError(f"pin.key_file: {path} {error}") from error
+
+
+class KeyFile:
+    """The keys that this node holds. `on_successor` is called, on the thread that reloads, when there is one more."""
+
+    def __init__(self, path: Path, on_successor: Callable[[], None] = lambda: None) -> None:
+        """Raises KeyFileError."""
+        self._path, self._on_successor = path, on_successor
+        self.keys, self.problem = read_keys(path), ""
+
+    def reload(self) -> None:
+        try:
+            found = read_keys(self._path)
+            if found[: len(self.keys)] != self.keys:
+                raise KeyFileError(f"pin.key_file: {self._path} lacks a key that this node holds")
+        except KeyFileError as error:
+            if str(error) != self.problem:
+                _log.warning("the file is not taken up, and the former keys stay in use: %s", error)
+            self.problem = str(error)
+            return
+        self.problem = ""
+        if found != self.keys:
+            self.keys = found
+            _log.info("the PIN key %s is taken up; it is in force once all nodes have it", fingerprint_of(found[-1]))
+            self._on_successor()
+
+
+class PinKeyWatch:
+    """This node's keys against the ledger's document."""
+
+    def __init__(self, store: LedgerStore, keys: KeySource | bytes, path: Path) -> None:
+        self._store, self._ring, self._path = store, KeyRing(store, keys), path
+        self._known = InForce(store, KIND, KEY, lambda one: one.body.decode(), "")  # "" = there is none yet
+        self._fitting = ""  # the last fingerprint that was found among the keys
+        replaces = path.with_name(path.name + REPLACES_LOST)
+        is_named = replaces.exists() and self._holds(replaces.read_text(encoding="utf-8").strip())
+        self._loss_noted_ns = replaces.stat().st_mtime_ns if is_named else None
+
+    @property
+    def own(self) -> str:
+        """The fingerprint of the newest key."""
+        return fingerprint_of(self._ring.all[-1])
+
+    def _holds(self, fingerprint: str) -> bool:
+        return fingerprint in map(fingerprint_of, self._ring.all)
+
+    def _replaces_lost(self) -> bool:
+        """A note that has served, and was left lying, says nothing of a key that came into force after it."""
+        if self._loss_noted_ns is None:
+            return False
+        newest, *earlier = self._store.document_versions(KIND, KEY)
+        return newest.timestamp_ns < self._loss_noted_ns or not any(self._holds(one.body.decode()) for one in earlier)
+
+    def collect(self) -> Iterable[Metric]:
+        held = GaugeMetricFamily(PIN_KEY_METRIC, "Each PIN key that this node holds; 1 = in force", labels=["key"])
+        for key in self._ring.all:
+            held.add_metric([fingerprint_of(key)], key == self._ring.current)
+        yield held
+
+    def check(self) -> None:
+        """Raises KeyFileError. Asked on the engine's thread after all that is applied, so that no node leads before."""
+        known = self._known()
+        if known == self._fitting or self._holds(known) or self._replaces_lost():
+            self._fitting = known
+            return
+        raise KeyFileError(
+            f"pin.key_file: {self._path} is the key {self.own}, but the PINs in this ledger are made with the key "
+            f"{known}: bring that file, from another node or from where copies of keys are kept. If none is left, "
+            f"write {self.own} into {self._path}{REPLACES_LOST} at every node; then each customer needs a new PIN"
+        )
+
+
+class PinKeyRunner:
+    """Writes the fingerprint down. `all_same`: every node is there and has this key. `is_proved`: a PIN was right
+    by it; without that a ledger from an old backup would be tied to a key that was made for another one."""
+
+    def __init__(
+        self, consensus: Consensus, store: LedgerStore, admission: Admission, watch: PinKeyWatch,
+        all_same: Callable[[str], bool], is_proved: Callable[[], bool],
+    ) -> None:  # fmt: skip
+        self._consensus, self._store, self._admission, self._watch = consensus, store, admission, watch
+        self._all_same, self._is_proved = all_same, is_proved
+
+    async def run(self) -> None:
+        await repeat(self.look, POLL_S)
+
+    async def look(self) -> bool:
+        """True when it was written down."""
+        before, own = self._store.document(KIND, KEY), self._watch.own
+        if before is not None and before.body == own.encode():
+            return False
+        if not self._consensus.status().ready or not self._all_same(own):
+            return False
+        if before is None and self._store.accounts_total and not self._is_proved():
+            return False
+        version = before.version if before is not None else 0
+        put = raft_pb2.PutDocument(kind=KIND, key=KEY, body=own.encode(), author=AUTHOR, replaces_version=version)
+        request_id = derived_id(version, f"pin key {own}").to_bytes(16, "big")
+        try:
+            await self._admission.submit(commands=[raft_pb2.Command(request_id=request_id, put_document=put)])
+        except ServiceError as error:
+            _log.warning("the PIN key's fingerprint waits on: %s", type(error).__name__)
+            return False
+        _log.info("the ledger's PINs belong to the key %s", own)
+        return True

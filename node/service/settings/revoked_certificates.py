@@ -1,0 +1,73 @@
+"""Certificates that were withdrawn before their end, as a document of the ledger (kind `refused_certificates`, TOML).
+Each line is the URI name in a certificate and a time: what was issued for that name before it is refused, by every
+service and every node's link. A certificate that is issued later is good, so a name can have a new one.
+
+    "spiffe://kibubu/analyst/amina" = 2027-03-01T09:30:00Z
+"""
+
+from __future__ import annotations
+
+import datetime
+import tomllib
+from collections.abc import Mapping
+from typing import Any
+
+from cryptography import x509
+
+from node.service.settings.in_force import InForce
+from node.storage.books.ledger_store import LedgerStore
+
+KIND, KEY = "refused_certificates", "all"
+SPIFFE_PREFIX = "spiffe://kibubu/"
+_REMEMBERED_MAX = 1_024
+
+
+def refused_from(body: bytes, put_s: float = float("inf")) -> dict[bytes, float]:
+    """By name, the time from which certificates are good: never later than `put_s`, when the document was put, or one
+    wrong date could refuse all certificates that can be made. Raises ValueError with field and rule."""
+    try:
+        table = tomllib.loads(body.decode())
+    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+        raise ValueError(f"body: must be TOML: {error}") from error
+    refused = {}
+    for name, time in table.items():
+        if not name.startswith(SPIFFE_PREFIX) or name.removeprefix(SPIFFE_PREFIX).count("/") != 1:
+            raise ValueError(f"{name[:80]!r}: must be a certificate's URI name, {SPIFFE_PREFIX}ROLE/NAME")
+        if not isinstance(time, datetime.datetime) or time.tzinfo is None:
+            raise ValueError(f"{name}: must be a time with its zone, as 2027-03-01T09:30:00Z, is {time!r}")
+        refused[name.encode()] = min(time.timestamp(), put_s)
+    return refused
+
+
+def check_document(key: str, body: bytes) -> str:
+    """The rule of this kind of document: its key. Raises ValueError."""
+    if key not in ("", KEY):
+        raise ValueError(f"key: must be {KEY}, is {key[:40]!r}")
+    refused_from(body)
+    return KEY
+
+
+class RefusedCertificates:
+    """Asked at every call, so it is one look into a dictionary for all whose name is not in the document."""
+
+    def __init__(self, store: LedgerStore) -> None:
+        nothing: dict[bytes, float] = {}
+        self._in_force = InForce(store, KIND, KEY, lambda one: refused_from(one.body, one.timestamp_ns / 1e9), nothing)
+        self._issued_s: dict[bytes, float] = {}  # of the certificates that were looked at
+
+    def __call__(self, auth_context: Mapping[str, Any]) -> bool:
+        """`auth_context`: as gRPC tells it of a caller, names to lists of bytes."""
+        refused = self._in_force()
+        if not refused:
+            return False
+        good_from_s = max((refused.get(name, 0.0) for name in auth_context.get("peer_uri", ())), default=0.0)
+        return good_from_s > 0 and any(self._issued(pem) < good_from_s for pem in auth_context["x509_pem_cert"])
+
+    def _issued(self, pem: bytes) -> float:
+        issued_s = self._issued_s.get(pem)
+        if issued_s is None:
+            if len(self._issued_s) >= _REMEMBERED_MAX:
+                self._issued_s.clear()
+            issued_s = x509.load_pem_x509_certificate(pem).not_valid_before_utc.timestamp()
+            self._issued_s[pem] = issued_s
+        return issued_s

@@ -1,0 +1,103 @@
+"""Statements of a span of time, and the balance at a moment. Both begin near the moment that is asked about, work for
+the time of a turn, and say where the next call goes on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from kibubu.ledger.v1 import ledger_pb2
+
+from node.ledger.records import OFFSET_BITS, reference_of
+from node.service.payments.history import receipt_text
+from node.service.payments.manual_debits import ManualReceipts
+from node.storage.books.ledger_store import LedgerStore, StoredTransfer
+from node.storage.books.past import newest_move_before
+
+_OFFSET_MASK = (1 << OFFSET_BITS) - 1
+
+
+@dataclass(slots=True)
+class StatementPage:
+    transfers: list[StoredTransfer] = field(default_factory=list)
+    receipts: list[str] = field(default_factory=list)
+    payment_kinds: list[int] = field(default_factory=list)
+    next_reference: int = 0  # of the last transfer that was looked at; 0 = the end
+
+
+def statement_page(
+    store: LedgerStore, account: int, before: int, size: int, from_ns: int, to_ns: int, is_over: Callable[[], bool]
+) -> StatementPage:
+    """Newest first, of from_ns <= time < to_ns (0 = without an end). Raises UnknownReferenceError."""
+    page, receipts = StatementPage(), Receipts(store)
+    for stored in store.history(account, page_start(store, account, before, to_ns)):
+        if stored.timestamp_ns < from_ns:
+            break
+        if not to_ns or stored.timestamp_ns < to_ns:
+            page.transfers.append(stored)
+            receipt, kind = receipts.with_kind(stored)
+            page.receipts.append(receipt)
+            page.payment_kinds.append(kind)
+        if len(page.transfers) == size or is_over():
+            page.next_reference = reference_of(stored.position, stored.offset)
+            break
+    return page
+
+
+def page_start(store: LedgerStore, account: int, before: int, to_ns: int) -> int:
+    """The reference at which the walk back begins; transfers from to_ns on may still come first."""
+    if before:
+        return store.behind(before, account)
+    return newest_move_before(store, account, to_ns).reference if to_ns else store.newest_move(account)[1]
+
+
+class Receipts:
+    """Of the payment that a transfer is a part of, as its payer and payee read it by SMS; "" = of none."""
+
+    def __init__(self, store: LedgerStore) -> None:
+        self._store = store
+        self._known = {0: ("", 0)}
+        self._manual = ManualReceipts(store)
+
+    def with_kind(self, stored: StoredTransfer) -> tuple[str, int]:
+        if receipt := self._manual.of(stored):
+            return receipt, 0
+        group = int(stored.record["group_id_hi"]) << 64 | int(stored.record["group_id_lo"])
+        if group not in self._known:
+            paid = self._store.lookup_payment(group)
+            self._known[group] = (receipt_text(self._store, paid), int(paid.record["kind"])) if paid else ("", 0)
+        return self._known[group]
+
+
+def balance_at(
+    store: LedgerStore, account: int, before: int, time_ns: int, is_over: Callable[[], bool]
+) -> ledger_pb2.GetBalanceAtResponse:
+    """The balance that the account's last transfer before time_ns left. Raises UnknownReferenceError."""
+    if before:
+        reference = store.behind(before, account)
+    else:
+        move = newest_move_before(store, account, time_ns)
+        if move.is_last:
+            return _left_by(store, move.reference, move.balance_minor)
+        reference = move.reference
+    for stored in store.history(account, reference):
+        reference = reference_of(stored.position, stored.offset)
+        if stored.timestamp_ns < time_ns:
+            side = "debit" if int(stored.record["debit_account"]) == account else "credit"
+            return _left_by(store, reference, int(stored.outcome[f"{side}_balance_minor"]))
+        if is_over():
+            return ledger_pb2.GetBalanceAtResponse(next_page_token=str(reference))
+    return ledger_pb2.GetBalanceAtResponse()
+
+
+def _left_by(store: LedgerStore, reference: int, balance_minor: int) -> ledger_pb2.GetBalanceAtResponse:
+    """By a transfer; reference 0 = there is none."""
+    if not reference:
+        return ledger_pb2.GetBalanceAtResponse()
+    position = reference >> OFFSET_BITS
+    return ledger_pb2.GetBalanceAtResponse(
+        balance_minor=balance_minor,
+        position=position,
+        offset=reference & _OFFSET_MASK,
+        timestamp_ns=store.timestamp_at(position),
+    )

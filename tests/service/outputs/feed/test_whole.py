@@ -1,0 +1,119 @@
+"""Every kind of payment in the feed: made by column or record by record, and read whole or in shards."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import repeat
+from typing import Any
+
+import pytest
+from kibubu.feed.v1 import feed_pb2
+
+from node.ledger.statuses import PaymentKind
+from node.service.limits import OUTBOX_SHARDS_MAX
+from node.service.outputs.feed import whole
+from node.service.outputs.feed.events import FeedReader, Page
+from node.service.outputs.feed.shards import WHOLE, Shard, shard_of
+from node.service.rpc.errors import InvalidRequestError
+from tests.service.every_kind.circumstances import COLUMNS
+from tests.service.every_kind.test_every_kind import CELLS, _scene, town  # noqa: F401
+from tests.service.every_kind.ways import AGENT, CUSTOMER, signed_by
+from tests.service.town import Town
+from tests.ussd_edge.sms.events import STYLE, WORDS_OF
+from ussd_edge.sms.limits import SHARDS_MAX
+from ussd_edge.sms.seam import Sms
+from ussd_edge.sms.share import Share
+from ussd_edge.sms.source import Source
+from ussd_edge.sms.texts import texts_of
+from ussd_edge.sms.writing import Style, Writers
+
+pytestmark = pytest.mark.timeout(400)
+PAGE = 25
+
+
+@pytest.fixture(autouse=True)
+def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.service.outputs.feed.events.FEED_EVENTS_IN_PAGE_MAX", PAGE)
+
+
+async def pay_in_every_way(town: Town) -> None:  # noqa: F811
+    if len(events_of(town)) < len(CELLS) // len(COLUMNS):
+        for row, column in CELLS:
+            if column in ("paid", "ugx", "twice", "refused", "spent"):
+                await COLUMNS[column](await _scene(town, row.way, row.to, column))
+        (agent,), (customer,) = (town.parties([kind], shillings=1_500) for kind in (AGENT, CUSTOMER))
+        deposit = {"kind": PaymentKind.CASH_IN, "payee": customer.phone, "amount_minor": 100_000}
+        assert not (
+            await town.leader().pay(town.new_id(), **signed_by(agent), **deposit)
+        ).status  # its float is low now
+
+
+def pages_of(town: Town, **wanted: Any) -> Iterator[Page]:  # noqa: F811
+    store, page = town.node.store, Page(1, 0)
+    reader, last = FeedReader(store, town.leader().view), store.applied_position
+    while page.position <= last:
+        yield (
+            page := reader.read(
+                page.position, page.offset, last, payments=True, transfers=False, notices=True, **wanted
+            )
+        )
+
+
+def events_of(town: Town, **wanted: Any) -> list[feed_pb2.Event]:  # noqa: F811
+    return [event for page in pages_of(town, **wanted) for event in page.events]
+
+
+async def test_by_column_each_event_is_what_it_is_record_by_record(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
+    await pay_in_every_way(town)
+    made, by_column = list[feed_pb2.Event | None](), whole.payments
+    monkeypatch.setattr(whole, "payments", lambda *given: made.extend(own := list(by_column(*given))) or own)
+    quick = events_of(town)
+    monkeypatch.setattr(whole, "payments", lambda view, opened, offsets: repeat(None, len(offsets)))
+    for one, slow in zip(quick, events_of(town), strict=True):
+        assert one == slow
+    assert {PaymentKind(one.payment.payment.kind).name for one in made if one is not None} == {
+        "SEND_MONEY", "PAY_TILL", "PAY_BILL", "BUY_AIRTIME", "CASH_IN", "CASH_OUT", "AGENT_FLOAT", "MERCHANT_PAYOUT",
+        "BULK_PAYOUT",
+    }  # fmt: skip
+
+
+def sent_by(town: Town, index: int, count: int, style: Style) -> list[Sms]:  # noqa: F811
+    """As the outbox of this shard reads the feed."""
+    source, texts = Source(None, WORDS_OF, style, Share(index, count)), []
+    for page in pages_of(town, shard=Shard(index, count), in_columns=True):
+        assert len(page.events) + len(page.rows) <= PAGE
+        assert not any(event.payment.HasField("payer_can_send_today_minor") for event in page.events)
+        plain = whole.as_columns(page.rows) if page.rows else None
+        texts += source.texts_of(feed_pb2.FollowResponse(events=page.events, plain=plain))
+    return texts
+
+
+@pytest.mark.parametrize("language", sorted(WORDS_OF))
+async def test_texts_from_columns_are_those_from_events(town: Town, language: str) -> None:  # noqa: F811
+    await pay_in_every_way(town)
+    events = events_of(town)
+    assert any(event.payment.HasField("payer_can_send_today_minor") for event in events)
+    for brand in ("K", "So long a brand that the full ending makes a second part of most texts"):
+        style = Style(brand=brand, default_language=language)
+        assert sent_by(town, 0, 1, style) == [sms for one in events for sms in texts_of(one, Writers(WORDS_OF, style))]
+
+
+@pytest.mark.parametrize("count", [3, 7])
+async def test_each_text_is_one_shard_s_and_all_of_a_phone_the_same_one_s(town: Town, count: int) -> None:  # noqa: F811
+    await pay_in_every_way(town)
+    assert len(events_of(town, shard=Shard(0, count))) < len(events_of(town))
+    found = [(sms, index) for index in range(count) for sms in sent_by(town, index, count, STYLE)]
+    assert Counter(sms for sms, _ in found) == Counter(sent_by(town, 0, 1, STYLE))
+    with_account = {(sms.msisdn, index) for sms, index in found if "Show this code to an agent" not in sms.text}
+    assert len(with_account) == len(dict(with_account))
+
+
+def test_so_many_shards() -> None:
+    assert SHARDS_MAX == OUTBOX_SHARDS_MAX
+    assert shard_of(feed_pb2.Shard()) == WHOLE
+    last = Shard(OUTBOX_SHARDS_MAX - 1, OUTBOX_SHARDS_MAX)
+    assert shard_of(last.message()) == Shard.of_key(last.key("holder")) == last
+    for index, count in ((0, OUTBOX_SHARDS_MAX + 1), (2, 2), (1, 0)):
+        with pytest.raises(InvalidRequestError, match="shard: the index"):
+            shard_of(feed_pb2.Shard(index=index, count=count))
