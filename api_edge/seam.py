@@ -8,15 +8,31 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
+from kibubu.business.v1 import callbacks_pb2
 from kibubu.business.v1.common_pb2 import Credential, Refusal
 
-from api_edge.callbacks.seam import ReadValidation, RenderCallback
 from api_edge.credentials import usual_credential
 from api_edge.limits import BODY_BYTES_MAX, JSON_VALUES_MAX
 from api_edge.request import Request
+
+
+class Rendered(NamedTuple):
+    """A callback in a dialect's format. Signing, sending and retrying are the same for all dialects."""
+
+    body: bytes
+    method: str = "POST"
+    content_type: str = "application/json"
+    headers: tuple[tuple[str, str], ...] = ()
+    url: str = ""  # instead of the event's
+
+
+RenderCallback = Callable[[callbacks_pb2.Event], Rendered | None]
+"""The same event gives the same bytes. None = the dialect sends nothing for it."""
+ReadValidation = Callable[[bytes], callbacks_pb2.Verdict | None]
+"""Reads the body of an answer. None = it is not understood, and the registered default decides."""
 
 JSON = "application/json"
 _encode = msgspec.json.Encoder(decimal_format="number").encode

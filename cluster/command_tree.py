@@ -26,7 +26,7 @@ class _LazyCommands(UserDict[str, Any]):
     def __getitem__(self, name: str) -> Any:
         if isinstance(place := self.data[name], str):
             module, _, function = place.partition(":")
-            self.data[name] = getattr(importlib.import_module(f"cluster.commands.{module}"), function)
+            self.data[name] = getattr(importlib.import_module(module, "cluster.commands"), function)
             _equip(self.data[name])
         return self.data[name]
 
@@ -35,8 +35,8 @@ class Root(click.Group):
     def __init__(
         self, *arguments: Any, places: Mapping[str, str], sections: Mapping[str, Sequence[str]], **settings: Any
     ) -> None:
-        """`places` says where each command is, as module:function under cluster.commands. `sections` lists the commands
-        under each heading of the help."""
+        """`places` says where each command is, as module:function; a leading dot stands for cluster.commands.
+        `sections` lists the commands under each heading of the help."""
         super().__init__(*arguments, **settings)
         self.commands = _LazyCommands(places)
         self.params += _common_options(self)

@@ -40,7 +40,7 @@ OF_LOCAL_CLUSTER = ("node", "edge", "fraud")
 # Several extras have the same library, so the code that wants it decides which of them is advised.
 _OF_CODE = {
     "cluster.bench": "bench", "cluster.chaos": "bench", "cluster.operations.statement_pdf": "pdf",
-    "console.bench": "bench", "fraud": "training", "node": "node", "console": "console",
+    "fraud": "training", "node": "node", "console": "console",
 }  # fmt: skip
 _LIBRARY_OF_MODULE = {"fpdf": "fpdf2", "sklearn": "scikit-learn", "grpc_reflection": "grpcio-reflection"}
 

@@ -8,14 +8,11 @@ from __future__ import annotations
 
 import atexit
 import contextlib
-import os
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
-
-from cluster.home import default_home
 
 PROJECT_ROOT = Path(__file__).resolve().parent.parent
 HOME_VARIABLE = "KIBUBU_HOME"
@@ -230,34 +227,6 @@ def needs_local_processes() -> LayoutError:
         f"this command works on the processes and folders of a local cluster, but --cluster or {CLUSTER_VARIABLE} "
         "names one on other machines; there systemctl starts and stops (docs/operate/hosts/install.md)"
     )
-
-
-def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layout:
-    """Of the local cluster. Raises LayoutError where another one is named."""
-    if environment.get(CLUSTER_VARIABLE):
-        raise needs_local_processes()
-    home = Path(environment.get(HOME_VARIABLE) or default_home(environment)).expanduser().absolute()
-    raw = environment.get(PORT_BASE_VARIABLE) or str(PORT_BASE_DEFAULT)
-    if not (raw.isascii() and raw.isdecimal() and 1_024 <= int(raw) <= 65_535 - PORTS_PER_CLUSTER):
-        raise LayoutError(f"{PORT_BASE_VARIABLE}: must be 1024..{65_535 - PORTS_PER_CLUSTER}, is {raw!r}")
-    return Layout(home=home, port_base=int(raw), callback_hosts=())
-
-
-def existing_layout() -> Layout:
-    """Of the cluster that KIBUBU_CLUSTER names, else of the local one. Raises LayoutError when there is none."""
-    if file := os.environ.get(CLUSTER_VARIABLE):
-        from cluster.remote import read_cluster_file  # it builds on this module
-
-        return read_cluster_file(Path(file))
-    layout = layout_from_environment()
-    if not (layout.certificates / "ca.crt").exists():
-        raise LayoutError(f"there is no cluster in {layout.home}; `kibubu up` makes one")
-    return layout
-
-
-def home_currency() -> str:
-    """Of amounts and national phone numbers where a command is given no other. Raises LayoutError."""
-    return existing_layout().currency if os.environ.get(CLUSTER_VARIABLE) else CURRENCY
 
 
 def _is_free(port: int) -> bool:

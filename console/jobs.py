@@ -12,7 +12,7 @@ from typing import Any
 
 from cluster.calls import Caller, CallError
 from cluster.operations.bulk import StoppedError
-from cluster.operations.lifecycle import ClusterError
+from cluster.operations.services import ClusterError
 from console.limits import JOB_WAIT_S, JOBS_MAX, JOBS_RUNNING_MAX
 from console.web.languages import N_, Sentence
 from console.web.refusals import RefusedError

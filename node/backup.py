@@ -9,32 +9,13 @@ import sys
 import time
 from pathlib import Path
 
-from kibubu_process.config import ConfigError
 from node.backups.loss import loss_of
+from node.backups.node_store import FAILURES, store_config
 from node.ledger.generation import Generation, parse_generation
-from node.ledger.history import BrokenHistoryError
-from node.ledger.ruleset import UnknownRulesError
 from node.service.config import NodeConfig, load_config
 from node.storage.backup import restore, take
-from node.storage.books.ledger_db import ForeignDataError
-from node.storage.books.ledger_store import StoreConfig
-from node.storage.disk.damage import STORAGE_FAILURES, DamagedFolderError
-from node.storage.disk.host import FolderInUseError
-from node.storage.disk.room import map_bytes_for
-from node.storage.journal.errors import RaftLogError
 from node.storage.ledger_end import LedgerEnd, end_of
 from node.storage.manifest import BackupError, check_backup
-from node.storage.snapshot_files import SnapshotError
-
-FAILURES = (
-    BackupError, BrokenHistoryError, ConfigError, DamagedFolderError, FolderInUseError, ForeignDataError, RaftLogError,
-    SnapshotError, UnknownRulesError, OSError, ValueError, *STORAGE_FAILURES,
-)  # fmt: skip
-
-
-def store_config(config: NodeConfig) -> StoreConfig:
-    map_bytes = map_bytes_for(config.data_dir, config.map_gib)
-    return StoreConfig(config.cluster_id, config.node_id, map_bytes=map_bytes, reserve_bytes=config.reserve_mib << 20)
 
 
 def main() -> int:

@@ -11,10 +11,10 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.calls import Caller, CallError
 from cluster.ids import new_id
 from cluster.layout import Layout
-from cluster.operations import lifecycle, processes
-from cluster.operations.accounts import LEDGER_KES
+from cluster.operations import processes
 from cluster.operations.health import checks, wait_healthy
-from cluster.vocabulary import CODE_BENCH, STATUS_OK
+from cluster.operations.services import start_service
+from cluster.vocabulary import CODE_BENCH, LEDGER_KES, STATUS_OK
 
 SERVING_S_MAX = 5.0  # the target
 GIVE_UP_S = 600.0
@@ -45,7 +45,7 @@ def measure_restart(layout: Layout, caller: Caller, accounts: list[int], stored:
     for node_id in layout.node_ids:
         processes.kill(layout.pid_file(node_id))
     for node_id in layout.node_ids:
-        lifecycle.start_service(layout, node_id)
+        start_service(layout, node_id)
     _transfer_until_taken(caller, accounts, started_s + GIVE_UP_S)
     first_transfer_s = time.monotonic() - started_s
     every = checks(layout, caller, prometheus=False)

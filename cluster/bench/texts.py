@@ -24,7 +24,8 @@ from cluster.bench.texts_check import Owed, judged, most_within, per_second
 from cluster.bench.texts_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Gateway, mock_gateway
 from cluster.bench.texts_outboxes import Outboxes, begin_book
 from cluster.calls import Caller, operator_caller
-from cluster.layout import NODE_IDS, Layout, layout_from_environment
+from cluster.environment import layout_from_environment
+from cluster.layout import NODE_IDS, Layout
 from cluster.setup.demo import DEMO_PIN, TIER_OF_KENYA, DemoAccount, create_accounts
 from cluster.temporary import temporary_cluster
 from cluster.vocabulary import AccountKind

@@ -10,11 +10,17 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from cluster.bench.feed import TransferFeed
 from cluster.ids import counted_id
-from cluster.operations.accounts import LEDGER_KES
 from cluster.packed import IdSource, fresh_batch, template
 from cluster.progress import Say
 from cluster.setup.demo import ISSUANCE, SeedError
-from cluster.vocabulary import CODE_ISSUE, COMMAND_EXISTS, COMMAND_OK, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from cluster.vocabulary import (
+    CODE_ISSUE,
+    COMMAND_EXISTS,
+    COMMAND_OK,
+    DEBITS_MUST_NOT_EXCEED_CREDITS,
+    LEDGER_KES,
+    AccountKind,
+)
 from kibubu_client import Client
 
 OPENING_MINOR = 100_000_000

@@ -21,7 +21,7 @@ from cluster.chaos.events import Event
 from cluster.chaos.network import Network
 from cluster.chaos.watches import LeaderWatch, MemoryWatch, memory_bytes
 from cluster.layout import NODE_IDS, Launch
-from cluster.operations import lifecycle, processes
+from cluster.operations import processes, services
 from cluster.operations.health import find_leader, is_serving, listens, node_status
 from cluster.progress import Say
 
@@ -95,12 +95,12 @@ class Ground:
     def start(self, name: str, launch: Launch | None = None) -> None:
         """In another way than usual, once, when a launch is given. A process that has ended by itself gives its
         addresses back only when its last thread is gone, so they are waited for."""
-        addresses = lifecycle.addresses(self.layout, name)
+        addresses = services.addresses(self.layout, name)
         wait_for(lambda: not any(listens(address) for address in addresses), ADDRESS_WAIT_S)
         layout = self.layout
         if launch is not None:
             layout = dataclasses.replace(layout, launches={**layout.launches, name: launch})
-        lifecycle.start_service(layout, name)
+        services.start_service(layout, name)
 
     def runs(self, name: str) -> bool:
         return processes.find_process(self.layout.pid_file(name)) is not None

@@ -10,9 +10,8 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.calls import CallError, NotAppliedError
 from cluster.chaos.events import Event
 from cluster.chaos.ground import Ground
-from cluster.operations.accounts import LEDGER_KES
 from cluster.packed import IdSource, fresh_batch, template
-from cluster.vocabulary import CODE_CHAOS
+from cluster.vocabulary import CODE_CHAOS, LEDGER_KES
 
 _FIRST_S = 2.0  # by then it must know that it leads nobody
 _CALL_TIMEOUT_S = 5.0

@@ -37,11 +37,10 @@ from cluster.clients import operator_client
 from cluster.ids import fixed_id
 from cluster.layout import Layout
 from cluster.operations import bulk, inspection
-from cluster.operations.accounts import LEDGER_KES
 from cluster.operations.health import find_leader, node_status
 from cluster.packed import IdSource, fresh_batch, template
 from cluster.progress import Say
-from cluster.vocabulary import CODE_ISSUE, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from cluster.vocabulary import CODE_ISSUE, DEBITS_MUST_NOT_EXCEED_CREDITS, LEDGER_KES, AccountKind
 from kibubu_client import Client
 
 ACCOUNTS = 40

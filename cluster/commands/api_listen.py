@@ -12,7 +12,8 @@ import click
 from cluster import output, progress
 from cluster.called import command_name
 from cluster.commands.person import AS, caller_as
-from cluster.layout import LOOPBACK, Layout, existing_layout
+from cluster.environment import existing_layout
+from cluster.layout import LOOPBACK, Layout
 from cluster.vocabulary import SANDBOX_BUSINESS
 
 if TYPE_CHECKING:

@@ -67,7 +67,7 @@ def move(before: datetime | None, everything: bool, yes: bool, person: str) -> N
 
 @contextlib.contextmanager
 def _archives(person: str) -> Iterator[Archives]:
-    from cluster.layout import existing_layout
+    from cluster.environment import existing_layout
     from cluster.operations.archive import Archives
 
     with caller_as(person) as caller:

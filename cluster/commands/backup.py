@@ -13,7 +13,8 @@ from typing import Any
 import click
 
 from cluster import confirmation, output, progress
-from cluster.layout import NODE_IDS, PROJECT_ROOT, SMS, Layout, LayoutError, existing_layout
+from cluster.environment import existing_layout
+from cluster.layout import NODE_IDS, PROJECT_ROOT, SMS, Layout, LayoutError
 
 _FOLDER = click.argument("folder", type=click.Path(path_type=Path))
 _GENERATION = re.compile(r"--generation \S+")

@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from cluster import output
-from cluster.layout import layout_from_environment
+from cluster.environment import layout_from_environment
 from cluster.output import Report
 from cluster.vocabulary import BATCH_ROWS_MAX
 
@@ -177,7 +177,7 @@ def _fraud_cost(options: dict[str, Any]) -> None:
     from cluster.bench.people import Size
     from cluster.bench.repeats import Pace
     from cluster.bench.run import WrongBooksError
-    from cluster.operations.lifecycle import ClusterError
+    from cluster.operations.services import ClusterError
     from cluster.temporary import temporary_cluster
     from kibubu_process.small_calls import read_calls_where_they_are_taken
 

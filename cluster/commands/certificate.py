@@ -6,7 +6,8 @@ import click
 
 from cluster import confirmation, output
 from cluster.commands.person import AS, caller_as, cluster_errors
-from cluster.layout import OPERATOR, existing_layout
+from cluster.environment import existing_layout
+from cluster.layout import OPERATOR
 
 _TO_THE_HOSTS = "`kibubu host make`, then install the bundles and hand out the staff's folders"
 

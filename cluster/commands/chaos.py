@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from cluster import output
-from cluster.layout import layout_from_environment
+from cluster.environment import layout_from_environment
 
 _TERMINATED = 128 + signal.SIGTERM
 

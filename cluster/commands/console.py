@@ -9,7 +9,8 @@ import click
 from cluster import output
 from cluster.commands.person import AS, IN_CURRENCY, caller_as, cluster_errors
 from cluster.confirmation import YES, confirm_at_terminal
-from cluster.layout import Layout, existing_layout
+from cluster.environment import existing_layout
+from cluster.layout import Layout
 from cluster.vocabulary import CONSOLE_ROLES, RIGHT_NAMES
 
 

@@ -13,8 +13,8 @@ import click
 
 from cluster import output, progress
 from cluster.commands.person import usual_caller
+from cluster.environment import existing_layout
 from cluster.json_fields import fields_of
-from cluster.layout import existing_layout
 from cluster.money import currency_of
 
 if TYPE_CHECKING:

@@ -17,7 +17,8 @@ from cluster.commands.fraud_training import choose_band, evaluate_model, simulat
 from cluster.commands.imports import import_labels
 from cluster.commands.person import AS, AUTHOR, ID, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
-from cluster.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError, existing_layout, layout_from_environment
+from cluster.environment import existing_layout, layout_from_environment
+from cluster.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError
 
 
 @click.group()

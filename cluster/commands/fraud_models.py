@@ -9,7 +9,8 @@ import click
 from cluster import output
 from cluster.commands.person import AS, AUTHOR, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
-from cluster.layout import OPERATOR, existing_layout
+from cluster.environment import existing_layout
+from cluster.layout import OPERATOR
 from cluster.output import Report
 
 _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)

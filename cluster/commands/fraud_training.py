@@ -11,8 +11,9 @@ import click
 from cluster import output, progress
 from cluster.commands.fraud_models import print_tables
 from cluster.commands.person import caller_as
+from cluster.environment import existing_layout
 from cluster.errors import expected
-from cluster.layout import OPERATOR, existing_layout
+from cluster.layout import OPERATOR
 
 if TYPE_CHECKING:
     from fraud.commands import Search

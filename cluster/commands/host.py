@@ -11,7 +11,8 @@ import click
 from cluster import confirmation, errors, output
 from cluster.commands import host_keys
 from cluster.commands.person import AS, caller_as, cluster_errors
-from cluster.layout import CLUSTER_VARIABLE, existing_layout
+from cluster.environment import existing_layout
+from cluster.layout import CLUSTER_VARIABLE
 
 if TYPE_CHECKING:
     from cluster.host.making import Made

@@ -13,26 +13,18 @@ from cluster.called import command_name
 from cluster.commands.api_listen import line_to_paste
 from cluster.commands.person import cluster_errors, usual_caller
 from cluster.confirmation import YES, confirm_at_terminal
+from cluster.environment import existing_layout, layout_from_environment
 from cluster.errors import expected
-from cluster.layout import (
-    API,
-    HOME_VARIABLE,
-    NODE_IDS,
-    PROMETHEUS,
-    Layout,
-    LayoutError,
-    existing_layout,
-    layout_from_environment,
-)
+from cluster.layout import API, HOME_VARIABLE, NODE_IDS, PROMETHEUS, Layout, LayoutError
 
 _NODE = click.argument("node", type=click.Choice(NODE_IDS))
 
 
 def _clear_errors() -> contextlib.AbstractContextManager[None]:
-    from cluster.operations import lifecycle, processes
+    from cluster.operations import processes, services
     from cluster.setup.first_accounts import SeedError
 
-    return cluster_errors(SeedError, lifecycle.ClusterError, processes.ProcessError)
+    return cluster_errors(SeedError, services.ClusterError, processes.ProcessError)
 
 
 def _layout() -> Layout:
@@ -46,7 +38,7 @@ def _layout() -> Layout:
 def up(*, prometheus: bool, empty: bool) -> None:
     """Start everything, wait until it is healthy, seed the demo customers. Twice changes nothing."""
     from cluster.calls import operator_caller
-    from cluster.operations import fraud_mode, grafana, lifecycle
+    from cluster.operations import fraud_mode, grafana, lifecycle, services
     from cluster.setup import demo
 
     layout = _layout()
@@ -57,7 +49,7 @@ def up(*, prometheus: bool, empty: bool) -> None:
     dashboard = grafana.up(layout, click.echo)
     if empty and has_demo:
         click.echo(f"the demo's people were here before; a new {HOME_VARIABLE} begins without them")
-    running = {name: lifecycle.addresses(layout, name)[0] for name in lifecycle.running(layout)}
+    running = {name: services.addresses(layout, name)[0] for name in lifecycle.running(layout)}
     output.result(home=layout.home, addresses=running, fraud_mode=mode, has_demo=has_demo, grafana=dashboard)
     if not output.is_json():
         _print_addresses(layout, mode, has_demo=has_demo, dashboard=dashboard)

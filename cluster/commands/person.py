@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from cluster.environment import existing_layout, home_currency
 from cluster.errors import expected
-from cluster.layout import CURRENCY, OPERATOR, LayoutError, existing_layout, home_currency
+from cluster.layout import CURRENCY, OPERATOR, LayoutError
 from cluster.money import AmountError, parse_amount_minor
 from node.ledger.currencies import CURRENCIES
 

@@ -8,7 +8,7 @@ import click
 
 from cluster import output
 from cluster.commands.person import usual_caller
-from cluster.layout import existing_layout
+from cluster.environment import existing_layout
 
 _PASSES_S = 1.0  # `status` does not report trouble that ends within this time
 

@@ -9,10 +9,10 @@ from contextlib import suppress
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
-from cluster.layout import home_currency
+from cluster.environment import home_currency
 from node.ledger.currencies import CURRENCIES
 
-LEDGER_KES, HOME_CURRENCY = 404, "KES"
+HOME_CURRENCY = "KES"
 HANDLE_KEYS = ("msisdn", "till", "paybill", "agent", "walletid", "system")
 
 

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import shutil
 from collections.abc import Callable, Collection, Mapping
 
 from cluster import extras
 from cluster.called import command_name
 from cluster.calls import Caller, CallError, operator_caller
-from cluster.layout import API, EDGE, FRAUD, GRAFANA, NODE_IDS, PROJECT_ROOT, PROMETHEUS, REVIEW, SMS, Layout
+from cluster.layout import API, FRAUD, GRAFANA, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout
 from cluster.operations import fraud_mode, people, processes
-from cluster.operations.health import answers_http, checks, listens, node_status, proves_role, wait_healthy
+from cluster.operations.health import answers_http, checks, node_status, proves_role, wait_healthy
+from cluster.operations.services import ClusterError, addresses, start_service
 from cluster.operations.wellness import wait_well
 from cluster.packages import ensure_packages
 from cluster.progress import Say
@@ -26,10 +26,6 @@ from kibubu_client.channels import NODE
 HEALTHY_TIMEOUT_S = 180.0  # the first start compiles the kernels; later ones load them from the cache
 SEED_DEADLINE_S = 30.0
 WELL_TIMEOUT_S = 10.0  # the cluster works by then, so a node's remaining trouble is only reported
-
-
-class ClusterError(Exception):
-    """The cluster cannot be brought up; the message says which process and why."""
 
 
 def up(
@@ -175,67 +171,6 @@ def _prometheus_program(say: Say) -> str | None:
     for line in ensure_packages():
         say(line)
     return shutil.which("prometheus")
-
-
-def start_service(layout: Layout, name: str) -> bool:
-    """False when it runs already. Raises ClusterError when somebody else has its address."""
-    pid_file = layout.pid_file(name)
-    if processes.find_process(pid_file) is not None:
-        return False
-    for address in addresses(layout, name):
-        if listens(address):
-            raise ClusterError(
-                f"{name}: another process listens on {address}; stop it, or choose other ports with KIBUBU_PORT_BASE"
-            )
-    layout.data_dir(name).mkdir(parents=True, exist_ok=True, mode=0o700)
-    try:
-        return processes.start(
-            name,
-            _prometheus_command(layout) if name == PROMETHEUS else layout.command(name),
-            pid_file=pid_file,
-            log_file=layout.log_file(name),
-            cwd=PROJECT_ROOT,
-            environment={**_environment(), **layout.launch(name).environment},
-        )
-    except processes.ProcessError as error:
-        raise ClusterError(str(error)) from error
-
-
-def addresses(layout: Layout, name: str) -> tuple[str, ...]:
-    if name in NODE_IDS:
-        return (layout.api_address(name), layout.peer_address(name), layout.metrics_address(name))
-    if name == FRAUD:
-        return (layout.fraud_address, layout.metrics_address(FRAUD))
-    if name == EDGE:
-        return (layout.edge_address, layout.metrics_address(EDGE))
-    if name == SMS:
-        return (layout.metrics_address(SMS),)
-    if name == REVIEW:
-        return (layout.review_address, layout.metrics_address(REVIEW))
-    if name == API:
-        return (layout.api_edge_address, layout.metrics_address(API))
-    return (layout.prometheus_address,)
-
-
-def _environment() -> dict[str, str]:
-    paths = [str(PROJECT_ROOT), str(PROJECT_ROOT / "proto" / "gen")]
-    if os.environ.get("PYTHONPATH"):
-        paths.append(os.environ["PYTHONPATH"])
-    # No server multiplies matrices, and OpenBLAS's threads spin for a while after each start.
-    return {"OPENBLAS_NUM_THREADS": "1", **os.environ, "PYTHONPATH": os.pathsep.join(paths), "PYTHONUNBUFFERED": "1"}
-
-
-def _prometheus_command(layout: Layout) -> list[str]:
-    program = shutil.which("prometheus")
-    if program is None:
-        raise ClusterError("prometheus is not installed")
-    return [
-        program,
-        f"--config.file={layout.config_file(PROMETHEUS)}",
-        f"--storage.tsdb.path={layout.data_dir(PROMETHEUS)}",
-        "--storage.tsdb.retention.time=8d",  # an alert compares with a week ago
-        f"--web.listen-address={layout.prometheus_address}",
-    ]
 
 
 def down(layout: Layout, say: Say) -> int:

@@ -14,7 +14,7 @@ from cluster.calls import DEADLINE_S, Caller
 from cluster.layout import Layout
 from cluster.operations import processes
 from cluster.operations.health import find_leader, node_status
-from cluster.operations.lifecycle import ClusterError, start_service
+from cluster.operations.services import ClusterError, start_service
 from cluster.operations.wellness import wait_well
 from cluster.progress import Say
 from kibubu_process.settings import host_and_port

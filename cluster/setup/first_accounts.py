@@ -9,12 +9,12 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.calls import Caller
 from cluster.ids import fixed_id
-from cluster.operations.accounts import LEDGER_KES
 from cluster.vocabulary import (
     CODE_ISSUE,
     COMMAND_EXISTS,
     COMMAND_OK,
     DEBITS_MUST_NOT_EXCEED_CREDITS,
+    LEDGER_KES,
     STATUS_OK,
     AccountKind,
 )

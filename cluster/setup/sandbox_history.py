@@ -13,9 +13,8 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.calls import Caller
 from cluster.ids import fixed_id
 from cluster.json_fields import name_in
-from cluster.operations.accounts import LEDGER_KES
 from cluster.setup.first_accounts import SeedError
-from cluster.vocabulary import CODE_OPERATOR, STATUS_OK
+from cluster.vocabulary import CODE_OPERATOR, LEDGER_KES, STATUS_OK
 from kibubu_client.records import pack_transfer, replies_from_bytes
 from node.ledger.statuses import Status
 

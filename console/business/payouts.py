@@ -14,7 +14,6 @@ from cluster.setup.people import BUSINESS
 from console.business.own import accepted, account_in_form, credential_of, own_key, rule_of, shortened
 from console.business.today import balance_of
 from console.limits import ROWS_SHOWN_MAX
-from console.operations.outlets import phone_in_form
 from console.web.languages import N_
 from console.web.refusals import RefusedError
 from console.web.routes import Pages
@@ -66,7 +65,7 @@ def _payouts(visit: Visit) -> Response:
 def _pay_out(visit: Visit) -> Response:
     account = account_in_form(visit, own_key(visit))
     letters, here = account.currency, f"/business/pay?account={account.account_number}"
-    payee = Party(kind="msisdn", number=phone_in_form(visit, letters))
+    payee = Party(kind="msisdn", number=visit.phone(letters))
     amount_minor, reference = (
         visit.amount_minor("amount", currency_named(letters)),
         visit.short("reference", _REFERENCE_BYTES_MAX),

@@ -15,8 +15,8 @@ from cluster.calls import Caller
 from cluster.layout import PORT_BASE_DEFAULT, Layout
 from cluster.operations import rolling
 from cluster.operations.health import find_leader, node_status
-from cluster.operations.lifecycle import ClusterError
 from cluster.operations.same_settings import setting_lines
+from cluster.operations.services import ClusterError
 from cluster.operations.wellness import wait_well
 from cluster.remote import RemoteLayout
 from cluster.setup.people import OPERATIONS

@@ -14,7 +14,6 @@ from console.web.languages import N_
 from console.web.refusals import RefusedError, refused_by_ledger
 from console.web.routes import Pages
 from console.web.visit import Visit
-from kibubu_client.phones import normalised
 
 pages = Pages()
 _NAME_BYTES_MAX, _DIGITS_MAX = 64, 8
@@ -23,12 +22,6 @@ _NAME_BYTES_MAX, _DIGITS_MAX = 64, 8
 @pages.get("/outlets", (OPERATIONS,))
 def _form(visit: Visit) -> Response:
     return visit.page("operations/outlets.html", kinds=OUTLETS, currencies=currencies_in_use(visit))
-
-
-def phone_in_form(visit: Visit, letters: str) -> str:
-    if not (phone := normalised(visit.needed("phone"), letters)):
-        raise RefusedError(N_("This is no mobile number."), field="phone")
-    return phone
 
 
 @pages.post("/outlets", (OPERATIONS,), back=_form)
@@ -43,9 +36,7 @@ def _propose(visit: Visit) -> Response:
         {"number": ledger_pb2.Handle(key=kind, value=number, ledger=currency.number)},
     )
     if visit.text("phone"):
-        handles["phone"] = ledger_pb2.Handle(
-            key="msisdn", value=phone_in_form(visit, currency.letters), ledger=currency.number
-        )
+        handles["phone"] = ledger_pb2.Handle(key="msisdn", value=visit.phone(currency.letters), ledger=currency.number)
     taken = visit.ask(LedgerServiceStub, "LookupAccounts", ledger_pb2.LookupAccountsRequest(handles=handles.values()))
     for field, account in zip(handles, taken.accounts, strict=True):
         if account.account_number:

@@ -24,6 +24,7 @@ from console.web import languages, templates
 from console.web.guards import Upload
 from console.web.languages import N_, Sentence
 from console.web.refusals import RefusedError, not_found
+from kibubu_client.phones import normalised
 from kibubu_tables import values
 from node.ledger.currencies import CURRENCIES, Currency
 
@@ -127,6 +128,11 @@ class Visit:
                 example=example,
             )
         return amount_minor
+
+    def phone(self, letters: str) -> str:
+        if not (phone := normalised(self.needed("phone"), letters)):
+            raise RefusedError(N_("This is no mobile number."), field="phone")
+        return phone
 
     def day(self, name: str, default: date | None = None) -> date:
         if not self.text(name) and default is not None:

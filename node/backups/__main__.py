@@ -17,10 +17,10 @@ from typing import Any
 
 from kibubu_process.logs import log_refusal
 from kibubu_process.watching import begin_watching
-from node.backup import FAILURES, store_config
 from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
 from node.backups.damage import CHECK_HOURS, check_store, is_check_due, repair_store, report_damage
 from node.backups.loss import age_of
+from node.backups.node_store import FAILURES, store_config
 from node.backups.restic import Restic, ResticError
 from node.backups.restoring import plan_restore, restore_copy
 from node.backups.storing import Site, remove_outdated, store_copy

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from PIL import Image
 
-from cluster.layout import existing_layout
+from cluster.environment import existing_layout
 from cluster.setup.demo import DEMO_PIN
 from tests.cluster import test_browser_phone
 from tests.cluster.test_browser_phone import Phone

@@ -15,9 +15,10 @@ import pytest
 
 from cluster.calls import Caller
 from cluster.layout import EDGE, Layout
-from cluster.operations import lifecycle, processes
+from cluster.operations import processes
 from cluster.operations.accounts import find_account
 from cluster.operations.health import find_leader
+from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN
 from tests.cluster.phone import Customer, balance_minor, dial, wait_for
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Wire, replay
@@ -43,7 +44,7 @@ def start_edge(layout: Layout) -> None:
         except httpx.HTTPError:
             return False
 
-    assert lifecycle.start_service(layout, EDGE)
+    assert start_service(layout, EDGE)
     wait_for(answers)
 
 

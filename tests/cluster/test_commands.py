@@ -12,13 +12,13 @@ import psutil
 import pytest
 
 from cluster.layout import free_port_base
-from cluster.operations import lifecycle
+from cluster.operations.services import process_environment
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
 def kibubu(home: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    environment = lifecycle._environment() | {"KIBUBU_HOME": str(home), "KIBUBU_PORT_BASE": str(free_port_base())}
+    environment = process_environment() | {"KIBUBU_HOME": str(home), "KIBUBU_PORT_BASE": str(free_port_base())}
     return subprocess.run(
         [sys.executable, "-m", "cluster", *arguments], env=environment, cwd=home, capture_output=True, text=True,
         timeout=280, check=False,

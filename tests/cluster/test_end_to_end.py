@@ -19,10 +19,11 @@ from cluster.clients import operator_client
 from cluster.ids import new_id
 from cluster.layout import FRAUD, NODE_IDS, Layout
 from cluster.operations import inspection, lifecycle, processes
-from cluster.operations.accounts import LEDGER_KES, find_account
+from cluster.operations.accounts import find_account
 from cluster.operations.health import find_leader, node_status
+from cluster.operations.services import process_environment, start_service
 from cluster.setup.demo import DEMO_PIN
-from cluster.vocabulary import CODE_OPERATOR
+from cluster.vocabulary import CODE_OPERATOR, LEDGER_KES
 from kibubu_client import new_id as new_number
 from kibubu_client import pack_transfer
 from tests.cluster.command import kibubu, result_of
@@ -184,7 +185,7 @@ def test_the_leader_is_killed_while_money_moves(cluster: Layout, operator: Calle
     assert asyncio.run(send()) == 200
     assert balance_minor(operator, payee) == 1_000_000 + 200 * 10
     assert find_leader(operator, cluster) != killed
-    assert lifecycle.start_service(cluster, killed)
+    assert start_service(cluster, killed)
     wait_for(lambda: _positions(cluster, operator) is not None)
     verdict = inspection.verify(cluster, operator)
     assert verdict.problems == []
@@ -224,7 +225,7 @@ def test_without_the_sidecar_small_payments_pass_and_large_ones_are_held(
     assert (large.status_name, large.decision) == ("held_for_review", 5)
     found = find_account(operator, payer)
     assert found.balance_minor - found.available_minor == 2_000_000 + large.fee_minor
-    assert lifecycle.start_service(cluster, FRAUD)
+    assert start_service(cluster, FRAUD)
     wait_for(lambda: pay(operator, payer, payee, 5_000).decision == 1)
 
 
@@ -269,7 +270,7 @@ def test_a_node_refuses_another_clusters_folder(cluster: Layout, operator: Calle
         config.write_text(text.replace(old, new, 1), encoding="utf-8")
         done = subprocess.run(
             [sys.executable, "-m", "node", "--config", str(config)],
-            env=lifecycle._environment(), capture_output=True, text=True, timeout=60, check=False,
+            env=process_environment(), capture_output=True, text=True, timeout=60, check=False,
         )  # fmt: skip
         assert done.returncode == 2, done.stderr
         assert complaint in done.stderr

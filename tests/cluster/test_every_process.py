@@ -19,8 +19,9 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from cluster.calls import Caller
 from cluster.ids import new_id
 from cluster.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout
-from cluster.operations import lifecycle, processes
+from cluster.operations import processes
 from cluster.operations.health import find_leader
+from cluster.operations.services import start_service
 from cluster.setup.certificates import tls_paths
 from cluster.setup.demo import DEMO_PIN
 from kibubu_client.channels import COMMAND_TO_NODE, COMMAND_TO_SIDECAR
@@ -258,7 +259,7 @@ def test_the_leader_dies_between_pin_and_answer(cluster: Layout, operator: Calle
         if first.startswith("END Sent"):
             assert retry == first
         assert (balance_minor(operator, payer), balance_minor(operator, payee)) == (949_300, 50_001)
-    assert lifecycle.start_service(cluster, killed)
+    assert start_service(cluster, killed)
 
 
 def test_a_payment_that_was_not_told_is_looked_up(cluster: Layout, operator: Caller, customer: Customer) -> None:

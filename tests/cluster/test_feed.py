@@ -12,9 +12,10 @@ from cluster.calls import Caller
 from cluster.clients import operator_client
 from cluster.layout import NODE_IDS, Layout
 from cluster.operations import lifecycle, processes
-from cluster.operations.accounts import LEDGER_KES, find_account
+from cluster.operations.accounts import find_account
 from cluster.operations.health import find_leader
-from cluster.vocabulary import CODE_OPERATOR
+from cluster.operations.services import start_service
+from cluster.vocabulary import CODE_OPERATOR, LEDGER_KES
 from kibubu_client import Client, KibubuError, new_id, pack_transfer
 from node.ledger.entry import decode_entry
 
@@ -68,7 +69,7 @@ async def test_leaders_die_and_the_feed_goes_on(cluster: Layout, operator: Calle
             elif len(killed) == KILLS and len(seen) >= killed[-1][1] + BETWEEN_KILLS:
                 break
             if len(killed) == 1 and len(seen) == killed[0][1] + BETWEEN_KILLS // 2:
-                await asyncio.to_thread(lifecycle.start_service, cluster, killed[0][0])
+                await asyncio.to_thread(start_service, cluster, killed[0][0])
         done.set()
         acknowledged = await work
         missing = acknowledged - {event.transfer.transfer.id for event in seen}

@@ -12,7 +12,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.home import PROGRAM_FOLDER, HomeError, default_home
+from cluster.environment import default_home
+from cluster.home import PROGRAM_FOLDER, HomeError
 from cluster.operations import home_move, processes
 
 LEDGER = "data/n1/ledger/data.mdb"

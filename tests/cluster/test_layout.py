@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.layout import PORTS_PER_CLUSTER, PROJECT_ROOT, Layout, LayoutError, free_port_base, layout_from_environment
+from cluster.environment import layout_from_environment
+from cluster.layout import PORTS_PER_CLUSTER, PROJECT_ROOT, Layout, LayoutError, free_port_base
 
 
 def test_two_clusters_beside_each_other_share_no_port_and_no_file(tmp_path: Path) -> None:

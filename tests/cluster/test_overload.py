@@ -21,13 +21,13 @@ from cluster.chaos.ground import wait_for
 from cluster.chaos.needs import forbidden
 from cluster.layout import Layout
 from cluster.operations import inspection, processes
-from cluster.operations.accounts import LEDGER_KES, find_account
+from cluster.operations.accounts import find_account
 from cluster.operations.health import find_leader, node_status
 from cluster.packed import IdSource, fresh_batch, template
 from cluster.setup import demo
 from cluster.setup.certificates import tls_paths
 from cluster.setup.config_files import OPERATOR
-from cluster.vocabulary import CODE_ISSUE
+from cluster.vocabulary import CODE_ISSUE, LEDGER_KES
 from kibubu_client.attempts import NOT_APPLIED_KEY, trailers_of
 from kibubu_client.channels import COMMAND_TO_NODE, Shown
 from node.service.limits import ENTRIES_IN_FLIGHT_MAX, QUEUED_TRANSFERS_MAX, TRANSFERS_IN_CALL_MAX

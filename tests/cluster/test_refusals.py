@@ -21,13 +21,13 @@ from kibubu.raft.v1 import raft_pb2, raft_pb2_grpc
 from cluster.calls import Caller, CallError
 from cluster.ids import new_id
 from cluster.layout import Layout
-from cluster.operations.accounts import LEDGER_KES, find_account
+from cluster.operations.accounts import find_account
 from cluster.operations.health import find_leader, node_status
 from cluster.setup import certificates, demo
 from cluster.setup.authority import signing
 from cluster.setup.certificates import TlsPaths, tls_paths
 from cluster.setup.config_files import SERVICE_CODE
-from cluster.vocabulary import AccountKind
+from cluster.vocabulary import LEDGER_KES, AccountKind
 from kibubu_client import new_id as new_number
 from kibubu_client import pack_transfer
 

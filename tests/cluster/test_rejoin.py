@@ -15,11 +15,12 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from cluster.calls import Caller, operator_caller
 from cluster.layout import NODE_IDS, Layout, free_port_base
 from cluster.operations import inspection, lifecycle, processes
-from cluster.operations.accounts import LEDGER_KES, find_account
+from cluster.operations.accounts import find_account
 from cluster.operations.health import find_leader, node_status
+from cluster.operations.services import start_service
 from cluster.packed import IdSource, fresh_batch, template
 from cluster.setup import config_files, demo
-from cluster.vocabulary import CODE_OPERATOR
+from cluster.vocabulary import CODE_OPERATOR, LEDGER_KES
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 SHORT_LOG = """
@@ -112,7 +113,7 @@ def test_node_that_lost_its_disk_comes_back_by_a_snapshot(cluster: Layout, opera
     pay(operator, 30)
     leader = find_leader(operator, cluster)
     wait_for(lambda: (found := status_of(cluster, operator, leader)) and found.log_first_index > 30)
-    lifecycle.start_service(cluster, away)
+    start_service(cluster, away)
     wait_for(lambda: (pay(operator, 1), is_caught_up(cluster, operator, away))[1])
     log = cluster.log_file(away).read_text(encoding="utf-8")
     assert "this node joins" in log
@@ -158,17 +159,17 @@ def test_data_folder_that_went_back_in_time_is_refused(cluster: Layout, operator
     processes.stop(cluster.pid_file(away))
     copy = cluster.home / "copy"
     shutil.copytree(cluster.data_dir(away), copy)
-    lifecycle.start_service(cluster, away)
+    start_service(cluster, away)
     wait_for(lambda: is_caught_up(cluster, operator, away))
     pay(operator, 3)
     processes.stop(cluster.pid_file(away))
     shutil.rmtree(cluster.data_dir(away))
     shutil.copytree(copy, cluster.data_dir(away))
-    lifecycle.start_service(cluster, away)
+    start_service(cluster, away)
     wait_for(lambda: processes.find_process(cluster.pid_file(away)) is None)
     assert "data folder older than one that it had before" in processes.log_tail(cluster.log_file(away))
     shutil.rmtree(cluster.data_dir(away))
-    lifecycle.start_service(cluster, away)
+    start_service(cluster, away)
     wait_for(lambda: is_caught_up(cluster, operator, away))
 
 
@@ -206,12 +207,12 @@ def test_copy_of_a_running_node_is_refused(cluster: Layout, operator: Caller, ot
         for node in others:
             processes.kill(cluster.pid_file(node))
         for node in others:
-            lifecycle.start_service(cluster, node)
-    lifecycle.start_service(cluster, away)
+            start_service(cluster, node)
+    start_service(cluster, away)
     wait_for(lambda: processes.find_process(cluster.pid_file(away)) is None)
     assert "data folder older than one that it had before" in processes.log_tail(cluster.log_file(away))
     shutil.rmtree(cluster.data_dir(away))
-    lifecycle.start_service(cluster, away)
+    start_service(cluster, away)
     wait_for(lambda: is_caught_up(cluster, operator, away))
 
 
@@ -230,7 +231,7 @@ def test_data_folder_of_another_cluster_or_node_is_refused(
     text = path.read_text(encoding="utf-8")
     assert change[0] in text
     path.write_text(text.replace(change[0], change[1], 1), encoding="utf-8")
-    lifecycle.start_service(cluster, "n3")
+    start_service(cluster, "n3")
     wait_for(lambda: processes.find_process(cluster.pid_file("n3")) is None)
     path.write_text(text, encoding="utf-8")
     assert reason in processes.log_tail(cluster.log_file("n3"))

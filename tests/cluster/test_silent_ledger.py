@@ -13,8 +13,9 @@ import pytest
 from cluster.bench.decisions import decisions
 from cluster.calls import Caller
 from cluster.layout import EDGE, NODE_IDS, Layout
-from cluster.operations import lifecycle, processes
+from cluster.operations import processes
 from cluster.operations.health import find_leader
+from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN
 from tests.cluster.phone import Customer, balance_minor, dial, wait_for
 from tests.cluster.test_sms import texts_to
@@ -159,7 +160,7 @@ def test_the_edge_is_killed_while_the_ledger_is_silent(cluster: Layout, operator
         for node_id in others:
             processes.resume(cluster.pid_file(node_id))
     assert all(isinstance(answer, httpx.TransportError) for answer in answers), answers
-    lifecycle.start_service(cluster, EDGE)
+    start_service(cluster, EDGE)
     wait_for(lambda: leads(cluster, operator))
 
     async def again(phone: Wire) -> Shown:

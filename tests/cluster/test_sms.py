@@ -11,7 +11,8 @@ import pytest
 
 from cluster.calls import Caller
 from cluster.layout import SMS, Layout
-from cluster.operations import lifecycle, processes
+from cluster.operations import processes
+from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN
 from tests.cluster.phone import Customer, dial, wait_for
 
@@ -48,10 +49,10 @@ def test_both_phones_get_each_text_once_whatever_becomes_of_the_outbox(
     wait_for(lambda: len(texts_to(cluster, *both)) >= 1)
     killed(cluster)  # perhaps between the text and the note that it was sent
     receipts.append(pay(cluster, payer, payee, "300"))
-    lifecycle.start_service(cluster, SMS)
+    start_service(cluster, SMS)
     wait_for(lambda: len(texts_to(cluster, *both)) >= 3)
     killed(cluster)
-    lifecycle.start_service(cluster, SMS)
+    start_service(cluster, SMS)
     receipts.append(pay(cluster, payer, payee, "200"))
     wait_for(lambda: len(texts_to(cluster, *both)) >= 6)
     texts = texts_to(cluster, *both)

@@ -19,6 +19,7 @@ from cluster.layout import EDGE, NODE_IDS, Layout
 from cluster.operations import lifecycle, processes, thresholds
 from cluster.operations.accounts import find_account
 from cluster.operations.health import find_leader
+from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN
 from node.payments.tariffs import SAMPLE_FOLDER
 from tests.cluster.phone import Customer, balance_minor, dial, wait_for
@@ -125,7 +126,7 @@ def test_leader_and_edge_die_and_each_send_is_posted_once_or_stopped(
     leader = find_leader(operator, cluster)
     processes.kill(cluster.pid_file(leader))
     processes.kill(cluster.pid_file(EDGE))
-    lifecycle.start_service(cluster, EDGE)
+    start_service(cluster, EDGE)
     wait_for(lambda: edge_answers(cluster))
     wait_for(lambda: dial(cluster, payer, f"1*{payee}*400*{DEMO_PIN}*1", at[3]).startswith("END Stopped. KES 400.00"))
     wait_for(lambda: balance_minor(operator, payee) == 1_060_000)
@@ -220,7 +221,7 @@ def test_a_wrong_answer_leaves_nothing_to_stop(
 
 def kill_edge(cluster: Layout) -> None:
     assert processes.kill(cluster.pid_file(EDGE))
-    lifecycle.start_service(cluster, EDGE)
+    start_service(cluster, EDGE)
     wait_for(lambda: edge_answers(cluster))
 
 

@@ -17,7 +17,7 @@ IMPORT_ALL = """
 import importlib, pkgutil, sys
 for name in sys.argv[1:]:
     for module in pkgutil.walk_packages(getattr(importlib.import_module(name), "__path__", []), f"{name}."):
-        if not module.name.startswith(("fraud.serve", "fraud.review_page", "console.bench")):  # tried apart, below
+        if not module.name.startswith(("fraud.serve", "fraud.review_page")):  # tried apart, below
             importlib.import_module(module.name)
 """
 CODE = {
@@ -26,7 +26,7 @@ CODE = {
     "edge": "ussd_edge api_edge",
     "console": "console",
     "training": "fraud",
-    "bench": "cluster.bench cluster.chaos console.bench",
+    "bench": "cluster.bench cluster.chaos cluster.harness",
     "pdf": "cluster.operations.statement_pdf cluster.operations.customer_statement",
 }
 

@@ -6,13 +6,12 @@ from functools import partial
 
 from kibubu.business.v1.callbacks_pb2 import Event
 
-from api_edge.callbacks.seam import Rendered
 from api_edge.dialects.daraja import c2b, results, stk
 from api_edge.dialects.daraja.codes import refuse
 from api_edge.dialects.daraja.context import context_of
 from api_edge.dialects.daraja.endpoints import ABOUT, ENDPOINTS, ERROR
 from api_edge.own.described import document_of
-from api_edge.seam import Dialect
+from api_edge.seam import Dialect, Rendered
 
 TITLE = "Daraja (M-Pesa)"
 

@@ -9,7 +9,6 @@ from kibubu.payments.v1 import payments_pb2
 
 from api_edge.amounts import amount_text
 from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
-from api_edge.callbacks.seam import Rendered
 from api_edge.dialects.daraja.context import choice, own_account, timestamp
 from api_edge.dialects.daraja.stk import ACCOUNT_KINDS
 from api_edge.fields import Fields
@@ -17,7 +16,7 @@ from api_edge.json_body import read_json
 from api_edge.limits import JSON_VALUES_MAX
 from api_edge.refusals import RefusedError
 from api_edge.request import Request, raise_refusal
-from api_edge.seam import Response, json_bytes, json_response
+from api_edge.seam import Rendered, Response, json_bytes, json_response
 
 
 async def register(request: Request) -> Response:

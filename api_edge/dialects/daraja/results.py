@@ -9,10 +9,9 @@ from kibubu.business.v1.common_pb2 import REASON_EXPIRED
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_FAILED, STATE_PENDING, Operation, Transaction
 
 from api_edge.amounts import amount_number, amount_text
-from api_edge.callbacks.seam import Rendered
 from api_edge.dialects.daraja.codes import result_of
 from api_edge.dialects.daraja.context import Context, context_of, conversation_id, public_name, timestamp
-from api_edge.seam import json_bytes
+from api_edge.seam import Rendered, json_bytes
 from kibubu_process.country_clock import clock_of
 
 _STATUSES = {STATE_PENDING: "Pending", STATE_COMPLETED: "Completed", STATE_FAILED: "Failed"}

@@ -10,7 +10,6 @@ from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, STATE_CO
 
 from api_edge.amounts import amount_number
 from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
-from api_edge.callbacks.seam import Rendered
 from api_edge.dialects.daraja.codes import result_of
 from api_edge.dialects.daraja.context import (
     Context,
@@ -24,7 +23,7 @@ from api_edge.dialects.daraja.context import (
 from api_edge.dialects.daraja.repeats import given_key, is_retry_of_push, submit_once
 from api_edge.fields import Fields
 from api_edge.request import Request
-from api_edge.seam import Response, json_bytes, json_response
+from api_edge.seam import Rendered, Response, json_bytes, json_response
 
 _ORDER_EXPIRE_S = 60  # retries are compared by the order, so the edge's setting is passed beside it
 ACCOUNT_KINDS = {"CustomerPayBillOnline": "paybill", "CustomerBuyGoodsOnline": "till"}

@@ -7,14 +7,13 @@ from collections.abc import Callable
 from kibubu.business.v1.callbacks_pb2 import Event
 from kibubu.business.v1.operations_pb2 import Operation
 
-from api_edge.callbacks.seam import Rendered
 from api_edge.dialects.gsma.context import Resource, context_of
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.resources import accounts, batches, bills, codes, links, mandates, quotations, transactions
 from api_edge.dialects.gsma.states import has_failed, request_state
 from api_edge.dialects.gsma.times import time_text
 from api_edge.dialects.gsma.values import operation_id_of, present, reference_of
-from api_edge.seam import json_bytes
+from api_edge.seam import Rendered, json_bytes
 
 _OBJECTS: dict[Resource, Callable[[Operation], Json]] = {
     "transaction": transactions.transaction_object,

@@ -38,7 +38,8 @@ from cluster.bench.repeats import CLIENT_DEADLINE_S, run_once, warm_up
 from cluster.bench.ussd import whole_answer
 from cluster.calls import operator_caller
 from cluster.clients import operator_client
-from cluster.layout import LOOPBACK, layout_from_environment
+from cluster.environment import layout_from_environment
+from cluster.layout import LOOPBACK
 from cluster.operations.health import find_leader
 from cluster.setup.demo import DEMO_PIN
 from cluster.temporary import temporary_cluster

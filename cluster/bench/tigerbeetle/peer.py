@@ -20,9 +20,8 @@ from cluster.bench.tigerbeetle.load import SESSIONS_MAX, TransferLoad, check_cre
 from cluster.bench.tigerbeetle.replicas import CLUSTER_ID, Replicas, running_replicas
 from cluster.bench.tigerbeetle.session import ACCOUNT, EVENTS_MAX, NativeSession, Session
 from cluster.bench.wallets import OPENING_MINOR
-from cluster.operations.accounts import LEDGER_KES
 from cluster.packed import IdSource, fresh_batch, template
-from cluster.vocabulary import CODE_ISSUE
+from cluster.vocabulary import CODE_ISSUE, LEDGER_KES
 from kibubu_client.records import TRANSFER, Records
 
 ANSWER_WAIT_S = 60.0  # its client would wait for ever

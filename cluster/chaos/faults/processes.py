@@ -8,8 +8,8 @@ import time
 from cluster.chaos.faults.kinds import fault
 from cluster.chaos.ground import Ground, NotRecoveredError, wait_for
 from cluster.layout import EDGE, FRAUD, NODE_IDS, PROMETHEUS
-from cluster.operations.lifecycle import ClusterError
 from cluster.operations.rolling import restart
+from cluster.operations.services import ClusterError
 from kibubu_client.proxies import open_cluster_url
 
 DEAD_FOR_S = 0.5

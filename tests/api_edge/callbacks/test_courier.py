@@ -20,9 +20,8 @@ from standardwebhooks import Webhook, WebhookVerificationError
 from api_edge import wiring
 from api_edge.callbacks.attempts import Attempts
 from api_edge.callbacks.courier import Courier
-from api_edge.callbacks.seam import Rendered
 from api_edge.callbacks.sender import Sender
-from api_edge.seam import Dialect, Response, json_bytes
+from api_edge.seam import Dialect, Rendered, Response, json_bytes
 from kibubu_client import InvalidRequestError
 from tests.api_edge.callbacks.receiver import Receiver, receiving
 from tests.api_edge.running import SETTINGS, Api, running_api

@@ -6,9 +6,8 @@ import numpy as np
 import pytest
 
 from cluster.bench.feed import BLOCK_TRANSFERS, TransferFeed
-from cluster.operations.accounts import LEDGER_KES
 from cluster.packed import IdSource
-from cluster.vocabulary import CODE_BENCH
+from cluster.vocabulary import CODE_BENCH, LEDGER_KES
 from kibubu_client.records import TRANSFER
 
 ACCOUNTS = [5, 9, 12, 40]

@@ -27,6 +27,7 @@ from cluster.calls import operator_caller
 from cluster.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
 from cluster.operations import lifecycle, processes
 from cluster.operations.health import find_leader, node_status
+from cluster.operations.services import start_service
 from cluster.setup import config_files
 from cluster.setup.first_accounts import look_up
 from tests.cluster.bench.stand_in import StandIn
@@ -162,7 +163,7 @@ def test_books_that_cannot_be_checked_on_every_node_fail_the_run(layout: Layout)
         processes.kill(layout.pid_file("n2"))
         with pytest.raises(WrongBooksError, match="n2: does not answer"):
             check_books(layout, caller, lambda _: None)
-        lifecycle.start_service(layout, "n2")
+        start_service(layout, "n2")
 
 
 def test_without_node_or_npm_the_row_is_left_out_with_a_reason(monkeypatch: pytest.MonkeyPatch) -> None:

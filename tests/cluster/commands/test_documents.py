@@ -11,8 +11,9 @@ import pytest
 
 from cluster.calls import Caller
 from cluster.layout import Layout
-from cluster.operations import lifecycle, processes
+from cluster.operations import processes
 from cluster.operations.health import find_leader
+from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN, TIERS_FILE
 from node.payments.tariffs import SAMPLE_FOLDER
 from tests.cluster.phone import dial, wait_for
@@ -77,7 +78,7 @@ def test_limits_and_states_outlive_the_leader(
     leader = find_leader(operator, cluster)
     processes.kill(cluster.pid_file(leader))
     wait_for(lambda: left in dialled(f"1*{payee}*500"))
-    lifecycle.start_service(cluster, leader)
+    start_service(cluster, leader)
     shown = kibubu("account", "show", payer)
     assert "tier        40, test" in shown
     assert "left today  400.00" in shown

@@ -13,8 +13,8 @@ from pypdf import PdfReader
 from cluster.calls import Caller
 from cluster.layout import Layout
 from cluster.operations import books
-from cluster.operations.accounts import LEDGER_KES, find_account
-from cluster.vocabulary import AccountKind
+from cluster.operations.accounts import find_account
+from cluster.vocabulary import LEDGER_KES, AccountKind
 from kibubu_process.country_clock import HOME
 from tests.cluster.command import kibubu
 from tests.cluster.phone import Customer, pay, wait_for

@@ -12,7 +12,7 @@ import psutil
 import pytest
 
 from cluster.layout import API, EDGE, FRAUD, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout, free_port_base
-from cluster.operations import lifecycle, processes
+from cluster.operations import lifecycle, processes, services
 from cluster.setup.config_files import prepare
 from cluster.temporary import temporary_cluster
 from tests.cluster.phone import wait_for
@@ -31,8 +31,8 @@ def test_a_port_that_somebody_else_has_is_named_and_left_alone(layout: Layout) -
     prepare(layout)
     host, _, port = layout.peer_address("n2").rpartition(":")
     with socket.create_server((host, int(port))) as other:
-        with pytest.raises(lifecycle.ClusterError) as caught:
-            lifecycle.start_service(layout, "n2")
+        with pytest.raises(services.ClusterError) as caught:
+            services.start_service(layout, "n2")
         assert other.fileno() > 0
     assert f"n2: another process listens on {layout.peer_address('n2')}" in str(caught.value)
     assert "KIBUBU_PORT_BASE" in str(caught.value)
@@ -44,7 +44,7 @@ def test_a_process_that_ends_at_once_is_told_with_the_end_of_its_log(tmp_path: P
     python.write_text("#!/bin/sh\necho 'the disk is on fire' >&2\nexit 3\n", encoding="utf-8")
     python.chmod(0o755)
     layout = Layout(home=tmp_path / "home", port_base=free_port_base(), python=str(python))
-    with pytest.raises(lifecycle.ClusterError) as caught:
+    with pytest.raises(services.ClusterError) as caught:
         lifecycle.up(layout, quiet, with_prometheus=False)
     assert "its process has ended" in str(caught.value)
     assert "the disk is on fire" in str(caught.value)
@@ -54,12 +54,12 @@ def test_a_process_that_ends_at_once_is_told_with_the_end_of_its_log(tmp_path: P
 
 def test_a_python_that_is_not_there_is_named(tmp_path: Path) -> None:
     layout = Layout(home=tmp_path / "home", port_base=free_port_base(), python="/no/such/python")
-    with pytest.raises(lifecycle.ClusterError, match="fraud: /no/such/python cannot be started"):
+    with pytest.raises(services.ClusterError, match="fraud: /no/such/python cannot be started"):
         lifecycle.up(layout, quiet, with_prometheus=False)
 
 
 def test_every_process_has_its_own_addresses(layout: Layout) -> None:
-    every = [address for name in layout.services for address in lifecycle.addresses(layout, name)]
+    every = [address for name in layout.services for address in services.addresses(layout, name)]
     assert len(set(every)) == len(every) == len(layout.ports)
     assert set(layout.services) == {*NODE_IDS, FRAUD, EDGE, SMS, REVIEW, API, PROMETHEUS}
 
@@ -88,6 +88,6 @@ def test_down_stops_what_was_started_in_the_opposite_order_and_nothing_else(layo
 @pytest.mark.parametrize("keep", [False, True])
 def test_a_temporary_cluster_that_fails_leaves_what_was_asked_for(tmp_path: Path, *, keep: bool) -> None:
     beside = Layout(home=tmp_path, port_base=7_100, python="/no/such/python")
-    with pytest.raises(lifecycle.ClusterError), temporary_cluster(beside, "test", quiet, keep=keep):
+    with pytest.raises(services.ClusterError), temporary_cluster(beside, "test", quiet, keep=keep):
         pytest.fail("it cannot have come up")
     assert len(list((tmp_path / "temporary").iterdir())) == int(keep)

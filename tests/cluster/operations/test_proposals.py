@@ -13,6 +13,7 @@ from cluster.calls import Caller
 from cluster.layout import Layout
 from cluster.operations import lifecycle, processes
 from cluster.operations.health import find_leader
+from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
@@ -67,7 +68,7 @@ def _change(
         assert "approved by baraka" in kibubu("proposal", "approve", one, "--as", "baraka", "--yes")
     assert "refused by baraka" in kibubu("proposal", "refuse", pin, "--as", "baraka")
     assert "refused by baraka already" in kibubu("proposal", "approve", pin, "--as", "chichi", "--yes", fails=True)
-    lifecycle.start_service(cluster, leader)
+    start_service(cluster, leader)
     assert kibubu("document", "show", "rates", "KES/TZS") == 'rate = "30"\nvalid_s = 300\n'
     assert "amina and baraka" in kibubu("document", "list", "rates")
     assert "10,500.00" in kibubu("balance", payee)

@@ -10,6 +10,7 @@ from click.testing import Result
 from cluster.calls import Caller
 from cluster.layout import FRAUD, Layout
 from cluster.operations import lifecycle, processes
+from cluster.operations.services import start_service
 from fraud.model import SHIPPED
 from tests.cluster.command import result_of
 from tests.cluster.phone import Customer, balance_minor, pay
@@ -34,7 +35,7 @@ def test_what_is_held_is_released_or_refused_once(cluster: Layout, operator: Cal
     processes.kill(cluster.pid_file(FRAUD))
     for amount_minor in (2_000_000, 1_500_000):
         assert pay(operator, payer, payee, amount_minor).status_name == "held_for_review"
-    assert lifecycle.start_service(cluster, FRAUD)
+    assert start_service(cluster, FRAUD)
     first, second = [payment for payment in waiting(cluster) if payment not in before]
 
     shown = fraud(cluster, "show", first)
@@ -97,7 +98,7 @@ def test_above_an_amount_a_second_analyst_must_agree(cluster: Layout, operator: 
         assert "-two_person_above_minor = 1900000\n" in approved.output
         assert "+two_person_above_minor = 5000000\n" in approved.output
         assert "two_person_above_minor = 5000000" in fraud(cluster, "thresholds", "show").output
-        lifecycle.start_service(cluster, FRAUD)
+        start_service(cluster, FRAUD)
 
 
 def test_an_id_of_no_payment_is_one_line(cluster: Layout, operator: Caller) -> None:

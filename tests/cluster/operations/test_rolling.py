@@ -14,9 +14,9 @@ from cluster.clients import operator_client
 from cluster.layout import NODE_IDS, Layout
 from cluster.operations import inspection, processes
 from cluster.operations import rolling as rolling_restart
-from cluster.operations.accounts import LEDGER_KES, find_account
+from cluster.operations.accounts import find_account
 from cluster.operations.health import find_leader
-from cluster.vocabulary import CODE_OPERATOR
+from cluster.vocabulary import CODE_OPERATOR, LEDGER_KES
 from kibubu_client import Client, KibubuError, new_id, pack_transfer
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]

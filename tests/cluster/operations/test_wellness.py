@@ -15,6 +15,7 @@ from cluster.calls import NotAppliedError
 from cluster.cli import main
 from cluster.layout import NODE_IDS, Layout
 from cluster.operations import lifecycle, processes, rolling, wellness
+from cluster.operations.services import ClusterError
 from cluster.operations.wellness import ailments, wait_well
 from cluster.setup.config_files import prepare
 from tests.cluster.phone import wait_for
@@ -110,7 +111,7 @@ def test_after_an_interrupted_restart_the_next_one_names_the_missing_node_and_to
     nodes: Any = Nodes(layout)
     nodes.said["n2"] = None
     run(layout, "n3")
-    with pytest.raises(lifecycle.ClusterError, match=r"^n2 does not run: `kibubu start n2` \(nothing was restarted\)$"):
+    with pytest.raises(ClusterError, match=r"^n2 does not run: `kibubu start n2` \(nothing was restarted\)$"):
         rolling.restart(layout, nodes, NODE_IDS, print)
     assert lifecycle.running(layout) == ["n3"]
 
@@ -161,5 +162,5 @@ def test_status_and_up_tell_the_same(layout: Layout, monkeypatch: pytest.MonkeyP
         "n1 does not run: `kibubu start n1`", "n2 does not run: `kibubu start n2`", "n3 is paused: `kibubu resume n3`",
     ]  # fmt: skip
     monkeypatch.setattr(lifecycle, "start_service", lambda *_: False)
-    with pytest.raises(lifecycle.ClusterError, match=r"^n3 is paused: `kibubu resume n3`$"):
+    with pytest.raises(ClusterError, match=r"^n3 is paused: `kibubu resume n3`$"):
         lifecycle.up(layout, print, with_prometheus=False)

@@ -14,6 +14,7 @@ from cryptography import x509
 from cluster.cli import main
 from cluster.layout import Layout
 from cluster.operations import lifecycle
+from cluster.operations.services import ClusterError
 from cluster.setup.authority import CertificateError, signing, trusted
 from cluster.setup.certificates import ensure_certificates, renew_authority, tls_paths
 from cluster.setup.config_files import CERTIFIED
@@ -109,7 +110,7 @@ def test_the_command_renews_and_so_does_up_where_nothing_runs(tmp_path: Path, mo
         assert (told.exit_code, f"made anew: {made}" in told.output) == (0, True), told.output
 
     def nothing_more(*_: object) -> None:
-        raise lifecycle.ClusterError("that is enough")
+        raise ClusterError("that is enough")
 
     monkeypatch.setattr(lifecycle, "start_service", nothing_more)
     for runs in (True, False):
@@ -117,6 +118,6 @@ def test_the_command_renews_and_so_does_up_where_nothing_runs(tmp_path: Path, mo
         released_certificates.make(layout.certificates, CERTIFIED)
         before = trusted(layout.certificates)
         monkeypatch.setattr(lifecycle, "running", lambda _, runs=runs: ["n1"] * runs)
-        with pytest.raises(lifecycle.ClusterError, match="enough"):
+        with pytest.raises(ClusterError, match="enough"):
             lifecycle.up(layout, lambda _: None, with_prometheus=False)
         assert (trusted(layout.certificates) == before) == runs

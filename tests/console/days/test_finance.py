@@ -11,8 +11,9 @@ from pypdf import PdfReader
 
 from cluster.chaos.faults.machine import FAKETIME
 from cluster.layout import NODE_IDS, REVIEW, Launch
-from cluster.operations import lifecycle, processes
+from cluster.operations import processes
 from cluster.operations.health import answers_http
+from cluster.operations.services import start_service
 from cluster.setup import demo
 from kibubu_process.country_clock import HOME
 from node.payments.tariffs import SAMPLE_FOLDER
@@ -145,7 +146,7 @@ def tomorrow(town):
         for name in layout.launches:
             processes.kill(layout.pid_file(name))
         for name in layout.launches:
-            lifecycle.start_service(layout, name)
+            start_service(layout, name)
         wait_for(lambda: answers_http(f"http://{layout.review_address}/healthz"), 120)
 
     return restart

@@ -25,9 +25,7 @@ RECORD, PAYING = Path("customers.jsonl"), Path("paying")
 
 def open_accounts(demo, caller):
     """`demo` is that module of whichever release runs."""
-    from cluster.vocabulary import AccountKind
-
-    terms = {"kind": AccountKind.CUSTOMER, "pin": PIN, "opening_minor": OPENING_MINOR}
+    terms = {"kind": demo.AccountKind.CUSTOMER, "pin": PIN, "opening_minor": OPENING_MINOR}
     demo.create_accounts(caller, [demo.DemoAccount("Achieng", "msisdn", phone, **terms) for phone in PHONES])
 
 
@@ -106,7 +104,7 @@ async def audit(client):
 async def main(action, *nodes):
     from cluster.calls import operator_caller
     from cluster.clients import operator_client
-    from cluster.layout import existing_layout
+    from cluster.environment import existing_layout
     from cluster.setup import demo
 
     if action == "open":

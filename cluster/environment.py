@@ -1,0 +1,68 @@
+"""Finds the cluster that a command works on, from the environment variables and the default home folder."""
+
+from __future__ import annotations
+
+import functools
+import os
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+from cluster.home import IN_PROGRAM, MOVED_FROM, PROGRAM_FOLDER, is_checkout, users_folder
+from cluster.layout import (
+    CLUSTER_VARIABLE,
+    CURRENCY,
+    HOME_VARIABLE,
+    PORT_BASE_DEFAULT,
+    PORT_BASE_VARIABLE,
+    PORTS_PER_CLUSTER,
+    Layout,
+    LayoutError,
+    needs_local_processes,
+)
+
+
+def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layout:
+    """Of the local cluster. Raises LayoutError where another one is named."""
+    if environment.get(CLUSTER_VARIABLE):
+        raise needs_local_processes()
+    home = Path(environment.get(HOME_VARIABLE) or default_home(environment)).expanduser().absolute()
+    raw = environment.get(PORT_BASE_VARIABLE) or str(PORT_BASE_DEFAULT)
+    if not (raw.isascii() and raw.isdecimal() and 1_024 <= int(raw) <= 65_535 - PORTS_PER_CLUSTER):
+        raise LayoutError(f"{PORT_BASE_VARIABLE}: must be 1024..{65_535 - PORTS_PER_CLUSTER}, is {raw!r}")
+    return Layout(home=home, port_base=int(raw), callback_hosts=())
+
+
+def existing_layout() -> Layout:
+    """Of the cluster that KIBUBU_CLUSTER names, else of the local one. Raises LayoutError when there is none."""
+    if file := os.environ.get(CLUSTER_VARIABLE):
+        from cluster.remote import read_cluster_file  # too slow to import for `kibubu --help`
+
+        return read_cluster_file(Path(file))
+    layout = layout_from_environment()
+    if not (layout.certificates / "ca.crt").exists():
+        raise LayoutError(f"there is no cluster in {layout.home}; `kibubu up` makes one")
+    return layout
+
+
+def home_currency() -> str:
+    """Of amounts and national phone numbers where a command is given no other. Raises LayoutError."""
+    return existing_layout().currency if os.environ.get(CLUSTER_VARIABLE) else CURRENCY
+
+
+def default_home(environment: Mapping[str, str], program: Path = PROGRAM_FOLDER) -> Path:
+    """Brings along what release 0.1.0 has left in an installation. Raises HomeError."""
+    if is_checkout(program):
+        return program / IN_PROGRAM
+    usual = "Library/Application Support" if sys.platform == "darwin" else ".local/share"
+    old, new = program / IN_PROGRAM, users_folder(environment, "XDG_DATA_HOME", usual)
+    if not (os.path.lexists(old) or os.path.lexists(new / MOVED_FROM)):
+        return new
+    from cluster.operations.home_move import settle
+
+    return settle(old, new, _say_once)
+
+
+@functools.cache
+def _say_once(line: str) -> None:
+    print(line, file=sys.stderr)
