@@ -63,7 +63,7 @@ endif
 lint: setup  ## format, lint, types, import directions
 	$(VENV)/bin/ruff check .
 	$(VENV)/bin/ruff format --check .
-	$(VENV)/bin/mypy node kibubu_client kibubu_process kibubu_tables ussd_edge api_edge fraud cluster console
+	$(VENV)/bin/mypy node kibubu_client kibubu_process kibubu_tables kibubu_admin ussd_edge api_edge fraud cluster console
 	$(VENV)/bin/lint-imports
 
 check: lint  ## the same, and the tests of the structure: stubs and pages fresh, links, import rules

@@ -10,7 +10,7 @@ from typing import Annotated, get_args
 
 from msgspec import Meta, field
 
-from api_edge.callbacks.addresses import AddressRules
+from api_edge.callback_addresses import AddressRules
 from api_edge.dialects import discover
 from api_edge.sandbox.phones import Behaviour
 from api_edge.sandbox.sandbox import Sandbox

@@ -14,7 +14,7 @@ from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key, Right
 from kibubu.business.v1.operations_pb2 import Answer, Lookup, Operation, Order, Submission
 
-from api_edge.callbacks.addresses import URL_CHARACTERS_MAX, AddressRules
+from api_edge.callback_addresses import URL_CHARACTERS_MAX, AddressRules
 from api_edge.callers import Callers
 from api_edge.credentials import usual_credential
 from api_edge.fields import Fields

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from api_edge.callbacks.addresses import AddressRules
+from api_edge.callback_addresses import AddressRules
 from api_edge.sandbox.sandbox import Sandbox
 from kibubu_process.addresses import Network
 

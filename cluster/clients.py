@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.calls import operator_tls
-from cluster.layout import Layout
+from kibubu_admin.calls import operator_tls
+from kibubu_admin.layout import Layout
 from kibubu_client import Client, TlsFiles
 
 

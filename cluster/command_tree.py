@@ -15,7 +15,8 @@ from typing import Any, NoReturn
 
 import click
 
-from cluster import errors, output, progress
+from cluster import errors, output
+from kibubu_admin import progress
 
 HELP_OPTIONS = ["-h", "--help"]
 _VARIABLES = {"home": "KIBUBU_HOME", "cluster": "KIBUBU_CLUSTER"}

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import click
 
-from cluster import progress
 from cluster.errors import CommandError, ExitCode
+from kibubu_admin import progress
 
 YES = click.option("--yes", is_flag=True, help="Do not ask.")
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from cluster.home import IN_PROGRAM, MOVED_FROM, PROGRAM_FOLDER, is_checkout, users_folder
-from cluster.layout import (
+from kibubu_admin.layout import (
     CLUSTER_VARIABLE,
     CURRENCY,
     HOME_VARIABLE,
@@ -36,7 +36,7 @@ def layout_from_environment(environment: Mapping[str, str] = os.environ) -> Layo
 def existing_layout() -> Layout:
     """Of the cluster that KIBUBU_CLUSTER names, else of the local one. Raises LayoutError when there is none."""
     if file := os.environ.get(CLUSTER_VARIABLE):
-        from cluster.remote import read_cluster_file  # too slow to import for `kibubu --help`
+        from kibubu_admin.remote_layout import read_cluster_file  # too slow to import for `kibubu --help`
 
         return read_cluster_file(Path(file))
     layout = layout_from_environment()
@@ -58,7 +58,7 @@ def default_home(environment: Mapping[str, str], program: Path = PROGRAM_FOLDER)
     old, new = program / IN_PROGRAM, users_folder(environment, "XDG_DATA_HOME", usual)
     if not (os.path.lexists(old) or os.path.lexists(new / MOVED_FROM)):
         return new
-    from cluster.operations.home_move import settle
+    from cluster.home_migration import settle
 
     return settle(old, new, _say_once)
 

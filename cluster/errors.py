@@ -47,7 +47,7 @@ def expected(*kinds: type[Exception]) -> Iterator[None]:
 def repeatable_with(request_id: str, *, has_begun: bool = False, how: str = "") -> Iterator[None]:
     """Around the call that moves money: however it breaks off, the caller learns the id to ask again with.
     `has_begun`: an earlier step has changed something, so the command must not end as "not done"."""
-    from cluster.calls import CallError, NotAppliedError
+    from kibubu_admin.calls import CallError, NotAppliedError
 
     advice = "\n  " + (how or f"to ask again: the same command with --id {request_id}")
     try:
@@ -68,7 +68,7 @@ def of_installation() -> Iterator[None]:
         with expected(HomeError):
             yield
     except ModuleNotFoundError as error:
-        from cluster.extras import advice
+        from kibubu_admin.extras import advice
 
         if line := advice(error):
             raise CommandError(line) from error
@@ -103,7 +103,7 @@ def _code_of(error: BaseException) -> ExitCode | None:
     if isinstance(error, KeyboardInterrupt):
         return ExitCode.INTERRUPTED
     # A module that was never imported has raised nothing, and these two would bring gRPC with them.
-    for module in filter(None, map(sys.modules.get, ("cluster.calls", "kibubu_client.errors"))):
+    for module in filter(None, map(sys.modules.get, ("kibubu_admin.calls", "kibubu_client.errors"))):
         if isinstance(error, module.UnknownOutcomeError):
             return ExitCode.OUTCOME_UNKNOWN
         if isinstance(error, module.NotAppliedError):

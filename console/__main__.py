@@ -8,7 +8,7 @@ import sys
 from console.app import application
 from console.config import load_config
 from console.limits import CONNECTIONS_MAX, REQUEST_S
-from console.parts import Parts
+from console.state import AppState
 from kibubu_client.tls_source import source_of
 from kibubu_process import http
 from kibubu_process.start import begin, refuse
@@ -17,7 +17,7 @@ from kibubu_process.start import begin, refuse
 def main() -> int:
     config, registry = begin("review", "python -m console", __doc__, load_config, lambda config: source_of(config.tls))
     try:
-        parts = Parts(config, registry)
+        parts = AppState(config, registry)
     except (OSError, sqlite3.Error) as error:
         refuse("review", error)
     sys.setswitchinterval(0.001)  # a page waits this long for its turn, many times, while the index catches up

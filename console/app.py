@@ -15,64 +15,64 @@ from starlette.middleware.sessions import SessionMiddleware
 from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from console.access import login_pages, own_pages, sso
 from console.approvals import proposals, reversals
 from console.business import callbacks, payouts, today
-from console.care import accounts, search, stories
+from console.care import accounts, payment_pages, search
+from console.errors import not_found
 from console.finance import books, floats, interest_pages, prices, trust
 from console.fraud import held
 from console.index.follower import Follower
 from console.limits import LOGIN_S
+from console.login import login_pages, profile_pages, sso
+from console.navigation import BY_TOKEN, EVERYBODY, MENUS
 from console.operations import batches, keys, nodes, outlets, uploads
-from console.parts import Parts
+from console.state import AppState
 from console.web import guards
-from console.web.navigation import BY_TOKEN, EVERYBODY, MENUS
-from console.web.refusals import not_found
-from console.web.routes import ANYBODY, Door, Pages
+from console.web.context import RequestContext
+from console.web.routes import ANYBODY, PageRoute, Pages
 from console.web.templates import STATIC
-from console.web.visit import Visit
 from kibubu_client.leader import LeaderCaller
 
 _MODULES = (
-    login_pages, own_pages, search, stories, accounts, held, proposals, reversals, books, trust, floats, interest_pages,
-    prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks,
+    login_pages, profile_pages, search, payment_pages, accounts, held, proposals, reversals, books, trust, floats,
+    interest_pages, prices, nodes, uploads, batches, keys, outlets, today, payouts, callbacks,
 )  # fmt: skip
 _MEDIA_TYPES = {"css": "text/css", "js": "text/javascript"}
 pages = Pages()
 
 
 @pages.get("/healthz", ANYBODY)
-def _health(visit: Visit) -> Response:
+def _health(ctx: RequestContext) -> Response:
     return PlainTextResponse("ok")
 
 
 @pages.get("/static/{name}", ANYBODY)
-def _static(visit: Visit) -> Response:
+def _static(ctx: RequestContext) -> Response:
     """Pages name it with its version, so a browser may keep it."""
-    if (name := visit.in_path("name")) not in STATIC:
+    if (name := ctx.in_path("name")) not in STATIC:
         raise not_found()
     kept = {"cache-control": "max-age=31536000, immutable"}
     return Response(STATIC[name], media_type=_MEDIA_TYPES[name.rpartition(".")[2]], headers=kept)
 
 
 @pages.get("/", (*EVERYBODY, BY_TOKEN))
-def _home(visit: Visit) -> Response:
-    first = MENUS[visit.login.menu][0][0]
-    return held.queue(visit) if first == "/payments" else visit.done(first)
+def _home(ctx: RequestContext) -> Response:
+    first = MENUS[ctx.login.menu][0][0]
+    return held.queue(ctx) if first == "/payments" else ctx.done(first)
 
 
-def _no_such_page(visit: Visit) -> Response:
+def _no_such_page(ctx: RequestContext) -> Response:
     raise not_found()
 
 
-DOORS = (
-    *pages.doors,
-    *(door for module in _MODULES for door in module.pages.doors),
-    Door("*", "/{other:path}", (*EVERYBODY, BY_TOKEN), _no_such_page),
+ROUTES = (
+    *pages.page_routes,
+    *(page_route for module in _MODULES for page_route in module.pages.page_routes),
+    PageRoute("*", "/{other:path}", (*EVERYBODY, BY_TOKEN), _no_such_page),
 )
 
 
-def application(parts: Parts, *, follows: bool = True) -> Starlette:
+def application(parts: AppState, *, follows: bool = True) -> Starlette:
     """`follows`: it keeps its index up to date, and reads the labels of the fraud check."""
     config = parts.config
 
@@ -100,14 +100,14 @@ def application(parts: Parts, *, follows: bool = True) -> Starlette:
         https_only=config.file.behind_tls,
     )
     return Starlette(
-        routes=[*sso.routes(parts), *(door.route(parts) for door in DOORS)],
+        routes=[*sso.routes(parts), *(page_route.route(parts) for page_route in ROUTES)],
         middleware=[Middleware(_Headers, parts), Middleware(GZipMiddleware, compresslevel=5), sessions],
         lifespan=lifespan,
     )
 
 
 class _Headers:
-    def __init__(self, app: ASGIApp, parts: Parts) -> None:
+    def __init__(self, app: ASGIApp, parts: AppState) -> None:
         self._app, self._answers = app, parts.answers
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:

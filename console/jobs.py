@@ -10,12 +10,12 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from cluster.calls import Caller, CallError
-from cluster.operations.bulk import StoppedError
-from cluster.operations.services import ClusterError
+from console.errors import RefusedError
+from console.languages import N_, Sentence
 from console.limits import JOB_WAIT_S, JOBS_MAX, JOBS_RUNNING_MAX
-from console.web.languages import N_, Sentence
-from console.web.refusals import RefusedError
+from kibubu_admin.bulk.batches import BatchStoppedError
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.nodes.services import ClusterError
 from kibubu_tables.problems import TableError
 
 _log = logging.getLogger("kibubu.console")
@@ -81,7 +81,7 @@ def _run(job: Job, caller: Caller, work: Work) -> None:
             job.result = work(caller, job)
     except RefusedError as error:
         job.problem = error.sentence
-    except (CallError, ClusterError, StoppedError, TableError) as error:
+    except (CallError, ClusterError, BatchStoppedError, TableError) as error:
         job.problem = str(error) or type(error).__name__  # without a problem it would count as done
     except Exception:
         _log.exception("a job has failed")

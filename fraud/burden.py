@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from fraud.simulate import DAY_NS, History
+from fraud.simulate import DAY_NS, SimulatedHistory
 from node.ledger.columns import AccountKind
 from node.ledger.features import FEATURE_NAMES
 
@@ -20,11 +20,11 @@ Mask = npt.NDArray[np.bool_]
 Burden = dict[str, dict[str, float]]  # by group
 
 
-def feature(history: History, name: str) -> npt.NDArray[np.float32]:
+def feature(history: SimulatedHistory, name: str) -> npt.NDArray[np.float32]:
     return history.features[:, FEATURE_NAMES.index(name)]
 
 
-def by_group(history: History, honest: Mask, held: Mask, challenged: Mask, days: float) -> Burden:
+def by_group(history: SimulatedHistory, honest: Mask, held: Mask, challenged: Mask, days: float) -> Burden:
     """In the history's last `days`. `held` includes refusals; a payment may be both questioned and held."""
     honest = honest & (history.times_ns >= history.times_ns[-1] - int(days * DAY_NS))
     kinds = feature(history, "payer_kind")

@@ -68,7 +68,7 @@ def train_kibubu(
 
 
 class Log(Protocol):
-    """A cluster's log, up to its position when the command starts (cluster/operations/fraud_history.py)."""
+    """A cluster's log, up to its position when the command starts (cluster/fraud/history.py)."""
 
     cluster_id: str
     last_position: int

@@ -19,7 +19,7 @@ from fraud.evaluate import at_alert_rate, average_precision, calibration_error, 
 from fraud.fitting import Budget, probabilities
 from fraud.later_days import ALERT_RATES, PREVALENCES, report
 from fraud.rivals import RIVALS
-from fraud.simulate import History, Typology
+from fraud.simulate import SimulatedHistory, Typology
 from fraud.train import HONEST_ROWS_MAX, Split, learn
 from node.ledger.fraud_costs import Costs
 
@@ -37,7 +37,9 @@ class Compared:
     decided: dict[str, Any]  # what CatBoost would have stopped at the default costs (fraud/later_days.py)
 
 
-def compare(history: History, seed: int, budget: Budget, echo: Echo, *, leave_one_out: bool = True) -> Compared:
+def compare(
+    history: SimulatedHistory, seed: int, budget: Budget, echo: Echo, *, leave_one_out: bool = True
+) -> Compared:
     """Raises DataError when a part of the time holds no fraud."""
     split = Split(history)
     scores: dict[str, Floats] = {}
@@ -60,20 +62,20 @@ def compare(history: History, seed: int, budget: Budget, echo: Echo, *, leave_on
     return Compared(history.fraud[once], on_later_days, measures, typologies, decided)
 
 
-def _sample(history: History, where: npt.NDArray[np.bool_], seed: int) -> npt.NDArray[np.int64]:
+def _sample(history: SimulatedHistory, where: npt.NDArray[np.bool_], seed: int) -> npt.NDArray[np.int64]:
     honest = int((where & (history.fraud == 0)).sum())
     drawn = np.random.default_rng(seed).random(len(where)) < HONEST_ROWS_MAX / max(1, honest)
     return np.flatnonzero(where & (drawn | (history.fraud == 1)))
 
 
-def _calibrated(values: Floats, history: History, split: Split, *, log_odds: bool = True) -> Floats:
+def _calibrated(values: Floats, history: SimulatedHistory, split: Split, *, log_odds: bool = True) -> Floats:
     p = np.clip(values, 1e-12, 1 - 1e-12)
     raw = np.log(p) - np.log1p(-p) if log_odds else values
     slope, shift = fit_platt(raw[split.middle], history.fraud[split.middle])
     return platt(raw, slope, shift)
 
 
-def _measures(history: History, scores: Floats, later: npt.NDArray[np.bool_]) -> dict[str, Any]:
+def _measures(history: SimulatedHistory, scores: Floats, later: npt.NDArray[np.bool_]) -> dict[str, Any]:
     labels, amounts, p = history.fraud[later], history.amounts_minor[later], scores[later]
     held = p >= np.quantile(p, 1 - ALERTS_FOR_TYPOLOGIES)
     return {
@@ -104,7 +106,7 @@ def at_prevalence(labels: npt.NDArray[Any], p: Floats, prevalence: float) -> dic
     }
 
 
-def _typologies(history: History, scores: Floats, later: npt.NDArray[np.bool_]) -> dict[str, dict[str, float]]:
+def _typologies(history: SimulatedHistory, scores: Floats, later: npt.NDArray[np.bool_]) -> dict[str, dict[str, float]]:
     threshold = np.quantile(scores[later], 1 - ALERTS_FOR_TYPOLOGIES)
     found: dict[str, dict[str, float]] = {}
     for kind in Typology:
@@ -115,7 +117,12 @@ def _typologies(history: History, scores: Floats, later: npt.NDArray[np.bool_]) 
 
 
 def _leave_one_out(
-    history: History, split: Split, seed: int, budget: Budget, typologies: dict[str, dict[str, float]], echo: Echo
+    history: SimulatedHistory,
+    split: Split,
+    seed: int,
+    budget: Budget,
+    typologies: dict[str, dict[str, float]],
+    echo: Echo,
 ) -> None:
     """What is found of a kind of fraud that nobody has seen before."""
     for name, row in typologies.items():

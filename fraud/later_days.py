@@ -19,7 +19,7 @@ from fraud.evaluate import (
     prior_shift,
     victims_saved,
 )
-from fraud.simulate import DAY_NS, History, Typology
+from fraud.simulate import DAY_NS, SimulatedHistory, Typology
 from node.ledger.columns import AccountKind
 from node.ledger.fraud_costs import Costs, challenges, decisions
 from node.ledger.statuses import FraudDecision
@@ -28,7 +28,9 @@ ALERT_RATES = (0.001, 0.005)
 PREVALENCES = (1e-3, 1e-4, 1e-5)
 
 
-def report(later: History, log_odds: Floats, own_share: float, fraud_share: float, costs: Costs) -> dict[str, Any]:
+def report(
+    later: SimulatedHistory, log_odds: Floats, own_share: float, fraud_share: float, costs: Costs
+) -> dict[str, Any]:
     """`log_odds` hold where `own_share` of the payments are fraud; decisions are taken as if `fraud_share` were.
     Mules' onward hops move money that was counted when it left the victim, so they are a kind's row and no more."""
     scores = platt(log_odds, 1.0, prior_shift(own_share, fraud_share))
@@ -72,7 +74,7 @@ def _share(part: Mask, whole: Mask, weights: Floats) -> float:
     return float(weights[part & whole].sum() / weights[whole].sum()) if whole.any() else 0.0
 
 
-def _stops(later: History, scores: Floats, costs: Costs) -> tuple[Mask, Mask]:
+def _stops(later: SimulatedHistory, scores: Floats, costs: Costs) -> tuple[Mask, Mask]:
     """Held or refused; questioned. Only customers are asked, and what an agent pays out is never stopped."""
     kinds = burden.feature(later, "payer_kind")
     challenged = challenges(scores, later.amounts_minor, costs) & (kinds == AccountKind.CUSTOMER)
@@ -80,7 +82,9 @@ def _stops(later: History, scores: Floats, costs: Costs) -> tuple[Mask, Mask]:
     return held & ~challenged & (kinds != AccountKind.AGENT), challenged
 
 
-def _at_share(later: History, log_odds: Floats, own_share: float, share: float, costs: Costs) -> dict[str, float]:
+def _at_share(
+    later: SimulatedHistory, log_odds: Floats, own_share: float, share: float, costs: Costs
+) -> dict[str, float]:
     met = np.logical_or(*_stops(later, platt(log_odds, 1.0, prior_shift(own_share, share)), costs))
     honest, weights = later.fraud == 0, later.row_weights
     wrong, right = _share(met, honest, weights), _share(met, ~honest, weights)

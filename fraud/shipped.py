@@ -10,7 +10,7 @@ import numpy as np
 from fraud.card import Card, write_card
 from fraud.fitting import Budget
 from fraud.model import load_model
-from fraud.simulate import DAY_NS, History, Typology, simulate
+from fraud.simulate import DAY_NS, SimulatedHistory, Typology, simulate
 from fraud.simulate.replay import joined
 from fraud.simulate.town import CUSTOMERS_MIN, DAYS_MIN
 from fraud.train import WARM_UP, Echo, train
@@ -32,7 +32,7 @@ TRIAL_CUSTOMERS_MAX = 30_000
 TRIAL_SEED_STEP = 1_000
 
 
-def two_towns(customers: int, days: int, seed: int) -> History:
+def two_towns(customers: int, days: int, seed: int) -> SimulatedHistory:
     """The new operator's weeks are laid into the days that are learned from."""
     grown = simulate(customers, days, seed)
     new = simulate(max(CUSTOMERS_MIN, customers // 5), max(DAYS_MIN, days // 3), seed + 1, is_new=True)
@@ -45,7 +45,7 @@ def two_towns(customers: int, days: int, seed: int) -> History:
     return both.only(np.argsort(both.times_ns, kind="stable"))
 
 
-def weighted(history: History) -> History:
+def weighted(history: SimulatedHistory) -> SimulatedHistory:
     weights = np.array([WEIGHTS.get(kind, 1.0) for kind in Typology])[history.typology]
     thefts = np.flatnonzero((history.typology > 0) & (history.typology != Typology.MULE))
     cases, amounts_minor = history.cases[thefts], history.amounts_minor[thefts]

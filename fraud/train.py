@@ -25,7 +25,7 @@ from fraud.later_days import report
 from fraud.leaks import AUPRC_MAX, leaky_features
 from fraud.model import MODEL_FILE, save, sha256_of
 from fraud.paysim.errors import DataError, LeakError
-from fraud.simulate import History
+from fraud.simulate import SimulatedHistory
 from fraud.trees import trees_of
 from node.ledger import features
 from node.ledger.fraud_costs import Costs
@@ -48,7 +48,7 @@ class Split:
     """Masks of a history by time: at shares of its span, or (`by_payments`) where such shares of its payments had been
     made, as suits an operator who grows."""
 
-    def __init__(self, history: History, *, by_payments: bool = False) -> None:
+    def __init__(self, history: SimulatedHistory, *, by_payments: bool = False) -> None:
         times_ns = history.times_ns
         if by_payments:
             times_ns = np.searchsorted(times_ns, times_ns)  # what happened at one moment stays together
@@ -63,7 +63,7 @@ class Split:
 
 
 def train(
-    history: History,
+    history: SimulatedHistory,
     source: dict[str, Any],
     seed: int,
     output: Path,
@@ -127,11 +127,11 @@ def train(
     return card
 
 
-def _fraud_share(history: History, where: npt.NDArray[np.bool_]) -> float:
+def _fraud_share(history: SimulatedHistory, where: npt.NDArray[np.bool_]) -> float:
     return float(np.average(history.fraud[where], weights=history.row_weights[where]))
 
 
-def learn(history: History, where: npt.NDArray[np.bool_], seed: int, budget: Budget, echo: Echo) -> Fitted:
+def learn(history: SimulatedHistory, where: npt.NDArray[np.bool_], seed: int, budget: Budget, echo: Echo) -> Fitted:
     """From the rows of a mask. Decisions are about money, so larger payments weigh more, honest or not, which leaves
     the probabilities as they are. Honest rows beyond a number are sampled, the small ones most thinly."""
     fraud = history.fraud
@@ -158,13 +158,13 @@ def last_line(report_: Card) -> str:
     )
 
 
-def _golden(history: History, raw: npt.NDArray[np.float64]) -> Card:
+def _golden(history: SimulatedHistory, raw: npt.NDArray[np.float64]) -> Card:
     """Rows from all over the score's range, and the model's score of each."""
     order = np.argsort(raw, kind="stable")
     chosen = order[np.linspace(0, len(order) - 1, GOLDEN_ROWS).astype(np.int64)]
     return {"rows": [row.tolist() for row in history.features[chosen]], "raw": raw[chosen].tolist()}
 
 
-def _drift(history: History, probabilities: npt.NDArray[np.float64], earlier: npt.NDArray[np.bool_]) -> Card:
+def _drift(history: SimulatedHistory, probabilities: npt.NDArray[np.float64], earlier: npt.NDArray[np.bool_]) -> Card:
     columns = np.column_stack([history.features[earlier], probabilities[earlier].astype(np.float32)])
     return drift.reference(columns, [*features.FEATURE_NAMES, "score"])

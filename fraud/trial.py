@@ -21,7 +21,7 @@ from fraud.simulate import DAY_NS, START_NS, Typology, crimes, honest
 from fraud.simulate.check import ASSUMED, Answers, FraudCheck
 from fraud.simulate.incident import Incident
 from fraud.simulate.proofs import Proofs
-from fraud.simulate.replay import Replay, joined
+from fraud.simulate.replay import TownRun, joined
 from fraud.simulate.town import LAUNCH_DAYS, TIME, Town, found
 from node.ledger.fraud_costs import Costs
 
@@ -46,10 +46,10 @@ class _Stage:
         events = town.events()
         self.town, self._from_ns, self._proofs = town, START_NS + checked_from_day * DAY_NS, Proofs(town, events)
         begin, end = events[:, TIME].searchsorted([self._from_ns, self._from_ns + days * DAY_NS])
-        self._events, self._columns = events[begin:end], Replay(town, events[:begin], []).finished().columns
+        self._events, self._columns = events[begin:end], TownRun(town, events[:begin], []).finished().columns
 
-    def replay(self, plots: Sequence[crimes.Plot], check: FraudCheck | None = None) -> Replay:
-        return Replay(self.town, self._events, plots, check, self._columns)
+    def replay(self, plots: Sequence[crimes.Plot], check: FraudCheck | None = None) -> TownRun:
+        return TownRun(self.town, self._events, plots, check, self._columns)
 
     def play(
         self, plots: Sequence[crimes.Plot], model: Model, costs: Costs, answers: Answers

@@ -19,8 +19,8 @@ from node.service.config import NodeConfig
 from node.service.rpc.metrics import NodeMetrics
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.storage.books.row_shelf import StaleRowError
+from node.storage.damage import DAMAGE, mark_damaged
 from node.storage.data_folder import DataFolder
-from node.storage.disk.damage import DAMAGE, mark_damaged
 from node.storage.disk.kept_away import keep_away
 from node.storage.disk.room import Room
 

@@ -108,8 +108,8 @@ from node.storage.books.day_maker import BYTES_PER_S, PASS_S_MIN, DayMaker
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.books.scrub import Scrubber
+from node.storage.damage import DamagedFolderError
 from node.storage.data_folder import keep_first_release_out, open_data_folder
-from node.storage.disk.damage import DamagedFolderError
 from node.storage.disk.room import RoomWatch, map_bytes_for
 from node.storage.journal.raft_log import RaftLogError
 from node.storage.snapshot_files import SnapshotError

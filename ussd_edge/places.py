@@ -10,7 +10,7 @@ from ussd_edge.menu.walk import GO_ON
 from ussd_edge.sessions import Dropped, Origin
 
 
-class Place(Struct, frozen=True, gc=False):
+class SessionPosition(Struct, frozen=True, gc=False):
     """Where a session stands, its newest input included. `offered`: the first screen tells of that session."""
 
     origin: Origin
@@ -22,7 +22,7 @@ class Place(Struct, frozen=True, gc=False):
     is_resumed: bool = False  # GO_ON led here
 
 
-def chosen(place: Place) -> Place:
+def chosen(place: SessionPosition) -> SessionPosition:
     """The place after the first screen that tells of a dropped session: GO_ON leads into that session, every other key
     begins a new one. The same place while pages are turned or the payment is looked up again."""
     dropped = place.offered
@@ -31,8 +31,10 @@ def chosen(place: Place) -> Place:
     for at, raw in enumerate(place.inputs):
         if text_of(raw) == GO_ON and not dropped.looks:
             stops = stoppable_s(dropped.inputs)  # then the key itself is that session's next input
-            return Place(dropped.origin, dropped.inputs + place.inputs[at if stops else at + 1 :], is_resumed=True)
+            return SessionPosition(
+                dropped.origin, dropped.inputs + place.inputs[at if stops else at + 1 :], is_resumed=True
+            )
         if text_of(raw) not in (NEXT, GO_ON):
             # All inputs keep their places, so that a payment has the same id if the offer is forgotten.
-            return Place(place.origin, place.inputs)
+            return SessionPosition(place.origin, place.inputs)
     return place

@@ -47,7 +47,7 @@ from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.session import Progress, converse, dialled_inputs, has_pin
 from ussd_edge.menu.walk import GO_ON, Phone
 from ussd_edge.menu.words import Words
-from ussd_edge.places import Place, chosen
+from ussd_edge.places import SessionPosition, chosen
 from ussd_edge.records import Context, Records
 from ussd_edge.sessions import EVER_MS, Dropped, Kept, Origin
 from ussd_edge.store import StoreDownError
@@ -151,7 +151,7 @@ class Steps:
 
     # --- where the session stands -----------------------------------------------------------------------------------
 
-    async def _stepwise(self, gateway: Gateway, step: Step, context: Context) -> Place | None:
+    async def _stepwise(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition | None:
         """Find the place for a gateway that sends only the last input. Return None if the session is lost."""
         if step.phase is Phase.BEGIN:
             return await self._begun(gateway, step, context)
@@ -169,51 +169,53 @@ class Steps:
             if kept is None or kept.ended:  # the fail-over may have lost this session's first screen
                 return await self._begun(gateway, step, context)
             # The phone may be answering a later screen than the one kept, so the input is not used.
-            return Place(kept.origin, kept.inputs, kept.offered, is_repeated=True)
+            return SessionPosition(kept.origin, kept.inputs, kept.offered, is_repeated=True)
         if kept is None:
             return None
         if kept.is_repeated and not kept.ended and self._clock_ms() - kept.at_ms < REPLAY_MS_MAX:
-            return Place(kept.origin, kept.inputs, kept.offered, is_repeated=True)  # the gateway's retry of that input
+            return SessionPosition(
+                kept.origin, kept.inputs, kept.offered, is_repeated=True
+            )  # the gateway's retry of that input
         typed = () if self._is_replay(kept, step.inputs[0]) else step.inputs
-        return Place(kept.origin, kept.inputs + typed, kept.offered)
+        return SessionPosition(kept.origin, kept.inputs + typed, kept.offered)
 
-    async def _whole(self, gateway: Gateway, step: Step, context: Context) -> Place | None:
+    async def _whole(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition | None:
         """Find the place for a gateway that sends all inputs. That works without the store, too."""
         try:
             kept = await self._records.get(context, Kept, PROMISE_S_MAX)
             if kept is not None and not self._is_earlier_session(kept, step):
-                return Place(kept.origin, step.inputs, kept.offered)
+                return SessionPosition(kept.origin, step.inputs, kept.offered)
             origin = _origin_of(gateway, step, kept)
             if self._refuses_dialled_pin and has_pin(step.inputs, self._currency, self._numbering):
                 # A store that has just lost its data may have seen this session, and the PIN may have paid.
-                return None if await self._lately.is_new() else Place(origin, (), pin_dialled=True)
+                return None if await self._lately.is_new() else SessionPosition(origin, (), pin_dialled=True)
             dropped = None if step.inputs else await self._dropped.before(step.msisdn, origin)
         except StoreDownError:
             origin, dropped = _origin_of(gateway, step, None), None
         is_unknown = dropped is not None or not origin.begun_ms or self._refuses_dialled_pin
-        return Place(origin, step.inputs, dropped, is_unknown=is_unknown)
+        return SessionPosition(origin, step.inputs, dropped, is_unknown=is_unknown)
 
     def _is_earlier_session(self, kept: Kept, step: Step) -> bool:
         """Whether the gateway has used this session number again. A dial is only a retry for a short time."""
         is_new_dial = not step.inputs and kept.origin.begun_ms != EVER_MS
         return self._clock_ms() - kept.at_ms > (RETRY_MS_MAX if is_new_dial else SESSION_S_MAX * 1_000)
 
-    async def _begun(self, gateway: Gateway, step: Step, context: Context) -> Place:
+    async def _begun(self, gateway: Gateway, step: Step, context: Context) -> SessionPosition:
         tail = dialled_inputs(step.tail or (), self._currency, self._numbering)
         if tail is None:
-            return Place(Origin(gateway.name, step.session_id), (), pin_dialled=True)
+            return SessionPosition(Origin(gateway.name, step.session_id), (), pin_dialled=True)
         now_ms = self._clock_ms()
         origin = Origin(gateway.name, f"{step.session_id}.{secrets.token_hex(8)}", EVER_MS)
         if step.session_id and not gateway.carries_token:
             kept = await self._records.get(context, Kept, SESSION_S_MAX)
             if kept is not None and not kept.ended and now_ms - kept.at_ms < REPLAY_MS_MAX:
-                return Place(kept.origin, kept.inputs, kept.offered)
+                return SessionPosition(kept.origin, kept.inputs, kept.offered)
             retry_ms_max = REPLAY_MS_MAX if gateway.numbers_come_again else RETRY_MS_MAX
             if kept is not None and now_ms - kept.at_ms < retry_ms_max:
                 origin = kept.origin  # all of it is sent again
-        return Place(origin, tail, None if tail else await self._dropped.before(step.msisdn, origin))
+        return SessionPosition(origin, tail, None if tail else await self._dropped.before(step.msisdn, origin))
 
-    def _begun_now(self, place: Place) -> Place:
+    def _begun_now(self, place: SessionPosition) -> SessionPosition:
         return replace(place, origin=replace(place.origin, begun_ms=place.origin.begun_ms or self._clock_ms()))
 
     def _is_replay(self, kept: Kept, typed: str) -> bool:
@@ -225,7 +227,7 @@ class Steps:
 
     # --- the screen -------------------------------------------------------------------------------------------------
 
-    async def _offering(self, step: Step, place: Place, live: _Live, call: _Call) -> Place:
+    async def _offering(self, step: Step, place: SessionPosition, live: _Live, call: _Call) -> SessionPosition:
         """Finds what the first screen tells of the last session, and stores it if the gateway sends whole paths."""
         offered = place.offered
         dropped = await self._looked_up(offered, live, call) if offered else await self._sent_lately(place, live, call)
@@ -248,7 +250,7 @@ class Steps:
         left = await self._answers(live, dropped.origin).run(asking, call.until_s)
         return Dropped(dropped.origin, left.inputs, dropped.tried_ms if left.looks else 0, left.looks, left.recap)
 
-    async def _sent_lately(self, place: Place, live: _Live, call: _Call) -> Dropped | None:
+    async def _sent_lately(self, place: SessionPosition, live: _Live, call: _Call) -> Dropped | None:
         try:
             lost_ms = await self._lately.lost_ms(live.holder.paid_times_ns())
         except StoreDownError:
@@ -260,7 +262,7 @@ class Steps:
         recap = await answers.run(resuming.lately(lost_ms, call.words), until_s)
         return Dropped(place.origin, (), looks=True, recap=recap) if recap else None
 
-    def _converse(self, place: Place, live: _Live, call: _Call) -> Awaitable[Screen]:
+    def _converse(self, place: SessionPosition, live: _Live, call: _Call) -> Awaitable[Screen]:
         answers = live.answers
         if answers is None or answers.origin != place.origin:
             answers, live.progress = self._answers(live, place.origin), Progress()
@@ -268,7 +270,7 @@ class Steps:
         asking = converse(place.inputs, live.phone, is_resumed=place.is_resumed, progress=live.progress)
         return answers.run(asking, call.until_s)
 
-    async def _first_screen(self, place: Place, dropped: Dropped, live: _Live, call: _Call) -> Screen:
+    async def _first_screen(self, place: SessionPosition, dropped: Dropped, live: _Live, call: _Call) -> Screen:
         if GO_ON in map(text_of, place.inputs):
             dropped = await self._looked_up(dropped, live, call)
         asking = resuming.first_screen(dropped.recap, place.inputs, live.phone)
@@ -279,7 +281,9 @@ class Steps:
 
     # --- what is kept -----------------------------------------------------------------------------------------------
 
-    async def _kept_for_next(self, gateway: Gateway, step: Step, place: Place, screen: Screen, context: Context) -> str:
+    async def _kept_for_next(
+        self, gateway: Gateway, step: Step, place: SessionPosition, screen: Screen, context: Context
+    ) -> str:
         """An ended session is stored without its last input, so that a retry of that input is the same step."""
         if place.offered is None and (step.inputs or step.tail):  # a first screen leaves the last session as it is
             await self._dropped.remember(step.msisdn, place.origin, screen)
@@ -310,7 +314,7 @@ def _origin_of(gateway: Gateway, step: Step, earlier: Kept | None) -> Origin:
     return Origin(gateway.name, step.session_id, begun_ms, follows_ms)
 
 
-async def _is_overtaken(dropped: Dropped, place: Place, holder: Holder) -> bool:
+async def _is_overtaken(dropped: Dropped, place: SessionPosition, holder: Holder) -> bool:
     """Whether the phone has paid since the last step that this store saw. The session may have been finished on another
     edge, or while the store was down, so "nothing was paid" must not be said."""
     if place.offered is None or dropped.looks or stoppable_s(dropped.inputs):

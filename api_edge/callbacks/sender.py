@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 import aiohappyeyeballs
 
-from api_edge.callbacks.addresses import NOT_PUBLIC, AddressRules
+from api_edge.callback_addresses import NOT_PUBLIC, AddressRules
 from api_edge.callbacks.connection import BROKEN, TIMED_OUT, Answer, Connection
 
 LOOKUPS_AT_ONCE_MAX = 128

@@ -6,7 +6,7 @@ import os
 
 from kibubu.business.v1 import callbacks_pb2 as pb
 
-from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
+from api_edge.callback_addresses import URL_CHARACTERS_MAX
 from api_edge.fields import Fields, time_text
 from api_edge.own.described import Endpoint
 from api_edge.refusals import not_found

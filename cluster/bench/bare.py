@@ -18,8 +18,8 @@ import grpc
 import uvloop
 from kibubu.ledger.v1 import ledger_pb2
 
-from cluster.layout import NODE_IDS, PROJECT_ROOT, Layout
-from cluster.setup.certificates import TlsPaths, tls_paths
+from kibubu_admin.access.certificates import TlsPaths, tls_paths
+from kibubu_admin.layout import NODE_IDS, PROJECT_ROOT, Layout
 from kibubu_client.channels import server_credentials
 from kibubu_client.records import REPLY, TRANSFER
 from kibubu_process.small_calls import read_calls_where_they_are_taken

@@ -7,17 +7,17 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from cluster.layout import LOOPBACK
+from kibubu_admin.layout import LOOPBACK
 
 
 class Collector(ThreadingHTTPServer):
     def __init__(self) -> None:
-        super().__init__((LOOPBACK, 0), _Handler)
+        super().__init__((LOOPBACK, 0), _SpanHandler)
         self.url = f"http://{LOOPBACK}:{self.server_port}"
         self.bodies: list[bytes] = []
 
 
-class _Handler(BaseHTTPRequestHandler):
+class _SpanHandler(BaseHTTPRequestHandler):
     server: Collector
 
     def do_POST(self) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 from rich.table import Table
 
 from cluster.bench.report import FORMAT
-from cluster.bench.settings import P99_CALLS_MIN
+from cluster.bench.workloads import P99_CALLS_MIN
 
 FIGURES = {"per_second": "per second", "cpu_us_each": "CPU us each", "p50_ms": "p50 ms", "p99_ms": "p99 ms"}
 _MORE_IS_BETTER = frozenset({"per_second"})

@@ -22,20 +22,21 @@ import msgspec
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_SEND_MONEY, MakePaymentRequest, Payment
 from prometheus_client import CollectorRegistry
 
-from cluster.bench.people import make_customers, run_with_client
+from cluster.bench.accounts import make_customers, run_with_client
 from cluster.bench.wallets import make_wallets, store_transfers
-from cluster.calls import operator_caller
-from cluster.ids import new_id
-from cluster.layout import REVIEW, Layout
-from cluster.operations import fraud_mode, people, processes
-from cluster.packed import IdSource
+from cluster.harness.packed_transfers import IdSource
+from cluster.harness.temporary_cluster import temporary_cluster
+from cluster.operations import console_users, fraud_mode
 from cluster.setup.demo import DEMO_PIN
-from cluster.temporary import temporary_cluster
 from console.app import application
 from console.config import Watch, load_config
 from console.index.file import FORMAT, INDEXES, OFFSET_BITS, TABLES, IndexFile
 from console.index.follower import Follower
-from console.parts import Parts
+from console.state import AppState
+from kibubu_admin.calls import operator_caller
+from kibubu_admin.ids import new_id
+from kibubu_admin.layout import REVIEW, Layout
+from kibubu_admin.nodes import processes
 from kibubu_client import Client
 from kibubu_client.leader import LeaderCaller
 
@@ -114,10 +115,10 @@ async def _measure_following(layout: Layout) -> None:
 async def _measure(layout: Layout, folder: Path) -> None:
     config = load_config(layout.config_file(REVIEW))
     watch = Watch(metrics=tuple(layout.metrics_address(node) for node in layout.node_ids))
-    parts = Parts(
+    parts = AppState(
         replace(config, file=msgspec.structs.replace(config.file, data_dir=folder, watch=watch)), CollectorRegistry()
     )
-    transport, password = httpx.ASGITransport(application(parts, follows=False)), people.demo_logins(layout)[1]
+    transport, password = httpx.ASGITransport(application(parts, follows=False)), console_users.demo_logins(layout)[1]
     print(f"{'':40}{'first':>8}{'median':>8}{'slowest':>8}  ms")
     for role, paths in _PAGES.items():
         async with httpx.AsyncClient(transport=transport, base_url=f"http://{layout.review_address}") as browser:
@@ -153,7 +154,7 @@ def main() -> None:
         operator_caller(layout) as caller,
     ):
         processes.stop(layout.pid_file(REVIEW))
-        people.seed_demo(layout, caller)
+        console_users.seed_demo(layout, caller)
         fraud_mode.change(caller, fraud_mode.WATCH, "bench")
         phones = make_customers(caller, _PAYERS)
         run_with_client(layout, lambda client: _pay(client, phones))

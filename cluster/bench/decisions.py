@@ -6,7 +6,7 @@ from collections import Counter
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from cluster.layout import Layout
+from kibubu_admin.layout import Layout
 from kibubu_client.proxies import open_cluster_url
 
 DECIDED = "decided: "

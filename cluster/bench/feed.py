@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import numpy as np
 
-from cluster.packed import IdSource, fresh_batch, template
-from cluster.vocabulary import CODE_BENCH, CODE_PRINCIPAL, LEDGER_KES
+from cluster.harness.packed_transfers import IdSource, fresh_batch, template
+from kibubu_admin.vocabulary import CODE_BENCH, CODE_PRINCIPAL, LEDGER_KES
 from kibubu_client.records import TRANSFER, Records
 
 BLOCK_TRANSFERS = 4_096  # built in one go; a call takes at most a few of them, or more than all

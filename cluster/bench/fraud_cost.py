@@ -21,22 +21,21 @@ import numpy as np
 import uvloop
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
+from cluster.bench.accounts import BenchAccounts, Size, make_people
 from cluster.bench.decisions import decisions
-from cluster.bench.measured import Run, summary
+from cluster.bench.measurement import Run, summary
 from cluster.bench.meters import Meter
-from cluster.bench.people import People, Size, make_people
-from cluster.bench.repeats import CLIENT_DEADLINE_S, Pace, run_once, warm_up
+from cluster.bench.repeats import CLIENT_DEADLINE_S, Timing, run_once, warm_up
 from cluster.bench.run import check_books, line_of, load_of
-from cluster.bench.settings import PAYMENTS, Setting
-from cluster.calls import Caller, operator_caller
+from cluster.bench.workloads import PAYMENTS, Workload
 from cluster.clients import operator_client
-from cluster.layout import Layout
-from cluster.operations import rolling
-from cluster.operations.health import find_leader
-from cluster.progress import Say
-from cluster.setup.certificates import tls_paths
-from cluster.setup.config_files import OPERATOR
-from cluster.temporary import temporary_cluster
+from cluster.harness.temporary_cluster import temporary_cluster
+from kibubu_admin.access.certificates import tls_paths
+from kibubu_admin.calls import Caller, operator_caller
+from kibubu_admin.layout import OPERATOR, Layout
+from kibubu_admin.nodes import rolling_restart
+from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.progress import Say
 from kibubu_client.channels import COMMAND_TO_SIDECAR, Shown
 
 SHARE_MIN = 0.95  # of the throughput without the check
@@ -44,11 +43,11 @@ P99_MS_MAX, ONE_ROW_MS_MAX = 5.0, 0.5  # of a call, with a core free
 WARM_UP_TIMES = 4  # times the usual warm-up: a payment costs more until its payer is known
 ROWS = (1, 64, 256, 1_024, 8_000)
 CALLS_MAX, CALL_ROWS_MAX = 2_000, 200_000  # of each size
-_ON, _OFF = Setting(PAYMENTS, 1, 256, fraud_in_path=True), Setting(PAYMENTS, 1, 256)
+_ON, _OFF = Workload(PAYMENTS, 1, 256, fraud_in_path=True), Workload(PAYMENTS, 1, 256)
 
 
 @dataclass(frozen=True, slots=True)
-class Turns:
+class PairedRuns:
     """Payments a second and CPU of all processes, medians of the turns. Each pair of turns has its own share, for they
     follow each other and are of the same moment of the machine; `share` is the mean of the middle half of them, which
     lies between low and high. A median would be as rough as a turn: 256 payments are answered at a time."""
@@ -95,7 +94,7 @@ class CallTimes:
         )
 
 
-def measure_fraud_cost(layout: Layout, pace: Pace, size: Size, say: Say) -> tuple[list[CallTimes], Turns]:
+def measure_fraud_cost(layout: Layout, pace: Timing, size: Size, say: Say) -> tuple[list[CallTimes], PairedRuns]:
     """Starts a second cluster beside it. Raises WrongBooksError and ClusterError."""
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         calls = runner.run(call_times(layout))
@@ -164,13 +163,13 @@ def _request(layout: Layout, schema: int, rows: int) -> fraud_pb2.ScoreRequest:
 class _Side:
     layout: Layout
     caller: Caller
-    people: People
-    setting: Setting
+    people: BenchAccounts
+    setting: Workload
     leader_id: str
     runs: list[Run] = field(default_factory=list)
 
 
-async def _take_turns(sides: list[_Side], pace: Pace) -> None:
+async def _take_turns(sides: list[_Side], pace: Timing) -> None:
     """Each side's runs, as many as the pace has repeats."""
     async with AsyncExitStack() as stack:
         ready = []
@@ -188,7 +187,7 @@ async def _take_turns(sides: list[_Side], pace: Pace) -> None:
             ready.reverse()  # so that neither is always the later one
 
 
-def _turns_of(sides: list[_Side], decided: Counter[str], say: Say) -> Turns:
+def _turns_of(sides: list[_Side], decided: Counter[str], say: Say) -> PairedRuns:
     """Of the side with the check and the one without."""
     on, off = rows = [summary(side.setting, side.runs, 0.0, side.runs[0].load_average) for side in sides]
     for row in rows:
@@ -196,7 +195,7 @@ def _turns_of(sides: list[_Side], decided: Counter[str], say: Say) -> Turns:
     pairs = zip(sides[0].runs, sides[1].runs, strict=True)
     shares = sorted(one.tally.done / other.tally.done for one, other in pairs)
     middle = shares[len(shares) // 4 : len(shares) - len(shares) // 4]
-    return Turns(
+    return PairedRuns(
         statistics.fmean(middle), middle[0], middle[-1], len(shares), on.per_second.median, off.per_second.median,
         on.cpu_us_each.median, off.cpu_us_each.median, dict(decided),
     )  # fmt: skip
@@ -208,4 +207,4 @@ def _leave_out_the_check(layout: Layout, caller: Caller) -> None:
         path = layout.config_file(node_id)
         text = path.read_text(encoding="utf-8")
         path.write_text(re.sub(r"^\[fraud\]\n(?:.+\n)*", "", text, flags=re.MULTILINE), encoding="utf-8")
-    rolling.restart(layout, caller, layout.node_ids, lambda _: None)
+    rolling_restart.restart(layout, caller, layout.node_ids, lambda _: None)

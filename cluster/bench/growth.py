@@ -11,14 +11,14 @@ from dataclasses import asdict, dataclass, replace
 from itertools import pairwise
 from typing import Any
 
-from cluster.bench.measured import Measured, Spread
-from cluster.bench.people import Size, make_accounts, make_people
-from cluster.bench.repeats import Pace
+from cluster.bench.accounts import Size, make_accounts, make_people
+from cluster.bench.measurement import Measurement, Spread
+from cluster.bench.repeats import Timing
 from cluster.bench.run import check_books, measure_one
-from cluster.bench.settings import CUSTOMERS, PAYMENTS, TRANSFERS, Setting
-from cluster.calls import operator_caller
-from cluster.layout import Layout
-from cluster.progress import Say
+from cluster.bench.workloads import CUSTOMERS, PAYMENTS, TRANSFERS, Workload
+from kibubu_admin.calls import operator_caller
+from kibubu_admin.layout import Layout
+from kibubu_admin.progress import Say
 
 TIMES = 10
 ACCOUNTS_MIN = 2 * TIMES**2  # at the last step, so that the first has two
@@ -28,7 +28,7 @@ HOLDS, UNDECIDED, BROKEN = "holds", "is within the noise", "DOES NOT HOLD"
 @dataclass(frozen=True, slots=True)
 class Axis:
     field: str  # of the settings: the one in which they differ
-    settings: tuple[Setting, ...]
+    settings: tuple[Workload, ...]
 
     @property
     def name(self) -> str:
@@ -40,10 +40,10 @@ def axes(accounts: int) -> list[Axis]:
     steps = [accounts // TIMES**2 * TIMES**step for step in range(3)]
     callers = [TIMES**step for step in range(4)]
     return [
-        Axis("accounts", tuple(Setting(TRANSFERS, 1_000, 4, accounts=many) for many in steps)),
-        Axis("batch", tuple(Setting(TRANSFERS, 8 * TIMES**step, 4) for step in range(4))),
-        Axis("clients", tuple(Setting(TRANSFERS, 1, many) for many in callers)),
-        Axis("clients", tuple(Setting(PAYMENTS, 1, many, fraud_in_path=True) for many in callers)),
+        Axis("accounts", tuple(Workload(TRANSFERS, 1_000, 4, accounts=many) for many in steps)),
+        Axis("batch", tuple(Workload(TRANSFERS, 8 * TIMES**step, 4) for step in range(4))),
+        Axis("clients", tuple(Workload(TRANSFERS, 1, many) for many in callers)),
+        Axis("clients", tuple(Workload(PAYMENTS, 1, many, fraud_in_path=True) for many in callers)),
     ]
 
 
@@ -55,7 +55,7 @@ class Point:
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class GrowthStep:
     before: Point
     after: Point
 
@@ -77,8 +77,8 @@ class Curve:
     points: tuple[Point, ...]
 
     @property
-    def steps(self) -> list[Step]:
-        return [Step(*pair) for pair in pairwise(self.points)]
+    def steps(self) -> list[GrowthStep]:
+        return [GrowthStep(*pair) for pair in pairwise(self.points)]
 
     def lines(self) -> list[str]:
         return [
@@ -93,7 +93,7 @@ class Curve:
         return {**asdict(self), "steps": [{"times": one.times, "verdict": one.verdict} for one in self.steps]}
 
 
-def curve_of(axis: Axis, rows: Sequence[Measured]) -> Curve:
+def curve_of(axis: Axis, rows: Sequence[Measurement]) -> Curve:
     points = []
     for row in rows:
         open_ms, rate = row.setting.batch * row.setting.clients * 1_000, row.per_second
@@ -103,10 +103,10 @@ def curve_of(axis: Axis, rows: Sequence[Measured]) -> Curve:
 
 
 def measure_growth(
-    layout: Layout, wanted: Sequence[Axis], pace: Pace, say: Say, customers: int = CUSTOMERS
-) -> tuple[list[Measured], list[Curve]]:
+    layout: Layout, wanted: Sequence[Axis], pace: Timing, say: Say, customers: int = CUSTOMERS
+) -> tuple[list[Measurement], list[Curve]]:
     """Raises WrongBooksError when the books are not right afterwards."""
-    rows, curves, settings = list[Measured](), [], [setting for axis in wanted for setting in axis.settings]
+    rows, curves, settings = list[Measurement](), [], [setting for axis in wanted for setting in axis.settings]
     size = Size(customers=customers)
     with operator_caller(layout, deadline_s=60) as caller:
         people = make_people(

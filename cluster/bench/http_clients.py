@@ -13,7 +13,7 @@ import httpx
 import uvloop
 from aiohttp import web
 
-from cluster.layout import LOOPBACK
+from kibubu_admin.layout import LOOPBACK
 
 ANSWER_S = 0.05
 BODY = b"x" * 500

@@ -12,10 +12,10 @@ from typing import Protocol
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
 
+from cluster.bench.arrival_schedule import ArrivalSchedule
 from cluster.bench.feed import TransferFeed
 from cluster.bench.histogram import Histogram
-from cluster.bench.settings import JOINED_BATCH_MAX, Setting
-from cluster.bench.timetable import Timetable
+from cluster.bench.workloads import JOINED_BATCH_MAX, Workload
 from cluster.setup.demo import DEMO_PIN
 from kibubu_client import Client, KibubuError, id_bytes, new_id
 from kibubu_client.records import HELD_FOR_REVIEW, REFUSED_BY_FRAUD_CHECK, REPLY, replies_from_bytes
@@ -67,28 +67,28 @@ class CallLoad:
         self._per_second = per_second
 
     async def run(self, seconds: float) -> Tally:
-        return await self.follow(Timetable(seconds, self._per_second))
+        return await self.follow(ArrivalSchedule(seconds, self._per_second))
 
-    async def follow(self, timetable: Timetable) -> Tally:
+    async def follow(self, schedule: ArrivalSchedule) -> Tally:
         tally = Tally()
-        await asyncio.gather(*(self._caller(tally, timetable) for _ in range(self._clients)))
+        await asyncio.gather(*(self._caller(tally, schedule) for _ in range(self._clients)))
         return tally
 
-    async def _caller(self, tally: Tally, timetable: Timetable) -> None:
-        while (due_s := await timetable.turn()) is not None:
+    async def _caller(self, tally: Tally, schedule: ArrivalSchedule) -> None:
+        while (due_s := await schedule.turn()) is not None:
             try:
                 done = await self._call(tally.others)
             except KibubuError as error:  # refused, or unanswered until its deadline
                 tally.note_failure(type(error).__name__, due_s)
                 continue
-            if timetable.counts(tally.note_answer(due_s)):
+            if schedule.counts(tally.note_answer(due_s)):
                 tally.done += done
 
     async def close(self) -> None:
         """Nothing is held open."""
 
 
-def transfer_call(client: Client, setting: Setting, feed: TransferFeed) -> Call:
+def transfer_call(client: Client, setting: Workload, feed: TransferFeed) -> Call:
     """A small batch shares its call with other callers'. Held for an analyst counts as done, as with payments."""
     send = client.transfer if setting.batch <= JOINED_BATCH_MAX else client.create_transfers
     size, every_ok = REPLY.itemsize, bytes(setting.batch)

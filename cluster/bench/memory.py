@@ -10,8 +10,8 @@ from dataclasses import asdict, dataclass, field
 from types import TracebackType
 from typing import Any
 
-from cluster.layout import Layout
-from cluster.operations import processes
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes import processes
 
 ACCOUNT_BYTES_MAX = 120  # the target
 ACCOUNTS_MIN = 100_000  # what fewer cost is lost in the rest

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 import psutil
 
-from cluster.layout import EDGE, FRAUD, NODE_IDS, Layout
-from cluster.operations import processes
+from kibubu_admin.layout import EDGE, FRAUD, NODE_IDS, Layout
+from kibubu_admin.nodes import processes
 
 CLIENT, LEADER, FOLLOWERS, SIDECAR = "client", "leader", "followers", "sidecar"
 ROLES = (CLIENT, LEADER, FOLLOWERS, SIDECAR, EDGE)

@@ -6,8 +6,8 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from cluster.bench.measured import Measured
-from cluster.bench.settings import PAYMENTS, TRANSFERS, Setting, Target
+from cluster.bench.measurement import Measurement
+from cluster.bench.workloads import PAYMENTS, TRANSFERS, Target, Workload
 
 TIMES = (1, 10, 100)
 CALLERS_MAX = 10_000
@@ -42,7 +42,7 @@ class Overload:
         )
 
 
-def steps(setting: Setting) -> list[Setting]:
+def steps(setting: Workload) -> list[Workload]:
     """The setting and its overloads; none when one caller, a timetable or another program makes the load."""
     if setting.what not in (TRANSFERS, PAYMENTS) or setting.clients == 1 or setting.rate_share or setting.of_town:
         return []
@@ -51,11 +51,11 @@ def steps(setting: Setting) -> list[Setting]:
     return [setting, *(replace(setting, clients=one, target=Target()) for one in fitting[1:])] if fitting[1:] else []
 
 
-def with_overload(wanted: list[Setting]) -> list[Setting]:
+def with_overload(wanted: list[Workload]) -> list[Workload]:
     return [step for setting in wanted for step in steps(setting)]
 
 
-def overloads(wanted: list[Setting], rows: list[Measured], peaks: list[int]) -> list[Overload]:
+def overloads(wanted: list[Workload], rows: list[Measurement], peaks: list[int]) -> list[Overload]:
     """Of rows, and the memory at each, that were measured for `with_overload(wanted)`, in its order, at one or
     several sizes of the ledger."""
     found, remaining = [], list(zip(rows, peaks, strict=True))
@@ -68,7 +68,7 @@ def overloads(wanted: list[Setting], rows: list[Measured], peaks: list[int]) -> 
     return found
 
 
-def _overload(part: list[tuple[Measured, int]]) -> Overload:
+def _overload(part: list[tuple[Measurement, int]]) -> Overload:
     (first, peak_before), (last, peak) = part[0], part[-1]
     return Overload(
         name=first.setting.name,

@@ -13,31 +13,31 @@ from typing import Any
 
 import uvloop
 
+from cluster.bench.accounts import Size, make_accounts, make_people
+from cluster.bench.disk_baseline import synced_records_per_second
 from cluster.bench.feed import TransferFeed
 from cluster.bench.load import CallLoad, transfer_call
-from cluster.bench.measured import Measured, Run, summary
+from cluster.bench.measurement import Measurement, Run, summary
 from cluster.bench.meters import Meter
 from cluster.bench.peers import RunningPeer
-from cluster.bench.people import Size, make_accounts, make_people
-from cluster.bench.reference import synced_records_per_second
-from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_once
+from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Timing, run_once
 from cluster.bench.run import check_books, line_of
-from cluster.bench.settings import PEER_TIMES_MIN, REPLICAS, SYNCED_REPLICAS, TRANSFERS, Setting
-from cluster.calls import operator_caller
+from cluster.bench.workloads import PEER_TIMES_MIN, REPLICAS, SYNCED_REPLICAS, TRANSFERS, Workload
 from cluster.clients import operator_client
-from cluster.layout import Layout
-from cluster.operations.health import find_leader
-from cluster.progress import Say
+from kibubu_admin.calls import operator_caller
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.progress import Say
 
 POSTGRESQL, TIGERBEETLE = "postgresql", "tigerbeetle"
 _SETTINGS = (
-    Setting(TRANSFERS, 1, 1),
-    Setting(TRANSFERS, 1, 64),
-    Setting(TRANSFERS, 10, 32),
-    Setting(TRANSFERS, 100, 8),
-    Setting(TRANSFERS, 1_000, 4),
+    Workload(TRANSFERS, 1, 1),
+    Workload(TRANSFERS, 1, 64),
+    Workload(TRANSFERS, 10, 32),
+    Workload(TRANSFERS, 100, 8),
+    Workload(TRANSFERS, 1_000, 4),
 )
-SETTINGS = {POSTGRESQL: _SETTINGS, TIGERBEETLE: (*_SETTINGS, Setting(TRANSFERS, 8_000, 4))}
+SETTINGS = {POSTGRESQL: _SETTINGS, TIGERBEETLE: (*_SETTINGS, Workload(TRANSFERS, 8_000, 4))}
 Start = Callable[[Path, int], AbstractContextManager[RunningPeer]]  # in this folder, with so many accounts
 
 
@@ -66,7 +66,7 @@ class Ratio:
         )
 
 
-def ratios(rows: list[Measured], acks: int) -> list[Ratio]:
+def ratios(rows: list[Measurement], acks: int) -> list[Ratio]:
     """Of rows in pairs, Kibubu's first."""
     found = []
     for ours, theirs in zip(rows[::2], rows[1::2], strict=True):
@@ -97,10 +97,10 @@ def tigerbeetle_peer(binary: Path) -> Start:
 
 
 def measure(
-    layout: Layout, name: str, peer: RunningPeer, wanted: list[Setting], pace: Pace, accounts: int, say: Say
-) -> list[Measured]:
+    layout: Layout, name: str, peer: RunningPeer, wanted: list[Workload], pace: Timing, accounts: int, say: Say
+) -> list[Measurement]:
     """Pairs of rows. Raises PeerError, or WrongBooksError when Kibubu's books are not right afterwards."""
-    rows: list[Measured] = []
+    rows: list[Measurement] = []
     acknowledged = 0
     say(peer.description())
     with operator_caller(layout, deadline_s=60) as caller:
@@ -126,10 +126,10 @@ class _Pair:
     layout: Layout
     leader_id: str
     peer: RunningPeer
-    setting: Setting
+    setting: Workload
     numbers: list[int]
 
-    async def repeats(self, pace: Pace, say_way: Say) -> tuple[list[Run], list[Run]]:
+    async def repeats(self, pace: Timing, say_way: Say) -> tuple[list[Run], list[Run]]:
         setting = self.setting
         theirs = await self.peer.load(setting)
         try:

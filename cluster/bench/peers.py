@@ -7,7 +7,7 @@ from typing import Protocol
 import psutil
 
 from cluster.bench.load import Load
-from cluster.bench.settings import Setting
+from cluster.bench.workloads import Workload
 
 
 class PeerError(Exception):
@@ -27,7 +27,7 @@ class RunningPeer(Protocol):
     def watched(self) -> list[tuple[str, psutil.Process]]:
         """(role, process) of all its servers."""
 
-    async def load(self, setting: Setting) -> PeerLoad: ...
+    async def load(self, setting: Workload) -> PeerLoad: ...
 
     def check(self, done: int) -> str:
         """A line that says that its books are right, after at least so many transfers."""

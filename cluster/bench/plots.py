@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections import defaultdict
 from pathlib import Path
 
-from cluster.bench.measured import Measured
+from cluster.bench.measurement import Measurement
 
 AXES = ("batch", "clients", "stored")  # the last: the size of the ledger
 _COLOUR = "#1f6f54"
-Curve = list[tuple[int, Measured]]
+Curve = list[tuple[int, Measurement]]
 
 
-def write_plots(rows: list[Measured], stem: Path) -> list[Path]:
+def write_plots(rows: list[Measurement], stem: Path) -> list[Path]:
     import matplotlib as mpl
 
     mpl.use("Agg")
@@ -24,7 +24,7 @@ def write_plots(rows: list[Measured], stem: Path) -> list[Path]:
     return paths
 
 
-def curves(rows: list[Measured], axis: str) -> dict[str, Curve]:
+def curves(rows: list[Measurement], axis: str) -> dict[str, Curve]:
     """Rows that differ in this axis alone, by what they have in common; only those with two points or more."""
     found: dict[str, Curve] = defaultdict(list)
     for row in rows:
@@ -39,7 +39,7 @@ def curves(rows: list[Measured], axis: str) -> dict[str, Curve]:
     return {name: sorted(curve, key=lambda point: point[0]) for name, curve in found.items() if len(curve) > 1}
 
 
-def _bars(rows: list[Measured], path: Path) -> Path:
+def _bars(rows: list[Measurement], path: Path) -> Path:
     from matplotlib import pyplot
 
     figure, axes = pyplot.subplots(figsize=(9, 0.5 * len(rows) + 1.5), layout="constrained")

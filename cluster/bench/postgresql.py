@@ -20,10 +20,10 @@ import psycopg
 
 from cluster.bench.meters import FOLLOWERS, LEADER
 from cluster.bench.peers import PeerError
-from cluster.layout import LOOPBACK, free_port_base
-from cluster.operations.processes import kill_group, log_tail, wait_ended
 from cluster.packages import ensure_packages
-from cluster.progress import Say
+from kibubu_admin.layout import LOOPBACK, free_port_base
+from kibubu_admin.nodes.processes import kill_group, log_tail, wait_ended
+from kibubu_admin.progress import Say
 
 DATABASE = "postgres"
 SUPERUSER = "kibubu"
@@ -131,7 +131,7 @@ END $$ LANGUAGE plpgsql;
 
 
 @dataclass(frozen=True, slots=True)
-class Server:
+class DatabaseServer:
     name: str
     port: int
     process: psutil.Process
@@ -139,8 +139,8 @@ class Server:
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    primary: Server
-    standbys: tuple[Server, ...]
+    primary: DatabaseServer
+    standbys: tuple[DatabaseServer, ...]
     version: str
 
     @property
@@ -202,7 +202,7 @@ class _Servers:
         self._folder = folder
         self._bin = bin_folder
         self._user = user
-        self._started: list[Server] = []
+        self._started: list[DatabaseServer] = []
         self._port_base = free_port_base()
 
     def up(self, accounts: int, acks: int) -> Peer:
@@ -229,7 +229,7 @@ class _Servers:
             version = str(connection.info.server_version // 10_000)
         return Peer(primary, standbys, version)
 
-    def _add_standby(self, name: str, primary_port: int, at: int) -> Server:
+    def _add_standby(self, name: str, primary_port: int, at: int) -> DatabaseServer:
         source = f"{_conninfo(primary_port)} application_name={name}"
         self._run("pg_basebackup", "-D", str(self._folder / name), "-d", source, "-R", "-X", "stream", "-c", "fast")
         return self._start(name, self._port_base + at)
@@ -252,7 +252,7 @@ class _Servers:
     def _groups(self) -> list[int] | None:
         return [] if self._user is not None else None
 
-    def _start(self, name: str, port: int) -> Server:
+    def _start(self, name: str, port: int) -> DatabaseServer:
         log_file = self._folder / f"{name}.log"
         with log_file.open("ab") as log:
             child = subprocess.Popen(
@@ -260,7 +260,7 @@ class _Servers:
                 cwd=self._folder, user=self._user, extra_groups=self._groups(), stdin=subprocess.DEVNULL, stdout=log,
                 stderr=subprocess.STDOUT, start_new_session=True,
             )  # fmt: skip
-        server = Server(name, port, psutil.Process(child.pid))
+        server = DatabaseServer(name, port, psutil.Process(child.pid))
         child.returncode = 0  # it is watched and ended by its psutil.Process
         self._started.append(server)
         _wait(lambda: _answers(server, log_file), f"{name} answers")
@@ -283,7 +283,7 @@ def _conninfo(port: int) -> str:
     return f"host={LOOPBACK} port={port} user={SUPERUSER} dbname={DATABASE}"
 
 
-def _answers(server: Server, log_file: Path) -> bool:
+def _answers(server: DatabaseServer, log_file: Path) -> bool:
     if wait_ended(server.process, 0):
         raise PeerError(f"{server.name} ended:\n{log_tail(log_file)}")
     try:

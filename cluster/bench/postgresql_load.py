@@ -16,7 +16,7 @@ from psycopg.adapt import Dumper
 from cluster.bench.feed import TransferFeed
 from cluster.bench.load import CallLoad, Tally
 from cluster.bench.postgresql import FUNCTIONS, Peer, check
-from cluster.bench.settings import Setting
+from cluster.bench.workloads import Workload
 from kibubu_client.records import TRANSFER
 
 Connection = psycopg.AsyncConnection[tuple[Any, ...]]
@@ -65,7 +65,7 @@ def arguments(packed: bytes) -> tuple[bytes, ...]:
     return _Uuids.of(records["id_hi"], records["id_lo"]), *numbers
 
 
-class PeerLoad:
+class PostgreSqlLoad:
     """One connection for each caller, each call one prepared statement and one transaction."""
 
     def __init__(self, connections: list[Connection], feed: TransferFeed) -> None:
@@ -74,7 +74,7 @@ class PeerLoad:
         self.function = FUNCTIONS[0]
 
     @classmethod
-    async def connect(cls, peer: Peer, setting: Setting, accounts: int) -> PeerLoad:
+    async def connect(cls, peer: Peer, setting: Workload, accounts: int) -> PostgreSqlLoad:
         connect = psycopg.AsyncConnection.connect
         connections = [await connect(peer.conninfo, autocommit=True) for _ in range(setting.clients)]
         return cls(connections, TransferFeed(list(range(1, accounts + 1)), setting.batch))
@@ -121,8 +121,8 @@ class PostgreSql:
     def watched(self) -> list[tuple[str, psutil.Process]]:
         return self.servers.watched()
 
-    async def load(self, setting: Setting) -> PeerLoad:
-        return await PeerLoad.connect(self.servers, setting, self.accounts)
+    async def load(self, setting: Workload) -> PostgreSqlLoad:
+        return await PostgreSqlLoad.connect(self.servers, setting, self.accounts)
 
     def check(self, done: int) -> str:
         return check(self.servers, self.accounts, done)

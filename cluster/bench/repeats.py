@@ -7,7 +7,7 @@ import os
 from dataclasses import dataclass
 
 from cluster.bench.load import Load
-from cluster.bench.measured import Run
+from cluster.bench.measurement import Run
 from cluster.bench.meters import Meter, cost
 
 WARM_UP_S = 1.0
@@ -17,7 +17,7 @@ ANSWER_S_MAX = 45.0  # behind the end of a repeat: a load that hangs ends the ru
 
 
 @dataclass(frozen=True, slots=True)
-class Pace:
+class Timing:
     seconds: float  # of one repeat
     repeats: int
     warm_up_s: float = WARM_UP_S

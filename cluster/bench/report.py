@@ -15,19 +15,19 @@ from typing import Any
 from rich.table import Table
 
 from cluster.bench.decisions import DECIDED
-from cluster.bench.measured import Measured, Spread
+from cluster.bench.measurement import Measurement, Spread
 from cluster.bench.meters import NOISE_CORES
-from cluster.bench.settings import (
+from cluster.bench.workloads import (
     BESIDE_PER_SECOND,
     P99_CALLS_MIN,
     REPLICAS,
     SIZE_SHARE_MIN,
     SYNCED_REPLICAS,
-    Setting,
     Target,
+    Workload,
 )
 from cluster.home import is_checkout
-from cluster.layout import PROJECT_ROOT
+from kibubu_admin.layout import PROJECT_ROOT
 
 FORMAT = 2  # of the JSON; comparison reads no other
 SYNC = f"synced to disk on {SYNCED_REPLICAS} of {REPLICAS} replicas before the acknowledgement"
@@ -46,7 +46,7 @@ _COLUMNS = (
 )  # fmt: skip
 
 
-def table(rows: list[Measured]) -> Table:
+def table(rows: list[Measurement]) -> Table:
     view = Table(title="Kibubu bench", caption="; ".join([CONDITIONS, *_town_texts(rows)]))
     for title in (*_COLUMNS, "of raw disk", "target", "ratio", "others' cores"):
         view.add_column(title, justify="left" if title in ("what", "fraud", "target") else "right")
@@ -72,7 +72,7 @@ def table(rows: list[Measured]) -> Table:
     return view
 
 
-def _town_texts(rows: list[Measured]) -> Iterator[str]:
+def _town_texts(rows: list[Measurement]) -> Iterator[str]:
     for row in rows:
         decided = {name.removeprefix(DECIDED): count for name, count in row.others.items() if name.startswith(DECIDED)}
         if row.setting.of_town and decided:
@@ -80,13 +80,13 @@ def _town_texts(rows: list[Measured]) -> Iterator[str]:
             yield f"the model on the town's {row.setting.what}, a month of them in seconds: {counts}"
 
 
-def _clients_text(setting: Setting) -> str:
+def _clients_text(setting: Workload) -> str:
     if setting.rate_share:
         return f"timetable, {setting.rate_share:.0%}"
     return f"{setting.clients:,}, {setting.think_s:g} s apart" if setting.think_s else f"{setting.clients:,}"
 
 
-def _fraud_text(row: Measured) -> str:
+def _fraud_text(row: Measurement) -> str:
     if not row.setting.fraud_in_path:
         return "-"
     return "in the path" if row.stopped_share is None else f"stops {row.stopped_share:.2%}"
@@ -138,7 +138,7 @@ def about() -> dict[str, Any]:
     }
 
 
-def write(rows: list[Measured], folder: Path, **more: Any) -> list[Path]:
+def write(rows: list[Measurement], folder: Path, **more: Any) -> list[Path]:
     """The JSON file first, then the plots. `more` is written beside the results."""
     from cluster.bench.plots import write_plots
 
@@ -160,9 +160,9 @@ def _free_stem(folder: Path) -> Path:
     return stem
 
 
-def size_lines(rows: list[Measured]) -> list[str]:
+def size_lines(rows: list[Measurement]) -> list[str]:
     """How each setting at a larger ledger stands to the same at the smallest one that was measured."""
-    smallest: dict[str, Measured] = {}
+    smallest: dict[str, Measurement] = {}
     lines = []
     for row in rows:
         name = replace(row.setting, stored=0, accounts=0).name

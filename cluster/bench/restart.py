@@ -8,13 +8,13 @@ from typing import Any
 
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller, CallError
-from cluster.ids import new_id
-from cluster.layout import Layout
-from cluster.operations import processes
-from cluster.operations.health import checks, wait_healthy
-from cluster.operations.services import start_service
-from cluster.vocabulary import CODE_BENCH, LEDGER_KES, STATUS_OK
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.ids import new_id
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import checks, wait_healthy
+from kibubu_admin.nodes.services import start_service
+from kibubu_admin.vocabulary import CODE_BENCH, LEDGER_KES, STATUS_OK
 
 SERVING_S_MAX = 5.0  # the target
 GIVE_UP_S = 600.0

@@ -12,28 +12,28 @@ from functools import partial
 import uvloop
 
 from cluster.bench import unary
+from cluster.bench.accounts import BenchAccounts, Size, fill, grow, make_people
 from cluster.bench.api.rows import ApiRows
 from cluster.bench.bare import only_answering
 from cluster.bench.decisions import decisions
+from cluster.bench.disk_baseline import synced_records_per_second
 from cluster.bench.feed import TransferFeed
 from cluster.bench.load import CallLoad, Load, payment_call, transfer_call
-from cluster.bench.measured import Bare, Measured, Run, summary
+from cluster.bench.measurement import Baseline, Measurement, Run, summary
 from cluster.bench.memory import Footprint, Peak, footprint, largest, node_memory
 from cluster.bench.meters import NOISE_CORES, ROLES, Meter
-from cluster.bench.people import People, Size, fill, grow, make_people
-from cluster.bench.reference import synced_records_per_second
-from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_once, warm_up
+from cluster.bench.population import PopulationFeed, population_payment_call
+from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Timing, run_once, warm_up
 from cluster.bench.restart import Restart, measure_restart
 from cluster.bench.salaries.row import measure_salaries
-from cluster.bench.settings import API_ROWS, BULK, PAYMENTS, TRANSFERS, UNARY, USSD, USSD_SESSIONS, Setting
-from cluster.bench.town import TownFeed, town_payment_call
 from cluster.bench.ussd import UssdLoad
-from cluster.calls import Caller, operator_caller
+from cluster.bench.workloads import API_ROWS, BULK, PAYMENTS, TRANSFERS, UNARY, USSD, USSD_SESSIONS, Workload
 from cluster.clients import operator_client
-from cluster.layout import Layout
 from cluster.operations import inspection
-from cluster.operations.health import find_leader
-from cluster.progress import Say
+from kibubu_admin.calls import Caller, operator_caller
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.progress import Say
 from kibubu_client import Client
 
 UNARY_WARM_UP_TIMES = 3  # Node.js compiles what has run some thousand times
@@ -46,14 +46,14 @@ class WrongBooksError(RuntimeError):
 
 @dataclass(slots=True)
 class Results:
-    rows: list[Measured] = field(default_factory=list)
+    rows: list[Measurement] = field(default_factory=list)
     memory: list[Footprint] = field(default_factory=list)
     peaks: list[int] = field(default_factory=list)  # of each row: the most bytes that a node held itself meanwhile
     restarts: list[Restart] = field(default_factory=list)
 
 
 def measure(
-    layout: Layout, wanted: list[Setting], pace: Pace, say: Say, *, size: Size = SIZE, restart: bool = False
+    layout: Layout, wanted: list[Workload], pace: Timing, say: Say, *, size: Size = SIZE, restart: bool = False
 ) -> Results:
     """Everything at each size of the ledger. Raises WrongBooksError when the books are not right afterwards."""
     results = Results()
@@ -78,8 +78,8 @@ def measure(
 
 
 def _measure_all(
-    layout: Layout, caller: Caller, wanted: list[Setting], people: People, pace: Pace, say: Say, results: Results,
-    api: ApiRows,
+    layout: Layout, caller: Caller, wanted: list[Workload], people: BenchAccounts, pace: Timing, say: Say,
+    results: Results, api: ApiRows,
 ) -> None:  # fmt: skip
     for setting in wanted:
         with Peak(layout) as peak:
@@ -88,7 +88,7 @@ def _measure_all(
         results.peaks.append(peak.anonymous_bytes)
 
 
-def _restarts(layout: Layout, caller: Caller, people: People, repeats: int, say: Say) -> list[Restart]:
+def _restarts(layout: Layout, caller: Caller, people: BenchAccounts, repeats: int, say: Say) -> list[Restart]:
     found = []
     for _ in range(repeats):
         found.append(measure_restart(layout, caller, people.accounts, people.stored))
@@ -96,7 +96,7 @@ def _restarts(layout: Layout, caller: Caller, people: People, repeats: int, say:
     return found
 
 
-def available(wanted: list[Setting], say: Say) -> list[Setting]:
+def available(wanted: list[Workload], say: Say) -> list[Workload]:
     """Without what this machine has no program for."""
     if not any(setting.what == UNARY for setting in wanted):
         return wanted
@@ -113,8 +113,14 @@ def check_books(layout: Layout, caller: Caller, say: Say) -> None:
 
 
 def measure_one(
-    layout: Layout, caller: Caller, setting: Setting, people: People, pace: Pace, say: Say, api: ApiRows | None = None
-) -> Measured:
+    layout: Layout,
+    caller: Caller,
+    setting: Workload,
+    people: BenchAccounts,
+    pace: Timing,
+    say: Say,
+    api: ApiRows | None = None,
+) -> Measurement:
     reference = synced_records_per_second(layout.home, setting.batch, min(pace.seconds, 1.0))
     load_average_before = os.getloadavg()[0]
     leader_id, bare, beside = find_leader(caller, layout), None, None
@@ -136,7 +142,7 @@ def measure_one(
     return measured
 
 
-def line_of(measured: Measured) -> str:
+def line_of(measured: Measurement) -> str:
     parts = ", ".join(f"{role} {measured.cpu_us_by_role[role]:.2f}" for role in ROLES if measured.cpu_us_by_role[role])
     noise = measured.foreign_cores.median
     disturbed = f"; disturbed: other programs took {noise:.2f} cores" if noise > NOISE_CORES else ""
@@ -161,12 +167,12 @@ def line_of(measured: Measured) -> str:
     )
 
 
-def _is_a_call_each(setting: Setting) -> bool:
+def _is_a_call_each(setting: Workload) -> bool:
     """Each transfer waits for a call of its own: what gRPC takes is the most of it."""
     return setting.what == UNARY or (setting.what == TRANSFERS and setting.batch == setting.clients == 1)
 
 
-async def _bare(layout: Layout, setting: Setting, people: People, pace: Pace) -> Bare:
+async def _bare(layout: Layout, setting: Workload, people: BenchAccounts, pace: Timing) -> Baseline:
     async with (
         only_answering(layout) as address,
         operator_client(layout, deadline_s=CLIENT_DEADLINE_S, address=address) as client,
@@ -177,10 +183,10 @@ async def _bare(layout: Layout, setting: Setting, people: People, pace: Pace) ->
             tally = await load.run(pace.seconds)
         finally:
             await load.close()
-    return Bare(tally.done / pace.seconds, tally.latencies.quantile_ms(0.5))
+    return Baseline(tally.done / pace.seconds, tally.latencies.quantile_ms(0.5))
 
 
-async def _repeats(layout: Layout, leader_id: str, setting: Setting, people: People, pace: Pace) -> list[Run]:
+async def _repeats(layout: Layout, leader_id: str, setting: Workload, people: BenchAccounts, pace: Timing) -> list[Run]:
     async with operator_client(layout, deadline_s=CLIENT_DEADLINE_S) as client:
         make_load = partial(load_of, layout, layout.api_address(leader_id), client, setting, people)
         best_per_s = await _best_per_second(await make_load(), pace) if setting.rate_share else 0.0
@@ -193,7 +199,7 @@ async def _repeats(layout: Layout, leader_id: str, setting: Setting, people: Peo
             await load.close()
 
 
-async def _best_per_second(load: Load, pace: Pace) -> float:
+async def _best_per_second(load: Load, pace: Timing) -> float:
     """Raises RuntimeError where nothing is done."""
     try:
         await warm_up(load, pace.warm_up_s)
@@ -206,15 +212,15 @@ async def _best_per_second(load: Load, pace: Pace) -> float:
 
 
 async def load_of(
-    layout: Layout, address: str, client: Client, setting: Setting, people: People, per_second: float = 0.0
+    layout: Layout, address: str, client: Client, setting: Workload, people: BenchAccounts, per_second: float = 0.0
 ) -> Load:
     """`per_second`: of the timetable, for payments and screens."""
     if setting.what == UNARY:
         return await unary.UnaryLoad.start(layout, address, people.accounts, setting.clients)
     if setting.of_town and (town := people.town) is not None:
         if setting.what == PAYMENTS:
-            return CallLoad(town_payment_call(client, town), setting.clients, per_second)
-        return CallLoad(transfer_call(client, setting, TownFeed(town, setting.batch)), setting.clients)
+            return CallLoad(population_payment_call(client, town), setting.clients, per_second)
+        return CallLoad(transfer_call(client, setting, PopulationFeed(town, setting.batch)), setting.clients)
     if setting.what in (PAYMENTS, USSD, USSD_SESSIONS):
         if people.payers is None:
             raise ValueError(f"{setting.name}: no customers were made")

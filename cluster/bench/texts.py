@@ -16,19 +16,19 @@ from dataclasses import dataclass, replace
 import click
 from kibubu.payments.v1 import payments_pb2
 
+from cluster.bench.accounts import run_with_client
 from cluster.bench.load import PAID_MINOR, Payers
 from cluster.bench.meters import FOLLOWERS, LEADER, NOISE_CORES, Meter, Reading, cost
-from cluster.bench.people import run_with_client
 from cluster.bench.run import check_books
-from cluster.bench.texts_check import Owed, judged, most_within, per_second
-from cluster.bench.texts_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Gateway, mock_gateway
-from cluster.bench.texts_outboxes import Outboxes, begin_book
-from cluster.calls import Caller, operator_caller
+from cluster.bench.sms_check import Owed, judged, most_within, per_second
+from cluster.bench.sms_gateway import ANSWER_S, HTTP, SLOW_ANSWER_S, SMPP, Gateway, mock_gateway
+from cluster.bench.sms_outboxes import Outboxes, begin_book
 from cluster.environment import layout_from_environment
-from cluster.layout import NODE_IDS, Layout
+from cluster.harness.temporary_cluster import temporary_cluster
 from cluster.setup.demo import DEMO_PIN, TIER_OF_KENYA, DemoAccount, create_accounts
-from cluster.temporary import temporary_cluster
-from cluster.vocabulary import AccountKind
+from kibubu_admin.calls import Caller, operator_caller
+from kibubu_admin.layout import NODE_IDS, Layout
+from kibubu_admin.vocabulary import AccountKind
 from kibubu_client import Client, id_bytes, new_id
 from ussd_edge.sms.limits import SENDERS_MAX, SHARDS_MAX
 from ussd_edge.sms.writing import GRAMMARS, SHORT

@@ -10,8 +10,8 @@ from functools import partial
 from typing import cast
 from urllib.parse import urlencode
 
+from cluster.bench.arrival_schedule import ArrivalSchedule
 from cluster.bench.load import Payers, Tally
-from cluster.bench.timetable import Timetable
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.demo import DEMO_PIN
 from kibubu_process.settings import host_and_port
@@ -66,12 +66,18 @@ class Phone(asyncio.Protocol):
     vary, so that a payer who comes round again does not repeat a payment."""
 
     def __init__(
-        self, payers: Payers, tally: Tally, timetable: Timetable, think_s: float = 0.0, *, counts_sessions: bool = False
+        self,
+        payers: Payers,
+        tally: Tally,
+        schedule: ArrivalSchedule,
+        think_s: float = 0.0,
+        *,
+        counts_sessions: bool = False,
     ) -> None:
         self._counts_sessions = counts_sessions
         self._payers = payers
         self._tally = tally
-        self._timetable = timetable
+        self._schedule = schedule
         self._think_s = think_s
         self._received = b""
         self._requests: list[bytes] = []
@@ -90,10 +96,10 @@ class Phone(asyncio.Protocol):
         self._ask(think_s)
 
     def _ask(self, think_s: float | None = None) -> None:
-        due_s = self._timetable.next_due_s()
+        due_s = self._schedule.next_due_s()
         if due_s is not None and self._think_s:
             due_s += self._think_s * random.uniform(0.5, 1.5) if think_s is None else think_s
-        if due_s is None or due_s >= self._timetable.end_s:
+        if due_s is None or due_s >= self._schedule.end_s:
             self._end(None)
         elif (early_s := due_s - time.perf_counter()) > 0:
             asyncio.get_running_loop().call_later(early_s, self._send, due_s)
@@ -129,7 +135,7 @@ class Phone(asyncio.Protocol):
             return
         if is_held:
             self._tally.others["held_for_review (done)"] += 1
-        if self._timetable.counts(self._tally.note_answer(self._due_s)) and (is_last or not self._counts_sessions):
+        if self._schedule.counts(self._tally.note_answer(self._due_s)) and (is_last or not self._counts_sessions):
             self._tally.done += 1
         if is_last:
             self._begin()
@@ -166,8 +172,8 @@ class UssdLoad:
 
     async def run(self, seconds: float) -> Tally:
         tally, loop = Tally(), asyncio.get_running_loop()
-        timetable = Timetable(seconds, self._per_second)
-        make = partial(Phone, self._payers, tally, timetable, self._think_s, counts_sessions=self._counts_sessions)
+        schedule = ArrivalSchedule(seconds, self._per_second)
+        make = partial(Phone, self._payers, tally, schedule, self._think_s, counts_sessions=self._counts_sessions)
         opened = await asyncio.gather(
             *(loop.create_connection(make, self._host, self._port) for _ in range(self._phones))
         )

@@ -9,11 +9,11 @@ import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
 
 from cluster.bench.feed import TransferFeed
-from cluster.ids import counted_id
-from cluster.packed import IdSource, fresh_batch, template
-from cluster.progress import Say
+from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from cluster.setup.demo import ISSUANCE, SeedError
-from cluster.vocabulary import (
+from kibubu_admin.ids import counted_id
+from kibubu_admin.progress import Say
+from kibubu_admin.vocabulary import (
     CODE_ISSUE,
     COMMAND_EXISTS,
     COMMAND_OK,

@@ -18,7 +18,7 @@ _MINUTE_NS = 60 * _NS
 
 
 @dataclass(frozen=True, slots=True)
-class Spread:
+class Distribution:
     """Of one value a strike."""
 
     p50: float
@@ -26,13 +26,13 @@ class Spread:
     most: float
 
     @staticmethod
-    def of(values: Sequence[float]) -> Spread:
+    def of(values: Sequence[float]) -> Distribution:
         of = np.array(values, np.float64)  # a note may be a count, or whether something was so
-        return Spread(float(np.percentile(of, 50)), float(np.percentile(of, 99)), float(of.max()))
+        return Distribution(float(np.percentile(of, 50)), float(np.percentile(of, 99)), float(of.max()))
 
 
 @dataclass(frozen=True, slots=True)
-class Waits:
+class Latencies:
     """From a client's attempt to its answer."""
 
     count: int
@@ -44,11 +44,11 @@ class Waits:
         return f"p50 {self.p50_ms:.0f} ms, p99 {self.p99_ms:.0f} ms, longest {self.longest_ms:.0f} ms"
 
 
-def waits_of(seconds: Sequence[float] | npt.NDArray[np.float64]) -> Waits:
+def waits_of(seconds: Sequence[float] | npt.NDArray[np.float64]) -> Latencies:
     if not len(seconds):
-        return Waits(0, 0.0, 0.0, 0.0)
+        return Latencies(0, 0.0, 0.0, 0.0)
     p50, p99, longest = (float(one) * 1e3 for one in np.percentile(seconds, (50, 99, 100)))
-    return Waits(len(seconds), p50, p99, longest)
+    return Latencies(len(seconds), p50, p99, longest)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,12 +57,12 @@ class FaultFigures:
 
     fault: str
     strikes: int
-    silence_s: Spread
-    waits: Waits  # of what was answered meanwhile
+    silence_s: Distribution
+    waits: Latencies  # of what was answered meanwhile
     failed: int  # transfers of all strikes that a client was told nothing of, or that they were not made
     leader_changes_max: int
     recovery_max_s: float
-    notes: dict[str, Spread]
+    notes: dict[str, Distribution]
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +91,7 @@ def silence_s(times: Times, started_ns: int, ended_ns: int) -> float:
     return float(np.diff(within).max()) / _NS
 
 
-def waits_within(operations: Records, spans_ns: Sequence[tuple[int, int]]) -> Waits:
+def waits_within(operations: Records, spans_ns: Sequence[tuple[int, int]]) -> Latencies:
     """Of all that were answered within these spans."""
     answered = operations[operations["outcome"] == Outcome.ACKNOWLEDGED]
     within = np.zeros(len(answered), dtype=bool)
@@ -136,12 +136,12 @@ def figures_by_fault(operations: Records, events: Sequence[Event]) -> list[Fault
             FaultFigures(
                 fault,
                 len(mine),
-                Spread.of(silences),
+                Distribution.of(silences),
                 waits_within(operations, [(event.started_ns, event.healed_ns) for event in mine]),
                 sum(failed(operations, event.started_ns, event.recovered_ns) for event in mine),
                 max(event.leader_changes for event in mine),
                 max((event.recovered_ns - event.healed_ns) / _NS for event in mine),
-                {name: Spread.of([event.notes.get(name, 0.0) for event in mine]) for name in sorted(notes)},
+                {name: Distribution.of([event.notes.get(name, 0.0) for event in mine]) for name in sorted(notes)},
             )
         )
     return figures

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from cluster.layout import EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, Launch
+from kibubu_admin.layout import EDGE, FRAUD, NODE_IDS, PROJECT_ROOT, Launch
 
 _NETWORK = "198.18"  # RFC 2544: for tests of networks, routed nowhere
 _OUTSIDE_HOST = 254

@@ -16,13 +16,13 @@ from blake3 import blake3
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller, CallError
 from cluster.chaos.checker import EXPIRED, LOGGED
 from cluster.chaos.checker.model import FRAUD_HOLDS, HELD_FOR_REVIEW, PENDING
 from cluster.chaos.checker.records import BALANCES, CONTENT, OFFSET_LAST, Records, position_of
-from cluster.layout import Layout
-from cluster.operations.health import node_status
-from cluster.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, STATUS_NOT_FOUND
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes.health import node_status
+from kibubu_admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, STATUS_NOT_FOUND
 from kibubu_client.records import DUPLICATE, HELD, TRANSFER
 
 _PAGE = 1_000

@@ -8,20 +8,20 @@ import grpc
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller
-from cluster.chaos.checker.payment_evidence import Seen, State
-from cluster.layout import Layout
-from cluster.operations.health import node_status
+from cluster.chaos.checker.payment_evidence import PaymentEvent, State
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes.health import node_status
 
 _FEED_TIMEOUT_S = 600.0
 _PAGE = 1_000
 
 
-def read_payments(caller: Caller, layout: Layout, problems: list[str]) -> dict[str, list[Seen]]:
+def read_payments(caller: Caller, layout: Layout, problems: list[str]) -> dict[str, list[PaymentEvent]]:
     """Of every node that answers, up to one position; one that does not is a problem."""
     states = [node_status(caller, address) for address in layout.api_addresses]
     upto = max((state.applied_position for state in states if state), default=0)
-    seen: dict[str, list[Seen]] = {}
+    seen: dict[str, list[PaymentEvent]] = {}
     for node_id in layout.node_ids:
         stub = feed_pb2_grpc.FeedServiceStub(caller.channel(layout.api_address(node_id)))
         request = feed_pb2.FollowRequest(payments=True, only_stored=True)
@@ -33,9 +33,9 @@ def read_payments(caller: Caller, layout: Layout, problems: list[str]) -> dict[s
     return seen
 
 
-def _seen(event: feed_pb2.Event) -> Seen:
+def _seen(event: feed_pb2.Event) -> PaymentEvent:
     details, payment, outcome = event.payment, event.payment.payment, event.payment.outcome
-    return Seen(
+    return PaymentEvent(
         event.position,
         event.offset,
         int.from_bytes(payment.payment_id, "big"),

@@ -13,10 +13,10 @@ import numpy as np
 
 from cluster.chaos.checker import Outcome, Verdict
 from cluster.chaos.checker.records import Records
+from cluster.chaos.customers import CustomerPayment
 from cluster.chaos.events import Event
-from cluster.chaos.measures import FaultFigures, MemoryFigures, Spread, Waits, waits_of
-from cluster.chaos.people import Paid
-from cluster.chaos.saved import Saved, save
+from cluster.chaos.measures import Distribution, FaultFigures, Latencies, MemoryFigures, waits_of
+from cluster.chaos.saved_run import SavedRun, save
 
 PROBLEMS_SHOWN_MAX = 50
 ELECTIONS_SHOWN_MAX = 20
@@ -25,7 +25,7 @@ _BUCKET_NS = 250_000_000
 
 
 @dataclass(slots=True)
-class Report:
+class ChaosReport:
     scenario: str
     seed: int
     started_at: str
@@ -47,8 +47,8 @@ class Report:
     trade: dict[str, int] = field(default_factory=dict)  # the other kinds of payment, by answer
     calm_rate: float = 0.0
     faulted_rate: float = 0.0
-    calm_waits: Waits = field(default_factory=lambda: waits_of(()))
-    payment_waits: dict[str, Waits] = field(default_factory=dict)  # by way, of payments that were answered
+    calm_waits: Latencies = field(default_factory=lambda: waits_of(()))
+    payment_waits: dict[str, Latencies] = field(default_factory=dict)  # by way, of payments that were answered
     silence_max_s: float = 0.0
     elections_s: list[float] = field(default_factory=list)  # since the calm began
     memory: dict[str, MemoryFigures] = field(default_factory=dict)  # of each process
@@ -69,7 +69,7 @@ class Report:
         if hidden:
             self.problems.append(f"and {hidden:,} more: {dict(verdict.counts)}")
 
-    def note_people(self, paid: Sequence[Paid], problems: list[str]) -> None:
+    def note_people(self, paid: Sequence[CustomerPayment], problems: list[str]) -> None:
         self.payments = dict(Counter(f"{one.way} {one.ended()}" for one in paid))
         answered = [one for one in paid if one.outcome is Outcome.ACKNOWLEDGED]
         for way in sorted({one.way for one in answered}):
@@ -133,7 +133,7 @@ def _figure_line(figure: FaultFigures) -> str:
     )
 
 
-def _spread(spread: Spread, strikes: int, digits: int) -> str:
+def _spread(spread: Distribution, strikes: int, digits: int) -> str:
     if strikes == 1:
         return f"{spread.most:.{digits}f}"
     return f"p50 {spread.p50:.{digits}f}, p99 {spread.p99:.{digits}f}, most {spread.most:.{digits}f}"
@@ -146,7 +146,7 @@ def _memory_line(name: str, memory: MemoryFigures) -> str:
     )
 
 
-def write(report: Report, saved: Saved, folder: Path) -> list[Path]:
+def write(report: ChaosReport, saved: SavedRun, folder: Path) -> list[Path]:
     folder.mkdir(parents=True, exist_ok=True)
     text, data, history, plot = (folder / name for name in ("report.txt", "report.json", "history.npz", "timeline.png"))
     text.write_text("\n".join([*report.lines(), *report.problems]) + "\n", encoding="utf-8")
@@ -157,7 +157,7 @@ def write(report: Report, saved: Saved, folder: Path) -> list[Path]:
     return [text, data, history, plot]
 
 
-def draw(report: Report, operations: Records, path: Path) -> None:
+def draw(report: ChaosReport, operations: Records, path: Path) -> None:
     import matplotlib as mpl
 
     mpl.use("Agg")

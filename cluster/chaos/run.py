@@ -12,35 +12,37 @@ import numpy as np
 import psutil
 from kibubu.ledger.v1 import ledger_pb2
 
-from cluster.calls import Caller, CallError, operator_caller
-from cluster.chaos import measures, people, second_thoughts
-from cluster.chaos.arena import Arena
-from cluster.chaos.ballast import Ballast
+from cluster.chaos import cancellations, measures
+from cluster.chaos import customers as people
+from cluster.chaos.bulk_traffic import BulkTraffic, employer
 from cluster.chaos.checker import Evidence, Outcome, check
 from cluster.chaos.checker.payment_evidence import PaymentEvidence, Row
 from cluster.chaos.checker.payments import check_payments
 from cluster.chaos.checker.records import Records
-from cluster.chaos.comparing import Comparison
-from cluster.chaos.ground import Ground, open_ground
+from cluster.chaos.cluster_under_test import ClusterUnderTest, open_cluster
+from cluster.chaos.customers import CustomerPayment, CustomerTraffic, customers, judge_people, moved_money
 from cluster.chaos.history import History, numbers_of
 from cluster.chaos.observe import read_balances, read_logs, resolve
 from cluster.chaos.observe_payments import read_holdings, read_payments, read_reserved
-from cluster.chaos.people import Paid, People, customers, judge_people, moved_money
-from cluster.chaos.report import Report
-from cluster.chaos.salaries import Salaries, employer
-from cluster.chaos.saved import Saved
-from cluster.chaos.scenarios import HARMLESS, Plan, carry_out
-from cluster.chaos.streets import never_challenged, settle, streets
+from cluster.chaos.preload import Preload
+from cluster.chaos.report import ChaosReport
+from cluster.chaos.saved_run import SavedRun
+from cluster.chaos.scenarios import HARMLESS, FaultPlan, carry_out
+from cluster.chaos.state_comparison import Comparison
+from cluster.chaos.testbed import ChaosTestbed
 from cluster.chaos.trade import Trade
+from cluster.chaos.trading_groups import groups, never_challenged, settle
 from cluster.chaos.traffic import THINK_S, Traffic
 from cluster.clients import operator_client
-from cluster.ids import fixed_id
-from cluster.layout import Layout
-from cluster.operations import bulk, inspection
-from cluster.operations.health import find_leader, node_status
-from cluster.packed import IdSource, fresh_batch, template
-from cluster.progress import Say
-from cluster.vocabulary import CODE_ISSUE, DEBITS_MUST_NOT_EXCEED_CREDITS, LEDGER_KES, AccountKind
+from cluster.harness.packed_transfers import IdSource, fresh_batch, template
+from cluster.operations import inspection
+from kibubu_admin.bulk import batches
+from kibubu_admin.calls import Caller, CallError, operator_caller
+from kibubu_admin.ids import fixed_id
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes.health import find_leader, node_status
+from kibubu_admin.progress import Say
+from kibubu_admin.vocabulary import CODE_ISSUE, DEBITS_MUST_NOT_EXCEED_CREDITS, LEDGER_KES, AccountKind
 from kibubu_client import Client
 
 ACCOUNTS = 40
@@ -53,22 +55,22 @@ AFTER_S = 1.0
 
 
 def ordeal(
-    arena: Arena, name: str, plan: Plan, seed: int, say: Say, *, stored: int = 0, think_s: float = THINK_S
-) -> tuple[Report, Saved]:
+    testbed: ChaosTestbed, name: str, plan: FaultPlan, seed: int, say: Say, *, stored: int = 0, think_s: float = THINK_S
+) -> tuple[ChaosReport, SavedRun]:
     """`stored`: so many transfers are in the ledger before it begins; `think_s`: a client's between two calls."""
     started_at = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
-    return asyncio.run(_ordeal(arena, Report(name, seed, started_at), plan, say, stored, think_s))
+    return asyncio.run(_chaos_run(testbed, ChaosReport(name, seed, started_at), plan, say, stored, think_s))
 
 
 @dataclass(slots=True)
-class Load:
+class ChaosLoad:
     """All that goes on while the faults come."""
 
     history: History
     traffic: Traffic
-    people: People
+    people: CustomerTraffic
     trade: Trade
-    salaries: Salaries
+    salaries: BulkTraffic
     comparison: Comparison
 
     async def run(self) -> None:
@@ -83,33 +85,33 @@ class Load:
         self.comparison.stop()
 
 
-async def _ordeal(
-    arena: Arena, report: Report, plan: Plan, say: Say, stored: int, think_s: float
-) -> tuple[Report, Saved]:
-    history, layout = History(), arena.layout
-    ballast = Ballast(layout, say)
+async def _chaos_run(
+    testbed: ChaosTestbed, report: ChaosReport, plan: FaultPlan, say: Say, stored: int, think_s: float
+) -> tuple[ChaosReport, SavedRun]:
+    history, layout = History(), testbed.layout
+    ballast = Preload(layout, say)
     if stored:
         await asyncio.to_thread(ballast.store, stored)
     with operator_caller(layout, deadline_s=30.0) as caller:
         numbers = await asyncio.to_thread(customers, caller)
         traders, payer = await asyncio.to_thread(settle, caller), await asyncio.to_thread(employer, caller)
-        await asyncio.to_thread(second_thoughts.decide, caller, [*never_challenged(), *people.never_challenged()])
+        await asyncio.to_thread(cancellations.decide, caller, [*never_challenged(), *people.never_challenged()])
         before = await asyncio.to_thread(read_holdings, caller, [*traders.values(), *payer.values()])
         async with operator_client(layout, deadline_s=CLIENT_DEADLINE_S) as client:
             issuance, accounts = await _accounts(client)
             await _fund(client, history, issuance, accounts)
             traffic = Traffic(client, accounts, history, report.seed, think_s)
-            load = Load(
-                history, traffic, People(layout, client, numbers), Trade(client, report.seed),
-                Salaries(layout, {one: traders[one] for street in streets() for one in street.customers}),
+            load = ChaosLoad(
+                history, traffic, CustomerTraffic(layout, client, numbers), Trade(client, report.seed),
+                BulkTraffic(layout, {one: traders[one] for group in groups() for one in group.customers}),
                 Comparison(layout, caller),
             )  # fmt: skip
-            await _storm(arena, load, report, plan, say, ballast)
+            await _storm(testbed, load, report, plan, say, ballast)
         operations = history.operations()
         await asyncio.to_thread(_resolve, caller, operations, report)
         rows = await asyncio.to_thread(_finish, load.salaries, report)
-        senders = [one for street in streets() for one in street.senders]
-        await asyncio.to_thread(second_thoughts.until_ended, caller, senders)
+        senders = [one for group in groups() for one in group.senders]
+        await asyncio.to_thread(cancellations.until_ended, caller, senders)
         await asyncio.to_thread(_settle, layout, caller)
         evidence = await asyncio.to_thread(
             _gather, layout, caller, operations, history.reads(), [issuance, *accounts], ballast, report
@@ -124,23 +126,23 @@ async def _ordeal(
     _judge_waits(load.people.paid, report)
     report.problems += [f"a payment's call was refused: {text}" for text in load.trade.refused_calls]
     payments = PaymentEvidence(load.trade.attempts, seen, before, holds, rows, load.trade.stops, reserved)
-    saved = Saved(evidence, payments, load.people.paid, moved)
+    saved = SavedRun(evidence, payments, load.people.paid, moved)
     judge(saved, report)
-    arena.keep |= bool(report.problems)  # whatever may explain them
+    testbed.keep |= bool(report.problems)  # whatever may explain them
     return report, saved
 
 
-def _finish(salaries: Salaries, report: Report) -> list[Row]:
+def _finish(salaries: BulkTraffic, report: ChaosReport) -> list[Row]:
     try:
         return salaries.finish()
-    except (CallError, bulk.StoppedError) as error:
+    except (CallError, batches.BatchStoppedError) as error:
         report.problems.append(f"a batch could not be paid to its end: {error}")
         return []
 
 
 def _gather(
-    layout: Layout, caller: Caller, operations: Records, reads: Records, accounts: list[int], ballast: Ballast,
-    report: Report,
+    layout: Layout, caller: Caller, operations: Records, reads: Records, accounts: list[int], ballast: Preload,
+    report: ChaosReport,
 ) -> Evidence:  # fmt: skip
     """The nodes' own verification, their logs, and the balances at the end."""
     verdict = inspection.verify(layout, caller)
@@ -163,43 +165,45 @@ def _gather(
     )
 
 
-async def _storm(arena: Arena, load: Load, report: Report, plan: Plan, say: Say, ballast: Ballast) -> None:
+async def _storm(
+    testbed: ChaosTestbed, load: ChaosLoad, report: ChaosReport, plan: FaultPlan, say: Say, ballast: Preload
+) -> None:
     """Load all the time; first calm, for comparison, then the faults."""
     running = asyncio.create_task(load.run())
-    with open_ground(arena, say, report.seed, ballast) as ground:
+    with open_cluster(testbed, say, report.seed, ballast) as cluster:
         await _until_warm(load)
-        ground.memory.samples.clear()
+        cluster.memory.samples.clear()
         calm_from_ns = time.monotonic_ns()
         psutil.cpu_times_percent()  # the next call tells of the time since this one
         await asyncio.sleep(min(max(CALM_S_MIN, plan.seconds / 4), CALM_S_MAX))
         faulted_from_ns = time.monotonic_ns()
-        report.problems += await asyncio.to_thread(carry_out, plan, ground)
+        report.problems += await asyncio.to_thread(carry_out, plan, cluster)
         faulted_to_ns = time.monotonic_ns()
         await asyncio.sleep(AFTER_S)
-        report.events = ground.events
+        report.events = cluster.events
         report.load = (
             f"{load.traffic.description()}; {psutil.cpu_count()} cores, {psutil.cpu_times_percent().idle:.0f} % idle"
         )
-        _note_watches(ground, report, calm_from_ns)
+        _note_watches(cluster, report, calm_from_ns)
     load.stop()
     await running
     report.problems += [f"a client's call was refused: {text}" for text in load.traffic.refused_calls]
     _measure(load.history, load.traffic, report, (calm_from_ns, faulted_from_ns, faulted_to_ns))
 
 
-def _note_watches(ground: Ground, report: Report, calm_from_ns: int) -> None:
-    report.elections_s = [(at - calm_from_ns) / 1e9 for at in ground.leaders.changes_ns if at > calm_from_ns]
-    samples = dict(ground.memory.samples)
+def _note_watches(cluster: ClusterUnderTest, report: ChaosReport, calm_from_ns: int) -> None:
+    report.elections_s = [(at - calm_from_ns) / 1e9 for at in cluster.leaders.changes_ns if at > calm_from_ns]
+    samples = dict(cluster.memory.samples)
     report.memory = {name: measures.memory_figures(list(of_one)) for name, of_one in sorted(samples.items())}
 
 
-async def _until_warm(load: Load) -> None:
+async def _until_warm(load: ChaosLoad) -> None:
     """The first calls of a fresh cluster are slow; they are no measure of calm."""
     while load.history.count < WARM_OPERATIONS:
         await asyncio.sleep(0.1)
 
 
-def _measure(history: History, traffic: Traffic, report: Report, marks_ns: tuple[int, int, int]) -> None:
+def _measure(history: History, traffic: Traffic, report: ChaosReport, marks_ns: tuple[int, int, int]) -> None:
     """`marks_ns`: when the calm began, when the faults began, when they ended."""
     calm_ns, from_ns, to_ns = marks_ns
     operations = history.operations()
@@ -221,14 +225,14 @@ def _measure(history: History, traffic: Traffic, report: Report, marks_ns: tuple
         )
 
 
-def _judge_waits(paid: Sequence[Paid], report: Report) -> None:
+def _judge_waits(paid: Sequence[CustomerPayment], report: ChaosReport) -> None:
     """Every payer must get an answer in time: by the client's deadline, or by one of the gateway's repeats."""
     open_ends = [one for one in paid if one.outcome is not Outcome.ACKNOWLEDGED]
     if open_ends and all(event.fault.startswith(HARMLESS) for event in report.events):
         report.problems.append(f"{len(open_ends)} payments had no answer in time, though only the sidecar was away")
 
 
-def _resolve(caller: Caller, operations: Records, report: Report) -> None:
+def _resolve(caller: Caller, operations: Records, report: ChaosReport) -> None:
     """How long it takes until the outcome of everything that stayed open is known."""
     started_s = time.monotonic()
     is_open = operations["outcome"] == Outcome.UNKNOWN
@@ -237,7 +241,7 @@ def _resolve(caller: Caller, operations: Records, report: Report) -> None:
     report.resolved_s = time.monotonic() - started_s
 
 
-def judge(saved: Saved, report: Report) -> None:
+def judge(saved: SavedRun, report: ChaosReport) -> None:
     """Of all that is in the file: a run is judged by exactly what is kept of it."""
     started_s = time.process_time()
     verdict = check(saved.transfers)

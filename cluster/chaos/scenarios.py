@@ -7,11 +7,11 @@ import traceback
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from cluster.chaos.arena import Need
+from cluster.chaos.cluster_under_test import ClusterUnderTest, NotRecoveredError
 from cluster.chaos.faults import disk, machine, network, processes  # noqa: F401 - they fill the register
 from cluster.chaos.faults.kinds import FAULTS, Fault
-from cluster.chaos.ground import Ground, NotRecoveredError
-from cluster.chaos.needs import forbidden
+from cluster.chaos.requirements import forbidden
+from cluster.chaos.testbed import Need
 
 DEFAULT = "mix"
 TOUR = (  # one of every kind, for a few minutes on a small machine
@@ -65,7 +65,7 @@ def chosen(names: Sequence[str]) -> Choice:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class FaultPlan:
     """Either `strikes` spread evenly over the seconds, or, with 0, one after the other until the time is over; each
     fault comes at least once, however long that takes."""
 
@@ -74,11 +74,11 @@ class Plan:
     strikes: int = 0
 
 
-def carry_out(plan: Plan, ground: Ground) -> list[str]:
+def carry_out(plan: FaultPlan, cluster: ClusterUnderTest) -> list[str]:
     """Problems: what the cluster did not recover from. Any other error of a fault is one too: it proves nothing."""
     try:
-        for fault in _evenly(plan, ground) if plan.strikes else _one_after_the_other(plan, ground):
-            fault.strike(ground)
+        for fault in _evenly(plan, cluster) if plan.strikes else _one_after_the_other(plan, cluster):
+            fault.strike(cluster)
     except NotRecoveredError as error:
         return [str(error)]
     except Exception as error:  # a thread's exception would be lost; the ordeal must fail on it
@@ -86,23 +86,23 @@ def carry_out(plan: Plan, ground: Ground) -> list[str]:
     return []
 
 
-def _evenly(plan: Plan, ground: Ground) -> Iterator[Fault]:
+def _evenly(plan: FaultPlan, cluster: ClusterUnderTest) -> Iterator[Fault]:
     interval_s = plan.seconds / (plan.strikes + 1)
     next_s = time.monotonic()
     for number in range(plan.strikes):
         next_s = max(next_s + interval_s, time.monotonic())
-        ground.hold(max(next_s - time.monotonic(), 0.0))
+        cluster.hold(max(next_s - time.monotonic(), 0.0))
         yield plan.faults[number % len(plan.faults)]
 
 
-def _one_after_the_other(plan: Plan, ground: Ground) -> Iterator[Fault]:
-    rng = ground.random
+def _one_after_the_other(plan: FaultPlan, cluster: ClusterUnderTest) -> Iterator[Fault]:
+    rng = cluster.random
     end_s = time.monotonic() + plan.seconds
     is_first_round = True
     while is_first_round or time.monotonic() < end_s:
         for fault in rng.sample(list(plan.faults), len(plan.faults)):
             if not is_first_round and time.monotonic() >= end_s:
                 return
-            ground.hold(rng.uniform(*_CALM_S))
+            cluster.hold(rng.uniform(*_CALM_S))
             yield fault
         is_first_round = False

@@ -14,9 +14,9 @@ from kibubu.payments.v1 import payments_pb2
 
 from cluster.chaos.checker import Outcome
 from cluster.chaos.checker.payment_evidence import CHALLENGED, PAY_REQUEST, Attempt, StopAttempt
-from cluster.chaos.streets import Street
-from cluster.ids import new_id
+from cluster.chaos.trading_groups import TradingGroup
 from cluster.setup import demo
+from kibubu_admin.ids import new_id
 from kibubu_client import Client, InvalidRequestError, KibubuError, NotAppliedError
 
 TRIES_MAX = 6
@@ -156,21 +156,21 @@ class Trader:
             return await self._client.quote(payment)
         return None
 
-    async def ask(self, street: Street) -> bytes:
+    async def ask(self, group: TradingGroup) -> bytes:
         """The id of a shop's request, which may not have been made."""
         request_id = new_id()
         with contextlib.suppress(KibubuError):
             await self._client.request_payment(
                 payments_pb2.RequestPaymentRequest(
-                    pay_request_id=request_id, merchant=street.till, payer_msisdn=street.customers[0],
+                    pay_request_id=request_id, merchant=group.till, payer_msisdn=group.customers[0],
                     amount_minor=self.amount_minor(), currency="KES",
                 )
             )  # fmt: skip
         return request_id
 
-    async def decline(self, street: Street, request_id: bytes) -> None:
+    async def decline(self, group: TradingGroup, request_id: bytes) -> None:
         with contextlib.suppress(KibubuError):
-            await self._client.decline_pay_request(request_id, street.customers[0])
+            await self._client.decline_pay_request(request_id, group.customers[0])
 
 
 def answer_to(question: int, worth: str, payee: str, paid_before: str) -> tuple[str, str]:

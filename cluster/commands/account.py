@@ -10,19 +10,19 @@ import click
 from cluster import output
 from cluster.commands.imports import import_accounts
 from cluster.commands.outlets import open_outlet
-from cluster.commands.person import AS, IN_CURRENCY, caller_as
 from cluster.commands.secret import HOW, SECRET
+from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm, confirm_at_terminal, will_ask
 from cluster.errors import refused
 from cluster.json_fields import fields_of, name_in
-from cluster.layout import OPERATOR
-from cluster.money import currency_of, money
-from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
+from kibubu_admin.layout import OPERATOR
+from kibubu_admin.money import currency_of, money
+from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
 
 if TYPE_CHECKING:
     from kibubu.ledger.v1 import ledger_pb2
 
-    from cluster.calls import Caller
+    from kibubu_admin.calls import Caller
     from node.ledger.columns import AccountFlag
 
 _AT = click.DateTime(["%Y-%m-%dT%H:%M:%S", "%Y-%m-%dT%H:%M", "%Y-%m-%d"])
@@ -85,10 +85,10 @@ def record_id(account: str, number: str, born: str, kind: str, person: str) -> N
     The ID that a customer has shown, or its correction. It ends a PIN reset that waits; the tier stays."""
     from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 
-    from cluster.ids import new_id
     from cluster.operations import proposals
     from cluster.operations.accounts import find_account
-    from cluster.operations.naming import party_fields
+    from kibubu_admin.ids import new_id
+    from kibubu_admin.reports.display_names import party_fields
 
     identity = customers_pb2.Identity(id_kind=kind, id_number=number, birth_date=born)
     with caller_as(person) as caller:
@@ -248,7 +248,7 @@ def _confirmed(account: str, plan: str, person: str = OPERATOR, *, yes: bool) ->
 
 
 def _described(found: ledger_pb2.Account) -> str:
-    from cluster.operations.naming import party_text
+    from kibubu_admin.reports.display_names import party_text
 
     return f"the account of {party_text(found)} ({money(currency_of(found.ledger).letters, found.balance_minor)})"
 
@@ -256,8 +256,8 @@ def _described(found: ledger_pb2.Account) -> str:
 def _update_flags(account: str, done: str, *, add: AccountFlag | int = 0, remove: AccountFlag | int = 0) -> None:
     from kibubu.ledger.v1 import ledger_pb2
 
-    from cluster.calls import CallError
     from cluster.operations.accounts import find_account
+    from kibubu_admin.calls import CallError
     from node.ledger.columns import AccountFlag
 
     with caller_as(OPERATOR) as caller:
@@ -283,9 +283,9 @@ def _send(caller: Caller, found: ledger_pb2.Account, name: str, done: str, **cha
     """`done` says what holds for the account once the change is applied, as in "is frozen"."""
     from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-    from cluster.ids import new_id
     from cluster.operations import proposals
-    from cluster.operations.naming import party_fields
+    from kibubu_admin.ids import new_id
+    from kibubu_admin.reports.display_names import party_fields
 
     update = ledger_pb2.AccountUpdate(request_id=new_id(), account_number=found.account_number, **change)
     answer = caller.leader(

@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
-from cluster.commands.person import AS, caller_as
+from cluster.commands.shared_options import AS, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
-from cluster.layout import OPERATOR
-from cluster.money import money
+from kibubu_admin.layout import OPERATOR
+from kibubu_admin.money import money
 from kibubu_process.country_clock import clock_of
 
 if TYPE_CHECKING:
     from kibubu.business.v1 import operations_pb2 as operations
     from kibubu.business.v1.common_pb2 import Party
 
-    from cluster.calls import Caller
+    from kibubu_admin.calls import Caller
 
 _OPERATION_ID = click.argument("operation_id", type=click.UUID)
 

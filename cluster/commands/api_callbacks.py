@@ -11,10 +11,10 @@ import click
 
 from cluster import output
 from cluster.commands.days import moment_of
-from cluster.commands.person import AS, IN_CURRENCY, caller_as
+from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
-from cluster.vocabulary import DELIVERY_STATES
+from kibubu_admin.vocabulary import DELIVERY_STATES
 from kibubu_process.country_clock import clock_of
 
 if TYPE_CHECKING:
@@ -152,8 +152,8 @@ def secret(business: str, overlap_hours: int | None, currency: str, person: str,
 def _calls(person: str, business: str) -> Iterator[_Call]:
     from kibubu.business.v1.callbacks_pb2_grpc import CallbacksServiceStub
 
-    from cluster.calls import CallError
     from cluster.operations.api_keys import all_keys
+    from kibubu_admin.calls import CallError
 
     def call(request: Any) -> Any:
         request.business, method = business, request.DESCRIPTOR.name.removesuffix("Request")

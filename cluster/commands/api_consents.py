@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
-from cluster.commands.person import AS, caller_as
+from cluster.commands.shared_options import AS, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
-from cluster.money import money
+from kibubu_admin.money import money
 
 if TYPE_CHECKING:
     from kibubu.business.v1.accounts_pb2 import Consent

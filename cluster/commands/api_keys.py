@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
-from cluster.commands.person import AS, IN_CURRENCY, caller_as
+from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.json_fields import fields_of
-from cluster.layout import OPERATOR
-from cluster.money import AmountError, parse_amount_minor
-from cluster.vocabulary import RIGHT_NAMES
+from kibubu_admin.layout import OPERATOR
+from kibubu_admin.money import AmountError, parse_amount_minor
+from kibubu_admin.vocabulary import RIGHT_NAMES
 from node.ledger.currencies import CURRENCIES
 
 if TYPE_CHECKING:
     from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutKeyResponse
 
-    from cluster.calls import Caller
+    from kibubu_admin.calls import Caller
 
 _KEY_ID = click.argument("key_id")
 _Command = Callable[..., None]
@@ -245,8 +245,8 @@ def _key_in_use(caller: Caller, key_id: str) -> Key:
 
 
 def _put_with_new_secret(caller: Caller, key: Key, former_secret_lifetime_s: int = 0) -> None:
-    from cluster.calls import UnknownOutcomeError
     from cluster.operations import api_keys
+    from kibubu_admin.calls import UnknownOutcomeError
 
     secret = api_keys.new_secret()
     try:

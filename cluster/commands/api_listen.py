@@ -9,15 +9,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cluster import output, progress
-from cluster.called import command_name
-from cluster.commands.person import AS, caller_as
+from cluster import output
+from cluster.commands.shared_options import AS, caller_as
 from cluster.environment import existing_layout
-from cluster.layout import LOOPBACK, Layout
-from cluster.vocabulary import SANDBOX_BUSINESS
+from kibubu_admin import progress
+from kibubu_admin.command_name import command_name
+from kibubu_admin.layout import LOOPBACK, Layout
+from kibubu_admin.vocabulary import SANDBOX_BUSINESS
 
 if TYPE_CHECKING:
-    from cluster.calls import Caller
+    from kibubu_admin.calls import Caller
 
 
 def line_to_paste(layout: Layout) -> str:

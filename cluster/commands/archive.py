@@ -11,7 +11,7 @@ import click
 
 from cluster import confirmation, errors, output
 from cluster.commands.days import DAY, day_of
-from cluster.commands.person import AS, caller_as
+from cluster.commands.shared_options import AS, caller_as
 
 if TYPE_CHECKING:
     from kibubu.admin.v1.admin_pb2 import Archive
@@ -77,8 +77,8 @@ def _archives(person: str) -> Iterator[Archives]:
 
 def _report(node_ids: list[str], ask: Callable[[str], Archive]) -> None:
     """A node that fails does not keep the others from being asked."""
-    from cluster.calls import CallError
     from cluster.operations.archive import lines_of
+    from kibubu_admin.calls import CallError
 
     found: dict[str, Archive] = {}
     failures: list[CallError] = []

@@ -8,7 +8,7 @@ import click
 
 from cluster import output
 from cluster.commands.days import DAY, day_of
-from cluster.commands.person import AS, IN_CURRENCY, caller_as
+from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from kibubu_process.country_clock import clock_of
 
 

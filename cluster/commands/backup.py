@@ -12,9 +12,10 @@ from typing import Any
 
 import click
 
-from cluster import confirmation, output, progress
+from cluster import confirmation, output
 from cluster.environment import existing_layout
-from cluster.layout import NODE_IDS, PROJECT_ROOT, SMS, Layout, LayoutError
+from kibubu_admin import progress
+from kibubu_admin.layout import NODE_IDS, PROJECT_ROOT, SMS, Layout, LayoutError
 
 _FOLDER = click.argument("folder", type=click.Path(path_type=Path))
 _GENERATION = re.compile(r"--generation \S+")
@@ -43,9 +44,9 @@ def _end_of(folder: Path) -> dict[str, Any]:
 
 def _cluster_position(layout: Layout) -> int:
     """How far the nodes that run are, 0 = none does."""
-    from cluster.calls import operator_caller
-    from cluster.operations import processes
-    from cluster.operations.health import node_status
+    from kibubu_admin.calls import operator_caller
+    from kibubu_admin.nodes import processes
+    from kibubu_admin.nodes.health import node_status
 
     running = [node for node in NODE_IDS if processes.find_process(layout.pid_file(node)) is not None]
     if not running:
@@ -61,7 +62,7 @@ def _cluster_position(layout: Layout) -> int:
 def restore(folder: Path, *, yes: bool) -> None:
     """Have every node begin with the ledger in FOLDER, at the next `up`; their data is moved aside. Until all of it is
     ready, everything stays as it is; whatever breaks off, call it again."""
-    from cluster.operations import processes
+    from kibubu_admin.nodes import processes
 
     layout = _layout()
     running = [name for name in (*NODE_IDS, SMS) if processes.find_process(layout.pid_file(name)) is not None]
@@ -129,8 +130,8 @@ def _of_node(layout: Layout, node: str, action: str, folder: Path, *options: str
 def _node_backup(action: str, folder: Path, *options: str) -> str:
     import subprocess
 
-    from cluster.extras import lacking
     from cluster.operations.backups import failure_of
+    from kibubu_admin.extras import lacking
 
     if advice := lacking("node"):
         raise click.ClickException(advice)

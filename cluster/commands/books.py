@@ -11,14 +11,14 @@ import click
 
 from cluster import output
 from cluster.commands.days import DAY, day_of, moment_of
-from cluster.commands.person import usual_caller
+from cluster.commands.shared_options import usual_caller
 from cluster.json_fields import fields_of, name_in
-from cluster.money import currency_named, currency_of, money
-from cluster.vocabulary import AccountKind
+from kibubu_admin.money import currency_named, currency_of, money
+from kibubu_admin.vocabulary import AccountKind
 from kibubu_process.country_clock import clock_of
 
 if TYPE_CHECKING:
-    from cluster.operations import books
+    from kibubu_admin.reports import books
 
 _FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 
@@ -39,15 +39,17 @@ def statement(
 
     The transfers of ACCOUNT (a phone number, till:..., #number), newest first. Days are those of its country."""
     from cluster.operations import statements
-    from cluster.operations.statement_files import TooLongError
-    from cluster.operations.statements import Wanted
+    from cluster.operations.statements import StatementOptions
+    from kibubu_admin.reports.statement_files import TooLongError
 
     if from_day and to_day and to_day < from_day:
         raise click.ClickException("--to: is before --from")
     if csv_file and pdf_file:
         raise click.ClickException("--csv or --pdf, not both in one call")
     lines_max = None if from_day or to_day or csv_file or pdf_file else limit
-    wanted = Wanted(account, day_of("--from", from_day), day_of("--to", to_day), lines_max, csv_file, pdf_file)
+    wanted = StatementOptions(
+        account, day_of("--from", from_day), day_of("--to", to_day), lines_max, csv_file, pdf_file
+    )
     make = statements.for_customer if for_customer else statements.for_operator
     with usual_caller(TooLongError) as caller:
         lines = make(caller, wanted, output.console())
@@ -62,8 +64,8 @@ def balance(account: str, moment: str | None) -> None:
     """Show an account's balance.
 
     What ACCOUNT has, and what of it is free; or what it had."""
-    from cluster.operations import books, naming
     from cluster.operations.accounts import find_account
+    from kibubu_admin.reports import books, display_names
 
     at = moment_of("--at", moment) if moment else None
     with usual_caller() as caller:
@@ -72,7 +74,7 @@ def balance(account: str, moment: str | None) -> None:
         had_minor = books.balance_at(caller, found.account_number, at_ns) if at else 0
     currency = currency_of(found.ledger)
     who = f"{found.name} (#{found.account_number})"
-    output.result(**naming.party_fields(found))
+    output.result(**display_names.party_fields(found))
     if at:
         output.result(
             f"{who} at {moment}: {currency.letters} {currency.text(had_minor)}", balance_minor=had_minor, time_ns=at_ns
@@ -92,7 +94,7 @@ def trial_balance(day: datetime | None) -> None:
     """Show the trial balance of every ledger.
 
     Debits and credits of every ledger by kind of account; they must be equal, and are shown to be."""
-    from cluster.operations import books
+    from kibubu_admin.reports import books
 
     chosen = day_of("--day", day)
     with usual_caller() as caller:
@@ -137,7 +139,7 @@ def receipt(code: str) -> None:
     """Look up a payment by its receipt."""
     from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
-    from cluster.operations import naming
+    from kibubu_admin.reports import display_names
 
     with usual_caller() as caller:
         answer = caller.leader(
@@ -146,7 +148,7 @@ def receipt(code: str) -> None:
         )
         if not answer.found:
             raise click.ClickException(f"no payment has the receipt {code}")
-        payer_name = naming.payer_name(caller, answer.payment)
+        payer_name = display_names.payer_name(caller, answer.payment)
     payment, outcome = answer.payment, answer.outcome
     kind = payments_pb2.PaymentKind.Name(payment.kind).removeprefix("PAYMENT_KIND_").lower()
     kind = kind if payment.kind else "manual_debit"

@@ -9,24 +9,25 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cluster import output, progress
-from cluster.called import command_name
-from cluster.commands.brought import ERRORS, FILE, as_saved, check_lines, hand_back
-from cluster.commands.person import AS, IN_CURRENCY, caller_as
+from cluster import output
+from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
+from cluster.commands.table_options import ERRORS, FILE, as_saved, check_lines, hand_back
 from cluster.confirmation import YES, ask_to, confirm_at_terminal
 from cluster.errors import CommandError, repeatable_with
-from cluster.layout import OPERATOR
-from cluster.money import money
-from cluster.vocabulary import BATCH_ROWS_MAX
+from kibubu_admin import progress
+from kibubu_admin.command_name import command_name
+from kibubu_admin.layout import OPERATOR
+from kibubu_admin.money import money
+from kibubu_admin.vocabulary import BATCH_ROWS_MAX
 from kibubu_process.country_clock import clock_of
 from kibubu_process.small_calls import collect_seldom
 
 if TYPE_CHECKING:
     from kibubu.bulk.v1 import bulk_pb2
 
-    from cluster.calls import Caller
-    from cluster.operations.bulk_review import Review
-    from cluster.operations.bulk_submit import Submission
+    from kibubu_admin.bulk.preview import BatchPreview
+    from kibubu_admin.bulk.submission import Submission
+    from kibubu_admin.calls import Caller
     from kibubu_tables.table import Saved
 
 LEFT_OUT_SHOWN_MAX = 20
@@ -64,9 +65,9 @@ def submit(
     import secrets
 
     from cluster.commands import bulk_views as views
-    from cluster.operations import bulk as batches
-    from cluster.operations.bulk_submit import Submission
-    from cluster.tables.salaries import CORRECTS, read_salaries
+    from kibubu_admin.bulk import batches
+    from kibubu_admin.bulk.submission import Submission
+    from kibubu_admin.tables.salaries import CORRECTS, read_salaries
     from kibubu_tables.problems import TableError
 
     chosen = batch_id or f"{clock_of(currency).date_of(time.time_ns()):%Y%m%d}-{secrets.token_hex(3)}"
@@ -116,7 +117,7 @@ def review(batch_id: str, against: Sequence[str], shown: int, csv_file: Path | N
 
     Names, sums, and what differs from last month. Nothing is decided."""
     from cluster.commands import bulk_views as views
-    from cluster.operations import bulk as batches
+    from kibubu_admin.bulk import batches
 
     with caller_as(person) as caller:
         found = _reviewed(caller, batches.batch_of(caller, batch_id), against, shown)
@@ -124,11 +125,11 @@ def review(batch_id: str, against: Sequence[str], shown: int, csv_file: Path | N
             views.write_people(csv_file, found)
 
 
-def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], shown: int) -> Review:
+def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], shown: int) -> BatchPreview:
     from cluster.commands import bulk_views as views
-    from cluster.operations import bulk as batches
     from cluster.operations import document_preview
-    from cluster.operations.bulk_review import payer_of, review_of
+    from kibubu_admin.bulk import batches
+    from kibubu_admin.bulk.preview import payer_of, review_of
 
     found = review_of(caller, batch, against)
     views.print_batch(batch)
@@ -163,8 +164,8 @@ def approve(
     from kibubu.bulk.v1 import bulk_pb2
 
     from cluster.commands import bulk_views as views
-    from cluster.operations import bulk as batches
     from cluster.operations import document_preview
+    from kibubu_admin.bulk import batches
 
     with caller_as(person) as caller:
         batch = batches.batch_of(caller, batch_id)
@@ -189,7 +190,7 @@ def reject(batch_id: str, person: str, *, yes: bool) -> None:
 
     A rejection is permanent. Submit the correct rows again as a new batch."""
     from cluster.commands import bulk_views as views
-    from cluster.operations import bulk as batches
+    from kibubu_admin.bulk import batches
 
     with caller_as(person) as caller:
         batch = batches.batch_of(caller, batch_id)
@@ -200,7 +201,7 @@ def reject(batch_id: str, person: str, *, yes: bool) -> None:
 def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_repeats: bool = False) -> bulk_pb2.Batch:
     from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 
-    from cluster.operations import bulk as batches
+    from kibubu_admin.bulk import batches
 
     request = bulk_pb2.DecideBatchRequest(
         batch_id=batch.batch_id, approve=approve, digest=batch.digest, refuse_repeats=refuse_repeats
@@ -218,7 +219,7 @@ def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_rep
 def resume(batch_id: str, person: str, *, every: bool, yes: bool) -> None:
     """Pay what is not paid yet, also what was refused. As often as you like: each row is paid once."""
     from cluster.commands import bulk_views as views
-    from cluster.operations import bulk as batches
+    from kibubu_admin.bulk import batches
 
     risk = " With --all, whoever is also in a later batch may be paid twice." if every else ""
     with caller_as(person) as caller:
@@ -234,7 +235,7 @@ def _how_to_go_on(batch_id: str) -> str:
 
 def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
     from cluster.commands import bulk_views as views
-    from cluster.operations import bulk as batches
+    from kibubu_admin.bulk import batches
 
     batch = batches.batch_of(caller, batch_id)
     left_out = {} if every else batches.submitted_again(caller, batch)
@@ -244,7 +245,7 @@ def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
     with progress.bar("rows", batch.rows) as bar:
         try:
             tally = batches.run(caller, batch, lambda so_far: bar.advance(so_far.rows - bar.done), left_out)
-        except batches.StoppedError as error:
+        except batches.BatchStoppedError as error:
             raise CommandError(f"{error}\n  {_how_to_go_on(batch_id)}", id=batch_id) from error
     views.print_tally(batch, tally)
 
@@ -261,13 +262,13 @@ def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) ->
     from kibubu.bulk.v1 import bulk_pb2
 
     from cluster.commands import bulk_views as views
-    from cluster.operations import bulk as batches
+    from kibubu_admin.bulk import batches
 
     with caller_as(OPERATOR) as caller:
         batch = batches.batch_of(caller, batch_id)
         rows = list(batches.outcomes(caller, batch, with_prospects=batch.state == bulk_pb2.BATCH_STATE_SUBMITTED))
         views.print_batch(batch)
-        tally = batches.Tally()
+        tally = batches.BatchProgress()
         for one in rows:
             tally.add(one)
         views.print_tally(batch, tally)
@@ -289,7 +290,7 @@ def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) ->
 def list_batches() -> None:
     """List all batches by ID."""
     from cluster.commands import bulk_views as views
-    from cluster.operations import bulk as batches
+    from kibubu_admin.bulk import batches
 
     with caller_as(OPERATOR) as caller:
         found = list(batches.all_batches(caller))

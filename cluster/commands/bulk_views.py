@@ -14,12 +14,12 @@ from rich.table import Table
 from rich.text import Text
 
 from cluster import output
-from cluster.called import command_name
 from cluster.json_fields import fields_of
-from cluster.money import currency_named, money, plain
-from cluster.operations import bulk as batches
-from cluster.operations.bulk_review import Review
-from cluster.operations.whole_file import whole_file
+from kibubu_admin.atomic_file import whole_file
+from kibubu_admin.bulk import batches
+from kibubu_admin.bulk.preview import BatchPreview
+from kibubu_admin.command_name import command_name
+from kibubu_admin.money import currency_named, money, plain
 from kibubu_process.country_clock import clock_of
 from kibubu_tables.table import for_spreadsheet
 from kibubu_tables.values import as_text
@@ -50,7 +50,7 @@ def print_batch(batch: bulk_pb2.Batch) -> None:
     output.result(f"  digest {batch.digest}")
 
 
-def print_tally(batch: bulk_pb2.Batch, tally: batches.Tally) -> None:
+def print_tally(batch: bulk_pb2.Batch, tally: batches.BatchProgress) -> None:
     output.result(
         f"{tally.paid:,} of {batch.rows:,} rows paid: {money(batch.currency, tally.paid_minor)} and fees of"
         f" {currency_named(batch.currency).text(tally.fees_minor)}",
@@ -78,7 +78,7 @@ def row_fields(one: bulk_pb2.RowOutcome) -> dict[str, Any]:
     }
 
 
-def review_fields(review: Review) -> dict[str, Any]:
+def review_fields(review: BatchPreview) -> dict[str, Any]:
     return {
         "due_minor": sum(one.row.amount_minor for one in review.due),
         "fees_minor": sum(one.prospect.fee_minor for one in review.due),
@@ -103,7 +103,7 @@ def _outlook(one: bulk_pb2.RowOutcome) -> str:
     return f"would be {one.prospect.status_name}" if is_hindered else batches.status_of(one)
 
 
-def print_review(review: Review, available_minor: int, shown: int) -> None:
+def print_review(review: BatchPreview, available_minor: int, shown: int) -> None:
     batch, due = review.batch, review.due
     if not review.rows[0].HasField("prospect"):
         click.echo("! the leader is of an older release: it tells no names or fees, and does not look for repeats")
@@ -123,7 +123,7 @@ def print_review(review: Review, available_minor: int, shown: int) -> None:
     _print_differences(review, shown)
 
 
-def _print_differences(review: Review, shown: int) -> None:
+def _print_differences(review: BatchPreview, shown: int) -> None:
     if not review.compared:
         click.echo("this payer has no earlier batch to compare with")
         return
@@ -153,7 +153,7 @@ def repeat_lines(batch: bulk_pb2.Batch, repeats: Iterable[bulk_pb2.Repeat]) -> s
     )
 
 
-def write_people(path: Path, review: Review) -> None:
+def write_people(path: Path, review: BatchPreview) -> None:
     currency = currency_named(review.batch.currency)
     lines = (
         (for_spreadsheet(one.phone), one.name, plain(one.before_minor, currency), plain(one.amount_minor, currency),

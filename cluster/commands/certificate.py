@@ -5,9 +5,9 @@ from __future__ import annotations
 import click
 
 from cluster import confirmation, output
-from cluster.commands.person import AS, caller_as, cluster_errors
+from cluster.commands.shared_options import AS, caller_as, cluster_errors
 from cluster.environment import existing_layout
-from cluster.layout import OPERATOR
+from kibubu_admin.layout import OPERATOR
 
 _TO_THE_HOSTS = "`kibubu host make`, then install the bundles and hand out the staff's folders"
 
@@ -24,11 +24,11 @@ def certificate() -> None:
 @AS
 def withdraw(name: str, person: str, *, replace: bool, yes: bool) -> None:
     """Have every node refuse a certificate, as edge/edge or analyst/amina, from now on."""
-    from cluster.operations import refused_certificates
-    from cluster.setup.certificates import SERVER_ROLES, tls_paths
+    from cluster.operations import revoked_certificates
+    from kibubu_admin.access.certificates import SERVER_ROLES, tls_paths
 
     with caller_as(person) as caller:
-        if not refused_certificates.NAME_FORM.fullmatch(name):
+        if not revoked_certificates.NAME_FORM.fullmatch(name):
             raise click.ClickException(f"ROLE/NAME: must be as edge/edge, is {name[:80]!r}")
         layout, (role, _, own) = existing_layout(), name.partition("/")
         author = layout.person if person == OPERATOR else person
@@ -38,8 +38,8 @@ def withdraw(name: str, person: str, *, replace: bool, yes: bool) -> None:
         gap = f"\nIt is cut off until it has the new one: {_TO_THE_HOSTS}." if replace and not layout.is_local else ""
         confirmation.confirm_at_terminal(f"This has every node refuse the certificate of {name}.{gap}", yes=yes)
         paths = tls_paths(layout.certificates, role, own)
-        since = refused_certificates.replace(paths, role, own) if replace else refused_certificates.good_from(paths)
-        text = refused_certificates.withdraw(caller, name, since, author)
+        since = revoked_certificates.replace(paths, role, own) if replace else revoked_certificates.good_from(paths)
+        text = revoked_certificates.withdraw(caller, name, since, author)
     output.result(text + gap, name=name, replaced=replace, good_from_time=since)
 
 
@@ -47,8 +47,8 @@ def withdraw(name: str, person: str, *, replace: bool, yes: bool) -> None:
 def renew() -> None:
     """Put off the end of the authority and of all processes' certificates, while they run."""
     from cluster.setup import api_edge
-    from cluster.setup.certificates import ensure_certificates, renew_authority
     from cluster.setup.config_files import CERTIFIED
+    from kibubu_admin.access.certificates import ensure_certificates, renew_authority
 
     with cluster_errors():
         layout = existing_layout()

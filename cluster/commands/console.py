@@ -7,11 +7,11 @@ from collections.abc import Sequence
 import click
 
 from cluster import output
-from cluster.commands.person import AS, IN_CURRENCY, caller_as, cluster_errors
+from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as, cluster_errors
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout
-from cluster.layout import Layout
-from cluster.vocabulary import CONSOLE_ROLES, RIGHT_NAMES
+from kibubu_admin.layout import Layout
+from kibubu_admin.vocabulary import CONSOLE_ROLES, RIGHT_NAMES
 
 
 @click.group()
@@ -37,21 +37,21 @@ def invite(
     from kibubu.business.v1.keys_pb2 import Key
 
     from cluster.commands.api_keys import key_account
-    from cluster.operations import api_keys, people, proposals
-    from cluster.setup.people import BUSINESS, PeopleError, new_token
+    from cluster.operations import api_keys, console_users, proposals
+    from kibubu_admin.access.console_users import BUSINESS, ConsoleUserError, new_token
 
     if (role == BUSINESS) != bool(business and accounts) or (role != BUSINESS and (business or accounts or rights)):
         raise click.UsageError("--business and --account go with --role business, which needs both")
     token, proposal_id = new_token(), ""
-    with cluster_errors(PeopleError):
+    with cluster_errors(ConsoleUserError):
         layout = _layout()
         if role == BUSINESS:
             granted = [api_keys.RIGHTS[right] for right in {"read", *(rights or RIGHT_NAMES)}]
             key = Key(business=business, accounts=[key_account(one, currency) for one in accounts], rights=granted)
             with caller_as(person) as caller:
-                proposal_id = people.invite_to_business(layout, caller, name, token, key)
+                proposal_id = console_users.invite_to_business(layout, caller, name, token, key)
         else:
-            people.invite(layout, name, role, token)
+            console_users.invite(layout, name, role, token)
     output.result(token, name=name, role=role, invitation=token)
     if proposal_id:
         output.result(proposals.waits(f"the key of {name}", proposal_id))
@@ -63,13 +63,13 @@ def invite(
 @YES
 def remove(name: str, person: str, *, yes: bool) -> None:
     """Ends the logins of NAME, and has the nodes refuse the certificate."""
-    from cluster.operations import people
-    from cluster.setup.people import PeopleError
+    from cluster.operations import console_users
+    from kibubu_admin.access.console_users import ConsoleUserError
 
-    with caller_as(person, PeopleError) as caller:
+    with caller_as(person, ConsoleUserError) as caller:
         layout = _layout()
         confirm_at_terminal(f"This ends the logins of {name}, and withdraws the certificate.", yes=yes)
-        people.remove(layout, caller, name)
+        console_users.remove(layout, caller, name)
     output.result(f"{name} may no longer log in", name=name, removed=True)
 
 
@@ -78,9 +78,9 @@ def list_people() -> None:
     """List the users and their roles.
 
     Everybody who was invited, and the role of each."""
-    from cluster.setup.people import PeopleError, read_people
+    from kibubu_admin.access.console_users import ConsoleUserError, read_people
 
-    with cluster_errors(PeopleError):
+    with cluster_errors(ConsoleUserError):
         found = sorted(read_people(existing_layout().people_file).items())
     rows = [{"name": name, "role": one.role, "business": one.business, "is_demo": one.is_demo} for name, one in found]
     lines = [f"{name:20} {one.role} {one.business}".strip() + " (demo)" * one.is_demo for name, one in found]
@@ -88,7 +88,7 @@ def list_people() -> None:
 
 
 def _layout() -> Layout:
-    from cluster.host.record import CARRY, require_plan_folder
+    from cluster.host.plan_state import CARRY, require_plan_folder
 
     layout = existing_layout()
     require_plan_folder(layout)

@@ -10,19 +10,19 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
-from cluster.commands.brought import as_saved
-from cluster.commands.person import AS, AUTHOR, IN_CURRENCY, caller_as
+from cluster.commands.shared_options import AS, AUTHOR, IN_CURRENCY, caller_as
+from cluster.commands.table_options import as_saved
 from cluster.errors import refused
 from cluster.json_fields import fields_of
-from cluster.layout import OPERATOR
-from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
+from kibubu_admin.layout import OPERATOR
+from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
 from node.ledger.currencies import CURRENCIES, Currency
 
 if TYPE_CHECKING:
     from kibubu.config.v1 import config_pb2
     from rich.table import Table
 
-    from cluster.calls import Caller
+    from kibubu_admin.calls import Caller
     from kibubu_tables.table import Saved
 
 _DAY = click.DateTime(["%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
@@ -47,10 +47,10 @@ def _put(
 ) -> None:
     from kibubu.config.v1 import config_pb2
 
-    from cluster.calls import CallError
-    from cluster.ids import new_id
     from cluster.operations import document_preview, proposals
-    from cluster.tables.documents import read_document
+    from kibubu_admin.calls import CallError
+    from kibubu_admin.ids import new_id
+    from kibubu_admin.tables.documents import read_document
     from kibubu_tables.problems import TableError
 
     with caller_as(person, TableError) as caller:

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cluster import output, progress
-from cluster.commands.person import usual_caller
+from cluster import output
+from cluster.commands.shared_options import usual_caller
 from cluster.environment import existing_layout
 from cluster.json_fields import fields_of
-from cluster.money import currency_of
+from kibubu_admin import progress
+from kibubu_admin.money import currency_of
 
 if TYPE_CHECKING:
     from kibubu.feed.v1.feed_pb2 import Event
@@ -37,7 +38,7 @@ def feed(position: int, *, follow: bool, payments: bool, names: bool | None) -> 
     The change feed as JSON, a line for each event: what was committed, in order, once."""
     import asyncio
 
-    from cluster.operations import naming
+    from kibubu_admin.reports import display_names
     from kibubu_client import KibubuError
 
     output.begin_stream()
@@ -47,7 +48,7 @@ def feed(position: int, *, follow: bool, payments: bool, names: bool | None) -> 
 
         @functools.lru_cache(NAMES_CACHED_MAX)
         def name_of(number: int) -> str:
-            return naming.party_text(naming.accounts_numbered(caller, [number])[number])
+            return display_names.party_text(display_names.accounts_numbered(caller, [number])[number])
 
         with progress.paused() if follow else contextlib.nullcontext():
             asyncio.run(_print_feed(position, name_of if names else None, follow=follow, payments=payments))
@@ -69,13 +70,13 @@ async def _print_feed(position: int, name_of: _NameOf, *, follow: bool, payments
 
 def _names(event: Event, name_of: _NameOf) -> dict[str, str]:
     """A payment's event has its names already."""
-    from cluster.operations import naming
+    from kibubu_admin.reports import display_names
 
     if name_of is None or not event.HasField("transfer"):
         return {}
     transfer = event.transfer.transfer
     return {
-        "kind": naming.kind_of(transfer.code),
+        "kind": display_names.kind_of(transfer.code),
         "from": name_of(transfer.debit_account),
         "to": name_of(transfer.credit_account),
         "currency": currency_of(transfer.ledger).letters,

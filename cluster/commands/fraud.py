@@ -10,15 +10,16 @@ from pathlib import Path
 
 import click
 
-from cluster import output, progress
-from cluster.called import command_name
+from cluster import output
 from cluster.commands.fraud_models import change_mode, change_model, show_impact
 from cluster.commands.fraud_training import choose_band, evaluate_model, simulate_town, train_model, try_model
 from cluster.commands.imports import import_labels
-from cluster.commands.person import AS, AUTHOR, ID, caller_as
+from cluster.commands.shared_options import AS, AUTHOR, ID, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout, layout_from_environment
-from cluster.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError
+from kibubu_admin import progress
+from kibubu_admin.command_name import command_name
+from kibubu_admin.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError
 
 
 @click.group()
@@ -32,7 +33,7 @@ def fraud() -> None:
 @click.option("--size", type=click.IntRange(1, 500), default=50, show_default=True)
 def queue(*, size: int) -> None:
     """List held payments, oldest first."""
-    from cluster.operations import review
+    from cluster.fraud import review
 
     with caller_as(OPERATOR) as caller:
         report = review.queue(caller, size)
@@ -46,7 +47,7 @@ def show(*, payment: bytes) -> None:
     """Show a held payment and why it is held.
 
     A held payment: why it is held, and what both accounts did before."""
-    from cluster.operations import review
+    from cluster.fraud import review
 
     with caller_as(OPERATOR) as caller:
         shown = review.show(caller, payment)
@@ -76,7 +77,7 @@ def refuse(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
 def _decide(payment: bytes, person: str, comment: str, *, release: bool, yes: bool) -> None:
     from kibubu.review.v1 import review_pb2
 
-    from cluster.operations import review
+    from cluster.fraud import review
 
     verdict = review_pb2.VERDICT_RELEASE if release else review_pb2.VERDICT_REFUSE
     with caller_as(person) as caller:
@@ -93,11 +94,12 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
 
     A login by token alone to the console's held payments, and a certificate that it opens: prints a new token,
     which is kept nowhere else; an older one ends. `kibubu console invite` makes logins with a second factor."""
-    from cluster.host.record import CARRY, require_plan_folder
-    from cluster.operations import refused_certificates
-    from cluster.setup.analysts import new_token, remove_analyst
-    from cluster.setup.certificates import CertificateError, TlsPaths, make_sealed
-    from cluster.setup.people import ANALYST, PeopleError, folder_of
+    from cluster.host.plan_state import CARRY, require_plan_folder
+    from cluster.operations import revoked_certificates
+    from kibubu_admin.access.analyst_tokens import new_token, remove_analyst
+    from kibubu_admin.access.certificate_authority import CertificateError
+    from kibubu_admin.access.certificates import TlsPaths, make_sealed
+    from kibubu_admin.access.console_users import ANALYST, ConsoleUserError, folder_of
 
     try:
         layout = existing_layout() if os.environ.get(CLUSTER_VARIABLE) else layout_from_environment()
@@ -108,12 +110,12 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
         if remove:
             confirm_at_terminal(f"This ends the logins of {name}, and withdraws the certificate.", yes=yes)
             own = folder_of(path)
-            since = refused_certificates.good_from(TlsPaths(path, own / f"{name}.crt", path))
+            since = revoked_certificates.good_from(TlsPaths(path, own / f"{name}.crt", path))
             remove_analyst(path, name)
             output.result(f"{name} may no longer log in", name=name, removed=True)
             try:
                 with caller_as(OPERATOR) as caller:
-                    output.result(refused_certificates.withdraw(caller, f"analyst/{name}", since, OPERATOR))
+                    output.result(revoked_certificates.withdraw(caller, f"analyst/{name}", since, OPERATOR))
             except click.ClickException as error:
                 again = f"{command_name()} certificate withdraw analyst/{name}"
                 raise click.ClickException(f"{error.message}\n  nodes still take the certificate: {again}") from error
@@ -121,7 +123,7 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
         token = new_token(path, name)
         make_sealed(layout.certificates, folder_of(path), ANALYST, name, token)
         output.result(token, name=name, token=token)
-    except (PeopleError, CertificateError, LayoutError) as error:
+    except (ConsoleUserError, CertificateError, LayoutError) as error:
         raise click.ClickException(str(error)) from error
 
 
@@ -184,7 +186,7 @@ def _sidecars() -> tuple[str, ...]:
 @thresholds.command("show")
 def show_thresholds() -> None:
     """Show the current thresholds."""
-    from cluster.operations import thresholds as settings
+    from cluster.fraud import thresholds as settings
 
     with caller_as(OPERATOR) as caller:
         output.result(settings.show(caller, _sidecars()))
@@ -197,7 +199,7 @@ def show_thresholds() -> None:
 @YES
 def set_thresholds(*, changes: tuple[str, ...], author: str, person: str, yes: bool) -> None:
     """Change some, as NAME=VALUE; the others stay. From the next payment on, on every node."""
-    from cluster.operations import thresholds as settings
+    from cluster.fraud import thresholds as settings
 
     with caller_as(person) as caller:
         confirm_at_terminal(f"This sets {', '.join(changes)} for every payment from now on.", yes=yes)

@@ -7,11 +7,11 @@ from pathlib import Path
 import click
 
 from cluster import output
-from cluster.commands.person import AS, AUTHOR, caller_as
+from cluster.commands.shared_options import AS, AUTHOR, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout
-from cluster.layout import OPERATOR
 from cluster.output import Report
+from kibubu_admin.layout import OPERATOR
 
 _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 _HISTORY = click.option(
@@ -33,8 +33,8 @@ def change_model(
     """Show or change the model in use.
 
     Which models the running sidecar has; take another into use, at once and after its checks."""
-    from cluster.host.record import CARRY
-    from cluster.operations import models
+    from cluster.fraud import models
+    from cluster.host.plan_state import CARRY
 
     if (use is not None) + (challenge is not None) + roll_back > 1:
         raise click.UsageError("one of --use, --challenge and --roll-back")
@@ -46,7 +46,7 @@ def change_model(
             model = f"the model in {use}" if force else "the previous model"
             confirm_at_terminal(f"This lets {model} score all payments, without a comparison.", yes=yes)
         if use is not None and not force:
-            from cluster.operations.promotion import use_if_better
+            from cluster.fraud.promotion import use_if_better
 
             use_if_better(caller, layout, use, history, click.echo)
         elif folder is not None:
@@ -90,7 +90,7 @@ def show_impact(*, days: int, size: int, history: Path) -> None:
     """Report how the fraud check affects honest customers.
 
     Honest customers whom the check met or would have met, by group, and the newest such payments."""
-    from cluster.operations.fraud_history import ClusterLog
+    from cluster.fraud.history import ClusterLog
     from fraud.commands import read_ledger
     from fraud.ledger.impact import impact_of
 

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cluster import output, progress
+from cluster import output
 from cluster.commands.fraud_models import print_tables
-from cluster.commands.person import caller_as
+from cluster.commands.shared_options import caller_as
 from cluster.environment import existing_layout
 from cluster.errors import expected
-from cluster.layout import OPERATOR
+from kibubu_admin import progress
+from kibubu_admin.layout import OPERATOR
 
 if TYPE_CHECKING:
     from fraud.commands import Search
@@ -150,7 +151,7 @@ def train_model(
 def _train_on_ledger(
     folder: Path, maturity_days: float, seed: int, target: Path, search: Search, *, allow_leaky: bool
 ) -> None:
-    from cluster.operations.fraud_history import ClusterLog
+    from cluster.fraud.history import ClusterLog
     from fraud.commands import train_ledger
 
     with caller_as(OPERATOR) as caller:

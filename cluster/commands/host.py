@@ -10,12 +10,12 @@ import click
 
 from cluster import confirmation, errors, output
 from cluster.commands import host_keys
-from cluster.commands.person import AS, caller_as, cluster_errors
+from cluster.commands.shared_options import AS, caller_as, cluster_errors
 from cluster.environment import existing_layout
-from cluster.layout import CLUSTER_VARIABLE
+from kibubu_admin.layout import CLUSTER_VARIABLE
 
 if TYPE_CHECKING:
-    from cluster.host.making import Made
+    from cluster.host.generation import GeneratedFiles
 
 _FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 PLAN = click.argument("plan_file", metavar="PLAN", type=_FILE)
@@ -30,7 +30,7 @@ def host() -> None:
     """Install and run a cluster on your own machines."""
 
 
-def _report(made: Made) -> None:
+def _report(made: GeneratedFiles) -> None:
     lines = [f"wrote {path}" for path in made.written]
     lines += [f"{name} has left the plan: `kibubu certificate withdraw {name}`" for name in made.unplanned]
     if made.requests:
@@ -45,11 +45,11 @@ def _report(made: Made) -> None:
 @click.option("--new", "is_new", is_flag=True, help="The cluster does not exist yet: make its authority and PIN key.")
 def make(plan_file: Path, *, is_new: bool) -> None:
     """Make certificates, a bundle for each host and a folder for each of the staff, beside PLAN."""
-    from cluster.host import making
+    from cluster.host import generation
     from cluster.host.plan import read_plan
 
     with cluster_errors():
-        _report(making.make(read_plan(plan_file), is_new=is_new))
+        _report(generation.make(read_plan(plan_file), is_new=is_new))
 
 
 @host.command(short_help="Import certificates signed by your own authority.")
@@ -58,14 +58,14 @@ def make(plan_file: Path, *, is_new: bool) -> None:
 @click.option("--authority", type=_FILE, help="The certificates to trust, up to their root; needed the first time.")
 def accept(plan_file: Path, answers: tuple[Path, ...], authority: Path | None) -> None:
     """Check and take in what your own authority has signed, and make the bundles."""
-    from cluster.host import making, requests
+    from cluster.host import generation, signing_requests
     from cluster.host.plan import read_plan
 
     with cluster_errors():
         plan = read_plan(plan_file)
-        accepted = requests.accept(plan, answers, authority)
+        accepted = signing_requests.accept(plan, answers, authority)
         output.result(f"accepted {', '.join(accepted)}", accepted=accepted)
-        _report(making.make(plan))
+        _report(generation.make(plan))
 
 
 @host.command()
@@ -113,14 +113,14 @@ def check(root: Path) -> None:
 @AS
 def begin(wait_s: int, person: str) -> None:
     """Begin the cluster of --cluster, once in its life: its nodes get their votes, its ledger the system accounts."""
-    from cluster.host import beginning
+    from cluster.host import bootstrap
     from cluster.setup.first_accounts import SeedError
 
     if not os.environ.get(CLUSTER_VARIABLE):
         raise click.UsageError("--cluster: missing, must be the cluster.toml that `kibubu host make` wrote")
     with caller_as(person, SeedError) as caller:
         layout = existing_layout()
-        beginning.begin(layout, caller, wait_s, click.echo)
+        bootstrap.begin(layout, caller, wait_s, click.echo)
     text = f"the cluster has begun on {', '.join(layout.node_ids)}, with the system accounts of {layout.currency}"
     output.result(text, nodes=layout.node_ids, currency=layout.currency)
 
@@ -132,10 +132,10 @@ def begin(wait_s: int, person: str) -> None:
 @AS
 def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
     """Withdraw the certificates of a lost HOST, and make a bundle for the machine that takes its place."""
-    from cluster.calls import operator_caller
-    from cluster.host import making, replacing
+    from cluster.host import generation, replacing
     from cluster.host.plan import read_plan
-    from cluster.remote import read_cluster_file
+    from kibubu_admin.calls import operator_caller
+    from kibubu_admin.remote_layout import read_cluster_file
 
     with cluster_errors():
         plan = read_plan(plan_file)
@@ -143,7 +143,7 @@ def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
             replacing.refuse_unless_lost(plan, caller, name)
             confirmation.confirm(f"This has the nodes refuse every certificate that {name} has, for ever.", yes=yes)
             replacing.withdraw_all(plan, caller, name, person, click.echo)
-        _report(making.make(plan))
+        _report(generation.make(plan))
 
 
 @host.command()
@@ -154,10 +154,10 @@ def use(version: str, root: Path) -> None:
 
     On a host: have the services run /opt/kibubu/VERSION from their next start on, if it can read their settings
     and the ledger."""
-    from cluster.host import program
+    from cluster.host import releases
 
     with cluster_errors():
-        warning = program.use(version, root)
+        warning = releases.use(version, root)
     output.result(
         f"services run {version} from their next start on\n{warning}".strip(), version=version, warning=warning
     )

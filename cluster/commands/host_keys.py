@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import confirmation, output
-from cluster.commands.person import AS, cluster_errors
+from cluster.commands.shared_options import AS, cluster_errors
 
 if TYPE_CHECKING:
-    from cluster.host.authority_change import Change
+    from cluster.host.ca_rotation import CaRotation
     from cluster.host.plan import Plan
 
 _FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
@@ -32,8 +32,8 @@ _INSTALL = "install the bundles, host by host"
 @_WAIT
 def keys(plan_file: Path, wait_s: int, *, check: bool) -> None:
     """Show the authorities and PIN keys that each running process uses."""
-    from cluster.host.in_use import look, require
     from cluster.host.keys import described, differences
+    from cluster.host.keys_in_use import look, require
     from cluster.host.plan import read_plan
 
     with cluster_errors():
@@ -70,10 +70,10 @@ def begin(plan_file: Path, outside: Path | None) -> None:
     """Create the new authority (step 1).
 
     Step 1: make a new authority, and bundles that trust both."""
-    from cluster.host import authority_change
+    from cluster.host import ca_rotation
 
     with _bundling(plan_file, f"{_INSTALL}; `kibubu host authority staff`") as plan:
-        new = authority_change.begin(plan, outside)
+        new = ca_rotation.begin(plan, outside)
         output.result(f"the new authority is {', '.join(new)}", authorities=new)
 
 
@@ -115,21 +115,21 @@ def _report(holders: list[str]) -> None:
     output.result(f"new certificates for {', '.join(holders) or 'nobody: all have theirs'}", holders=holders)
 
 
-def _change(plan: Plan, without: tuple[str, ...], wait_s: int, person: str) -> Change:
-    from cluster.calls import Caller, operator_tls
-    from cluster.host.authority_change import Change
-    from cluster.operations.refused_certificates import withdrawals
-    from cluster.remote import read_cluster_file
+def _change(plan: Plan, without: tuple[str, ...], wait_s: int, person: str) -> CaRotation:
+    from cluster.host.ca_rotation import CaRotation
+    from cluster.operations.revoked_certificates import withdrawals
+    from kibubu_admin.calls import Caller, operator_tls
+    from kibubu_admin.remote_layout import read_cluster_file
 
     layout = read_cluster_file(plan.cluster_file)
     with Caller(layout.api_addresses, operator_tls(layout, person)) as caller:
-        return Change(plan, withdrawals(caller), without, wait_s)
+        return CaRotation(plan, withdrawals(caller), without, wait_s)
 
 
 @contextlib.contextmanager
 def _bundling(plan_file: Path, next_step: str) -> Iterator[Plan]:
     """Makes the bundles once the step is done."""
-    from cluster.host.making import make
+    from cluster.host.generation import make
     from cluster.host.plan import read_plan
 
     with cluster_errors():

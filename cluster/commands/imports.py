@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster import output
-from cluster.commands.brought import ERRORS, FILE, as_saved, check_lines, hand_back
-from cluster.commands.person import AS, IN_CURRENCY, caller_as
+from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
+from cluster.commands.table_options import ERRORS, FILE, as_saved, check_lines, hand_back
 from cluster.confirmation import YES, confirm_at_terminal
-from cluster.vocabulary import TIER_MAX
+from kibubu_admin.vocabulary import TIER_MAX
 
 if TYPE_CHECKING:
     from kibubu_tables.table import Saved
@@ -30,7 +30,7 @@ def import_accounts(
 ) -> None:
     """Open an account for each line of FILE, a table with the columns phone, name, tier and currency."""
     from cluster.operations import imports
-    from cluster.tables.accounts import read_customers
+    from kibubu_admin.tables.accounts import read_customers
     from kibubu_tables.problems import TableError
 
     with caller_as(person, TableError) as caller:
@@ -52,7 +52,7 @@ def import_accounts(
 def import_labels(file: Path, errors: Path | None, saved: Saved, person: str) -> None:
     """Label the payments in FILE, a table with the columns payment (id or receipt), label, source and comment."""
     from cluster.operations import imports
-    from cluster.tables.labels import read_labels
+    from kibubu_admin.tables.labels import read_labels
     from kibubu_tables.problems import TableError
 
     with caller_as(person, TableError) as caller:

@@ -9,20 +9,20 @@ from pathlib import Path
 import click
 
 from cluster import output
-from cluster.called import command_name
 from cluster.commands.api_listen import line_to_paste
-from cluster.commands.person import cluster_errors, usual_caller
+from cluster.commands.shared_options import cluster_errors, usual_caller
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout, layout_from_environment
 from cluster.errors import expected
-from cluster.layout import API, HOME_VARIABLE, NODE_IDS, PROMETHEUS, Layout, LayoutError
+from kibubu_admin.command_name import command_name
+from kibubu_admin.layout import API, HOME_VARIABLE, NODE_IDS, PROMETHEUS, Layout, LayoutError
 
 _NODE = click.argument("node", type=click.Choice(NODE_IDS))
 
 
 def _clear_errors() -> contextlib.AbstractContextManager[None]:
-    from cluster.operations import processes, services
     from cluster.setup.first_accounts import SeedError
+    from kibubu_admin.nodes import processes, services
 
     return cluster_errors(SeedError, services.ClusterError, processes.ProcessError)
 
@@ -37,9 +37,10 @@ def _layout() -> Layout:
 @click.option("--empty", is_flag=True, help="A new ledger gets system accounts alone: no customers, no money.")
 def up(*, prometheus: bool, empty: bool) -> None:
     """Start everything, wait until it is healthy, seed the demo customers. Twice changes nothing."""
-    from cluster.calls import operator_caller
-    from cluster.operations import fraud_mode, grafana, lifecycle, services
+    from cluster.operations import fraud_mode, grafana, lifecycle
     from cluster.setup import demo
+    from kibubu_admin.calls import operator_caller
+    from kibubu_admin.nodes import services
 
     layout = _layout()
     with _clear_errors():
@@ -56,9 +57,10 @@ def up(*, prometheus: bool, empty: bool) -> None:
 
 
 def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: str = "left out") -> None:
-    from cluster.operations import fraud_mode, people, processes
+    from cluster.operations import console_users, fraud_mode
     from cluster.setup import api_edge, sandbox
     from cluster.setup.config_files import SERVICE_CODE
+    from kibubu_admin.nodes import processes
 
     click.echo("\nKibubu is up.")
     click.echo(f"  nodes       {'  '.join(layout.api_addresses)}   (gRPC, mutual TLS)")
@@ -71,7 +73,7 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
     click.echo(f"  Prometheus  {f'http://{layout.prometheus_address}' if has_prometheus else 'left out'}")
     click.echo(f"  Grafana     {dashboard}")
     click.echo(f"  console     {layout.console_url}   (`kibubu console invite NAME --role ROLE` makes a login)")
-    names, password = people.demo_logins(layout)
+    names, password = console_users.demo_logins(layout)
     if names:
         click.echo(f"  its logins  {', '.join(names)}; password {password}")
     is_show = has_demo and mode == fraud_mode.DECIDE
@@ -119,7 +121,7 @@ def down() -> None:
 @YES
 def kill(node: str, *, yes: bool) -> None:
     """Kill a node with -9, as a power cut would."""
-    from cluster.operations import processes
+    from kibubu_admin.nodes import processes
 
     _confirm_outage(node, yes=yes)
     _act(processes.kill, node, "killed")
@@ -130,7 +132,7 @@ def kill(node: str, *, yes: bool) -> None:
 @YES
 def pause(node: str, *, yes: bool) -> None:
     """Stop a node's process where it is (SIGSTOP)."""
-    from cluster.operations import processes
+    from kibubu_admin.nodes import processes
 
     _confirm_outage(node, yes=yes)
     _act(processes.pause, node, "paused")
@@ -140,14 +142,14 @@ def pause(node: str, *, yes: bool) -> None:
 @_NODE
 def resume(node: str) -> None:
     """Let a paused node go on."""
-    from cluster.operations import processes
+    from kibubu_admin.nodes import processes
 
     _act(processes.resume, node, "resumed")
 
 
 def _confirm_outage(node: str, *, yes: bool) -> None:
     """A cluster bears the loss of one node, so only the second is dangerous."""
-    from cluster.operations import processes
+    from kibubu_admin.nodes import processes
 
     files = {name: _layout().pid_file(name) for name in NODE_IDS}
     away = [name for name, file in files.items() if processes.find_process(file) is None or processes.is_paused(file)]
@@ -181,7 +183,7 @@ def start(node: str) -> None:
 @click.argument("nodes", nargs=-1)
 def restart(nodes: tuple[str, ...], command: str, *, rolling: bool) -> None:
     """Restart nodes without a failed request: a leader hands its lead over first."""
-    from cluster.operations import rolling as rolling_restart
+    from kibubu_admin.nodes import rolling_restart
 
     if rolling == bool(nodes):
         raise click.ClickException("name the nodes, or say --rolling for all of them")

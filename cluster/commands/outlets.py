@@ -5,10 +5,10 @@ from __future__ import annotations
 import click
 
 from cluster import output
-from cluster.commands.person import AS, IN_CURRENCY, caller_as
 from cluster.commands.secret import HOW, SECRET
+from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as
 from cluster.errors import refused
-from cluster.vocabulary import COMMAND_DONE
+from kibubu_admin.vocabulary import COMMAND_DONE
 
 
 @click.command("open")

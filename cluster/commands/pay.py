@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import click
 
-from cluster import output, progress
-from cluster.commands.person import AMOUNT, AS, ID, IN_CURRENCY, caller_as
+from cluster import output
 from cluster.commands.secret import HOW, SECRET
+from cluster.commands.shared_options import AMOUNT, AS, ID, IN_CURRENCY, caller_as
 from cluster.confirmation import YES, ask_to, confirm, will_ask
 from cluster.errors import repeatable_with
-from cluster.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
+from kibubu_admin import progress
+from kibubu_admin.vocabulary import PAYMENT_KINDS, REPEAT_MINUTES_MAX
 
 
 @click.command()
@@ -40,8 +41,8 @@ def pay(
 
     What is reversed, refunded, redeemed or asked for has its payee and amount from there; leave them out. Only to
     redeem a voucher, give the receiver's number as PAYEE if the nodes have `vouchers.needs_number`."""
-    from cluster.ids import new_id
     from cluster.operations import payments
+    from kibubu_admin.ids import new_id
 
     with caller_as("operator") as caller:
         raw_id = payment_id or new_id()
@@ -86,8 +87,8 @@ def stop_payment(payer: str, payment: str, currency: str) -> None:
 @AS
 def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None:
     """Refuse what BUSINESS (till:..., paybill:..., agent:...) pays twice within MINUTES; 0 ends the rule."""
-    from cluster.ids import new_id
     from cluster.operations import payments
+    from kibubu_admin.ids import new_id
 
     with caller_as(person) as caller:
         output.result(
@@ -125,8 +126,8 @@ def propose(original: str, amount_minor: str, payment_id: bytes | None, person: 
     """Propose a reversal.
 
     Of the payment with the receipt or id ORIGINAL, AMOUNT or all that is left; another person decides."""
-    from cluster.ids import new_id
     from cluster.operations import payments
+    from kibubu_admin.ids import new_id
 
     raw_id = payment_id or new_id()
     with caller_as(person) as caller, repeatable_with(raw_id.hex()):

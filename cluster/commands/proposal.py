@@ -5,10 +5,10 @@ from __future__ import annotations
 import click
 
 from cluster import output
-from cluster.commands.person import AS, caller_as
+from cluster.commands.shared_options import AS, caller_as
 from cluster.confirmation import YES, ask_to, confirm_at_terminal
 from cluster.json_fields import fields_of
-from cluster.layout import OPERATOR
+from kibubu_admin.layout import OPERATOR
 
 _ID = click.argument("proposal_id")
 

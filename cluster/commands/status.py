@@ -7,7 +7,7 @@ import sys
 import click
 
 from cluster import output
-from cluster.commands.person import usual_caller
+from cluster.commands.shared_options import usual_caller
 from cluster.environment import existing_layout
 
 _PASSES_S = 1.0  # `status` does not report trouble that ends within this time
@@ -20,16 +20,17 @@ def status(*, check: bool) -> None:
 
     Role, term, positions, lag, hash, transfers a second and storage of each node; which other processes run; whether
     payments succeed."""
-    from cluster.operations import inspection, processes
-    from cluster.operations.same_settings import setting_lines
-    from cluster.operations.wellness import wait_well
+    from cluster.operations import inspection
+    from kibubu_admin.nodes import processes
+    from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
+    from kibubu_admin.nodes.settings_drift import setting_lines
 
     with usual_caller() as caller:
         layout = existing_layout()
         found = inspection.node_statuses(layout, caller)
         output.result(inspection.status_table(layout, found), nodes=found)
         output.result(inspection.services_line(layout))
-        problems = [*map(str, wait_well(layout, caller, _PASSES_S)), *setting_lines(found)]
+        problems = [*map(str, wait_for_healthy_nodes(layout, caller, _PASSES_S)), *setting_lines(found)]
     if layout.is_local:
         output.result(running=[name for name in layout.services if processes.find_process(layout.pid_file(name))])
     payments = inspection.payments_line(found)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import click
 
 from cluster import output
-from cluster.commands.person import AS, ID, caller_as
+from cluster.commands.shared_options import AS, ID, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.errors import refused, repeatable_with
 from cluster.json_fields import fields_of
-from cluster.money import currency_of, money, parse_amount_minor
-from cluster.vocabulary import CODE_OPERATOR, STATUS_OK, STATUS_WAITS
+from kibubu_admin.money import currency_of, money, parse_amount_minor
+from kibubu_admin.vocabulary import CODE_OPERATOR, STATUS_OK, STATUS_WAITS
 
 
 @click.command(short_help="Move money directly between two accounts.")
@@ -27,10 +27,10 @@ def transfer(debit: str, credit: str, amount_minor: str, transfer_id: bytes | No
     """
     from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-    from cluster.ids import new_id
     from cluster.operations import proposals
     from cluster.operations.accounts import find_account
-    from cluster.operations.naming import party_text
+    from kibubu_admin.ids import new_id
+    from kibubu_admin.reports.display_names import party_text
 
     raw_id = transfer_id or new_id()
     with caller_as(person) as caller:

@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from cluster.setup.certificates import SERVER_ROLES, TRUST_DOMAIN
+from kibubu_admin.access.certificates import SERVER_ROLES, TRUST_DOMAIN
 from kibubu_client.channels import ANY_SERVER, name_of
 
 RENEW_BEFORE = datetime.timedelta(days=30)

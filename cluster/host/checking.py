@@ -11,14 +11,14 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from cluster import extras
-from cluster.host import machine, program
+from cluster.host import machine, releases
 from cluster.host.bundle import Manifest, digest, installed
 from cluster.host.certificate_rules import broken_rule, ends_soon
 from cluster.host.findings import PROBLEM, WARNING, Finding, or_ok
 from cluster.host.installing import belongs_to, holds_foreign_files, service_of
 from cluster.host.service_files import CA, CERT, KEY
 from cluster.host.services import ETC, NODE, PROGRAM, ROOT, HostError, Service, under
+from kibubu_admin import extras
 
 _INSTALL = "install this host's bundle again"
 _MAKE = "run `kibubu host make`, and install this host's bundle"
@@ -32,7 +32,7 @@ def check(root: Path = ROOT) -> list[Finding]:
     if root == ROOT and os.geteuid() != 0:
         raise HostError("only root can read the files of all services")
     services = manifest.own_services()
-    reserve_mib = program.configuration_of(NODE, root).get("storage", {}).get("reserve_mib")
+    reserve_mib = releases.configuration_of(NODE, root).get("storage", {}).get("reserve_mib")
     reserve_mib = reserve_mib if isinstance(reserve_mib, int) else machine.RESERVE_MIB_DEFAULT
     of_certificates = [one for service in services if service.role for one in certificate(service, manifest.host, root)]
     return [
@@ -48,7 +48,7 @@ def check(root: Path = ROOT) -> list[Finding]:
 
 def _ports(services: list[Service], root: Path) -> Iterator[Finding]:
     for service in services:
-        for address in program.configuration_of(service, root).get("listen", {}).values():
+        for address in releases.configuration_of(service, root).get("listen", {}).values():
             with suppress(ValueError):  # the service's own reader reports it
                 yield from machine.port(service, str(address))
 
@@ -100,7 +100,7 @@ def _closed(path: Path, service: Service, root: Path) -> Iterator[Finding]:
 def _program(services: list[Service], root: Path) -> Iterator[Finding]:
     release = under(root, PROGRAM)
     try:
-        refusals, _ = program.examine(release, services, root)
+        refusals, _ = releases.examine(release, services, root)
     except HostError as error:
         yield Finding(PROBLEM, "program", str(error), f"install Kibubu beside {PROGRAM}, and link that to it")
         return

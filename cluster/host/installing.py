@@ -14,7 +14,7 @@ from cluster.host.bundle import MANIFEST, Bundle, Manifest, digest, encoded, ins
 from cluster.host.service_files import CA, PIN_KEY
 from cluster.host.services import ETC, NODE, ROOT, SERVICES, UNITS, HostError, Service, under
 from cluster.host.units import SYSUSERS, TMPFILES
-from cluster.setup.authority import trusted, write_whole
+from kibubu_admin.access.certificate_authority import trusted, write_whole
 
 SERVICE_FILE_MODE, SYSTEM_FILE_MODE = 0o400, 0o644
 

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import secrets
 
-from cluster.host.in_use import InUse, look, require
+from cluster.host.keys_in_use import KeysInUse, look, require
 from cluster.host.plan import Plan
-from cluster.host.requests import read_certificates
 from cluster.host.services import HostError
-from cluster.setup.authority import alone, trusted
-from cluster.setup.certificates import PIN_KEY_BYTES, tls_paths, write_secret
+from cluster.host.signing_requests import read_certificates
+from kibubu_admin.access.certificate_authority import alone, trusted
+from kibubu_admin.access.certificates import PIN_KEY_BYTES, tls_paths, write_secret
 from kibubu_client.certificates import NODE, authority_id, signers_of
 from kibubu_process.pin_key_file import content_of, fingerprint_of, keys_in
 
 
-def described(one: InUse) -> str:
+def described(one: KeysInUse) -> str:
     if one.failure:
         return f"{one}: {one.failure}"
     parts = [f"trusts {', '.join(one.authorities)}", f"signed by {', '.join(sorted(one.signers)) or 'none of them'}"]
@@ -48,7 +48,7 @@ def add_pin_key(plan: Plan, wait_s: float) -> str:
     return fingerprint_of(successor)
 
 
-def _of_authority(plan: Plan, one: InUse) -> str:
+def _of_authority(plan: Plan, one: KeysInUse) -> str:
     authorities = trusted(plan.certificates)
     signers = signers_of(read_certificates(tls_paths(plan.certificates, one.role, one.host).cert), authorities)
     is_same = (set(one.authorities), one.signers) == (
@@ -58,7 +58,7 @@ def _of_authority(plan: Plan, one: InUse) -> str:
     return "" if is_same else "has other authorities than this folder: install its bundle"
 
 
-def _of_pin_key(one: InUse, key: bytes) -> str:
+def _of_pin_key(one: KeysInUse, key: bytes) -> str:
     if one.role != NODE:
         return ""
     if (newest := fingerprint_of(key)) not in one.pin_keys:

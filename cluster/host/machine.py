@@ -18,7 +18,7 @@ import psutil
 
 from cluster.host.bundle import Manifest
 from cluster.host.findings import OK, PROBLEM, WARNING, Finding, or_ok
-from cluster.host.program import metrics_at
+from cluster.host.releases import metrics_at
 from cluster.host.services import Service
 from kibubu_process.addresses import is_loopback
 from kibubu_process.settings import host_and_port

@@ -11,8 +11,8 @@ from msgspec import Meta, field
 
 from cluster.host.services import SERVICES, HostError, Service
 from cluster.host.settings import Values, flattened, is_within, setting_for, settings_of
-from cluster.layout import OPERATOR
-from cluster.remote import Name
+from kibubu_admin.layout import OPERATOR
+from kibubu_admin.remote_layout import Name
 from kibubu_client.currencies import CURRENCIES
 from kibubu_process.config import ConfigError, Table, reading
 from kibubu_process.settings import CustomerCare, Text, host_and_port, one_of

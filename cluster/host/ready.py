@@ -8,9 +8,9 @@ import time
 from collections.abc import Iterable
 
 from cluster.host.bundle import installed
-from cluster.host.program import configuration_of, metrics_at
+from cluster.host.releases import configuration_of, metrics_at
 from cluster.host.services import NODE, ROOT
-from cluster.layout import LOOPBACK
+from kibubu_admin.layout import LOOPBACK
 
 CATCH_UP_S = 0.5  # a follower hears a moment later what is committed
 LEADS, VOTES = 'kibubu_raft_role{role="leader"}', "kibubu_raft_voter"

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from cluster.calls import Caller
 from cluster.host.plan import OWN, Plan
 from cluster.host.services import HostError
-from cluster.operations import refused_certificates
-from cluster.operations.health import node_status
-from cluster.progress import Say
-from cluster.setup.certificates import tls_paths
+from cluster.operations import revoked_certificates
+from kibubu_admin.access.certificates import tls_paths
+from kibubu_admin.calls import Caller
+from kibubu_admin.nodes.health import node_status
+from kibubu_admin.progress import Say
 
 
 def refuse_unless_lost(plan: Plan, caller: Caller, host: str) -> None:
@@ -25,10 +25,10 @@ def withdraw_all(plan: Plan, caller: Caller, host: str, person: str, say: Say) -
         paths = tls_paths(plan.certificates, service.role, host)
         if not paths.cert.exists():
             continue
-        since = refused_certificates.good_from(paths)
-        say(refused_certificates.withdraw(caller, f"{service.role}/{host}", since, person))
+        since = revoked_certificates.good_from(paths)
+        say(revoked_certificates.withdraw(caller, f"{service.role}/{host}", since, person))
         if plan.file.authority == OWN:
-            refused_certificates.replace(paths, service.role, host)
+            revoked_certificates.replace(paths, service.role, host)
         else:
             paths.key.unlink(missing_ok=True)
             paths.cert.unlink()

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from cluster.host import models
 from cluster.host.plan import Plan
-from cluster.host.record import read_record
+from cluster.host.plan_state import read_record
 from cluster.host.services import HostError, Service
 from cluster.host.settings import Values, explained, is_within, setting_for
-from cluster.layout import LOOPBACK
-from cluster.setup.certificates import tls_paths
+from kibubu_admin.access.certificates import tls_paths
+from kibubu_admin.layout import LOOPBACK
 
 PIN_KEY, CA, CERT, KEY = "pin.key", "ca.crt", "tls.crt", "tls.key"
 _SESSION_KEY, _ANALYSTS, _PEOPLE = "session.key", "analysts.json", "people.json"

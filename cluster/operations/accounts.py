@@ -8,8 +8,8 @@ from contextlib import suppress
 
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller
 from cluster.environment import home_currency
+from kibubu_admin.calls import Caller
 from node.ledger.currencies import CURRENCIES
 
 HOME_CURRENCY = "KES"

@@ -7,10 +7,10 @@ from collections.abc import Iterator, Mapping
 from kibubu.audit.v1 import audit_pb2, audit_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2
 
-from cluster.calls import Caller
-from cluster.money import money
-from cluster.operations import naming
 from cluster.output import Report
+from kibubu_admin.calls import Caller
+from kibubu_admin.money import money
+from kibubu_admin.reports import display_names
 from kibubu_process.country_clock import Clock
 
 _RECORDS_IN_CALL_MAX = _ACCOUNTS_IN_CALL_MAX = 1_000
@@ -39,7 +39,7 @@ def _accounts_in(caller: Caller, records: list[audit_pb2.AuditRecord]) -> _Accou
     numbers = sorted({number for one in changes for number in (one.account_number, one.credit_account_number)})
     accounts: dict[int, ledger_pb2.Account] = {}
     for first in range(0, len(numbers), _ACCOUNTS_IN_CALL_MAX):
-        accounts |= naming.accounts_numbered(caller, numbers[first : first + _ACCOUNTS_IN_CALL_MAX])
+        accounts |= display_names.accounts_numbered(caller, numbers[first : first + _ACCOUNTS_IN_CALL_MAX])
     return accounts
 
 
@@ -55,14 +55,13 @@ def _lines(record: audit_pb2.AuditRecord, accounts: _Accounts, clock: Clock) -> 
 
 
 def _described(change: audit_pb2.Change, accounts: _Accounts) -> str:
-    account = naming.party_text(accounts[change.account_number]) if change.account_number else ""
+    account = display_names.party_text(accounts[change.account_number]) if change.account_number else ""
     if change.credit_account_number:
         amount = (
             money(change.currency, change.amount_minor) if change.currency else f"{change.amount_minor} minor units"
         )
-        return (
-            f"{change.action} of {amount} from {account} to {naming.party_text(accounts[change.credit_account_number])}"
-        )
+        payee = display_names.party_text(accounts[change.credit_account_number])
+        return f"{change.action} of {amount} from {account} to {payee}"
     return f"{change.action} {change.document or account}".strip()
 
 

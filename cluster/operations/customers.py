@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller
-from cluster.ids import fixed_id, new_id
 from cluster.json_fields import fields_of
 from cluster.operations.accounts import AccountNameError, find_account, handle_of
 from cluster.output import Report
-from cluster.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import fixed_id, new_id
+from kibubu_admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from kibubu_process.country_clock import clock_of
 from node.ledger.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.statuses import CommandStatus

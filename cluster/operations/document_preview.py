@@ -7,8 +7,8 @@ import sys
 import click
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from cluster.calls import Caller, CallError
 from cluster.confirmation import ask_to
+from kibubu_admin.calls import Caller, CallError
 
 
 def somebody_is_there() -> bool:

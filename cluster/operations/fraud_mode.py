@@ -7,10 +7,10 @@ import tomllib
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from cluster.calls import Caller, CallError
 from cluster.operations import proposals
 from cluster.output import Report
-from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
 
 KIND, KEY = "fraud_mode", "all"
 WATCH, DECIDE = "watch", "decide"

@@ -5,12 +5,12 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from cluster.layout import GRAFANA, PROMETHEUS, Layout
-from cluster.operations import processes
-from cluster.operations.health import answers_http, listens, wait_healthy
 from cluster.packages import ensure_packages, is_offered
-from cluster.progress import Say
 from cluster.setup.grafana import DASHBOARD, prepare
+from kibubu_admin.layout import GRAFANA, PROMETHEUS, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import answers_http, listens, wait_healthy
+from kibubu_admin.progress import Say
 
 START_S_MAX = 60.0  # its first start makes its database
 OF_PACKAGES = "/usr/share/grafana/bin/grafana"  # what they put on the PATH is a script that adds the system's settings

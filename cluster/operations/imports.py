@@ -11,15 +11,15 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
-from cluster import progress
-from cluster.calls import Caller, CallError
-from cluster.ids import ID_BYTES, new_id
 from cluster.operations import labels
 from cluster.output import Report
-from cluster.tables.accounts import TIER, Customer
-from cluster.tables.columns import PHONE, refuse_doubles
-from cluster.tables.labels import PAYMENT, Label
-from cluster.vocabulary import COMMAND_DONE, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
+from kibubu_admin import progress
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.ids import ID_BYTES, new_id
+from kibubu_admin.tables.accounts import TIER, Customer
+from kibubu_admin.tables.columns import PHONE, refuse_doubles
+from kibubu_admin.tables.labels import PAYMENT, Label
+from kibubu_admin.vocabulary import COMMAND_DONE, DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from kibubu_tables.header import folded
 from kibubu_tables.problems import quoted
 from kibubu_tables.table import Line, Table

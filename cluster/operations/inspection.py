@@ -11,12 +11,12 @@ from functools import partial
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from rich.table import Table
 
-from cluster import progress
-from cluster.calls import Caller, CallError
-from cluster.layout import Layout
-from cluster.operations import processes
-from cluster.operations.health import node_status
-from cluster.operations.wellness import has_not_begun
+from kibubu_admin import progress
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.diagnosis import has_not_begun
+from kibubu_admin.nodes.health import node_status
 
 VERIFY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 50e-6, 500e-6  # some ten times what it takes
 CATCH_UP_S = 10.0  # a node that was just started has applied nothing yet; one that was away for long is not waited for
@@ -97,7 +97,7 @@ def services_line(layout: Layout) -> str:
 
 
 @dataclass(slots=True)
-class Verdict:
+class Verification:
     """`say` gets each line as soon as it is known: a node with millions of accounts takes minutes."""
 
     say: Callable[[str], None] = lambda line: None
@@ -116,10 +116,10 @@ class Verdict:
 
 def verify(
     layout: Layout, caller: Caller, say: Callable[[str], None] = lambda line: None, *, together: bool = False
-) -> Verdict:
+) -> Verification:
     """Each node recomputes its books; then the nodes' hashes are compared at a position that all of them have. That
     slows a node down, so they go one by one, unless nobody pays and they may go `together`."""
-    verdict = Verdict(say)
+    verdict = Verification(say)
     _wait_for_late_ones(layout, caller)
     answers = verdict.answers
     ask, addresses = partial(_verified, caller), [layout.api_address(node_id) for node_id in layout.node_ids]
@@ -173,7 +173,9 @@ def _wait_for_late_ones(layout: Layout, caller: Caller) -> None:
         time.sleep(_POLL_S)
 
 
-def with_history(answers: dict[str, admin_pb2.VerifyResponse], verdict: Verdict) -> dict[str, admin_pb2.VerifyResponse]:
+def with_history(
+    answers: dict[str, admin_pb2.VerifyResponse], verdict: Verification
+) -> dict[str, admin_pb2.VerifyResponse]:
     """Of nodes that have applied something. Others have no chain, and to ask for position 0 means "as of now"."""
     empty = [node_id for node_id, answer in answers.items() if not answer.position]
     if len(empty) < len(answers):
@@ -182,7 +184,7 @@ def with_history(answers: dict[str, admin_pb2.VerifyResponse], verdict: Verdict)
 
 
 def _compare_hashes(
-    layout: Layout, caller: Caller, answers: dict[str, admin_pb2.VerifyResponse], verdict: Verdict
+    layout: Layout, caller: Caller, answers: dict[str, admin_pb2.VerifyResponse], verdict: Verification
 ) -> None:
     if len(answers) < 2:
         return

@@ -13,10 +13,10 @@ from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
-from cluster.calls import Caller, CallError
 from cluster.operations import proposals
 from cluster.output import Report
-from cluster.vocabulary import COMMAND_DONE, COMMAND_WAITS
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
 
 KIND = "fraud_label"
 PAGE = 500

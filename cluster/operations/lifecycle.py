@@ -6,21 +6,22 @@ import contextlib
 import shutil
 from collections.abc import Callable, Collection, Mapping
 
-from cluster import extras
-from cluster.called import command_name
-from cluster.calls import Caller, CallError, operator_caller
-from cluster.layout import API, FRAUD, GRAFANA, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout
-from cluster.operations import fraud_mode, people, processes
-from cluster.operations.health import answers_http, checks, node_status, proves_role, wait_healthy
-from cluster.operations.services import ClusterError, addresses, start_service
-from cluster.operations.wellness import wait_well
+from cluster.operations import console_users, fraud_mode
 from cluster.packages import ensure_packages
-from cluster.progress import Say
 from cluster.setup import api_edge, demo, sandbox, system_accounts
-from cluster.setup.authority import CertificateError, roles_are_proved
-from cluster.setup.certificates import demand_roles, renew_authority, tls_paths
-from cluster.setup.config_files import OPERATOR, prepare
-from cluster.setup.people import PeopleError
+from cluster.setup.config_files import prepare
+from kibubu_admin import extras
+from kibubu_admin.access.certificate_authority import CertificateError, roles_are_proved
+from kibubu_admin.access.certificates import demand_roles, renew_authority, tls_paths
+from kibubu_admin.access.console_users import ConsoleUserError
+from kibubu_admin.calls import Caller, CallError, operator_caller
+from kibubu_admin.command_name import command_name
+from kibubu_admin.layout import API, FRAUD, GRAFANA, NODE_IDS, OPERATOR, PROMETHEUS, REVIEW, SMS, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
+from kibubu_admin.nodes.health import answers_http, checks, node_status, proves_role, wait_healthy
+from kibubu_admin.nodes.services import ClusterError, addresses, start_service
+from kibubu_admin.progress import Say
 from kibubu_client.channels import NODE
 
 HEALTHY_TIMEOUT_S = 180.0  # the first start compiles the kernels; later ones load them from the cache
@@ -67,7 +68,7 @@ def up(
             _begin_demo_logins(layout, caller, say)
         if API in names:
             _finish_api_edge(layout, caller, say, seed=seed)
-        for ailment in wait_well(layout, caller, WELL_TIMEOUT_S):
+        for ailment in wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S):
             say(str(ailment))
     _demand_roles_once_proved(layout, say)
 
@@ -86,8 +87,8 @@ def begin_ledger(caller: Caller, *, empty: bool) -> None:
 
 def _begin_demo_logins(layout: Layout, caller: Caller, say: Say) -> None:
     try:
-        people.seed_demo(layout, caller)
-    except (CallError, CertificateError, PeopleError) as error:
+        console_users.seed_demo(layout, caller)
+    except (CallError, CertificateError, ConsoleUserError) as error:
         say(f"console: demo logins are left out: {error}")
 
 

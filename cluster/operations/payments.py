@@ -9,13 +9,13 @@ from typing import Any
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 
-from cluster.calls import Caller, CallError
-from cluster.ids import id_of
 from cluster.json_fields import fields_of
-from cluster.money import currency_named, money, parse_amount_minor
 from cluster.operations.accounts import handle_of
 from cluster.output import Report
-from cluster.vocabulary import PAYMENT_KINDS
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.ids import id_of
+from kibubu_admin.money import currency_named, money, parse_amount_minor
+from kibubu_admin.vocabulary import PAYMENT_KINDS
 from kibubu_process.country_clock import clock_of
 
 _P = payments_pb2

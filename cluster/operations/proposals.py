@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from cluster.called import command_name
-from cluster.calls import Caller, CallError
 from cluster.json_fields import fields_of
 from cluster.output import Report
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.command_name import command_name
 
 _STATES = {
     config_pb2.PROPOSAL_STATE_WAITS: "waits",

@@ -14,22 +14,23 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from cluster import output, progress
-from cluster.calls import Caller
+from cluster import output
 from cluster.json_fields import enum_name, fields_of
-from cluster.money import currency_of
-from cluster.operations import books
 from cluster.operations.accounts import find_account
-from cluster.operations.customer_statement import spreadsheet, terminal
-from cluster.operations.customer_statement.reading import CustomerStatement
-from cluster.operations.naming import party_fields, party_text
-from cluster.operations.statement_files import PDF_LINES_MAX, write_csv
+from kibubu_admin import progress
+from kibubu_admin.calls import Caller
+from kibubu_admin.money import currency_of
+from kibubu_admin.reports import books
+from kibubu_admin.reports.customer_statement import spreadsheet, terminal
+from kibubu_admin.reports.customer_statement.reading import CustomerStatement
+from kibubu_admin.reports.display_names import party_fields, party_text
+from kibubu_admin.reports.statement_files import PDF_LINES_MAX, write_csv
 from kibubu_process.country_clock import Clock
 from node.ledger.currencies import Currency
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class StatementOptions:
     account: str
     first_day: date | None
     last_day: date | None
@@ -50,7 +51,7 @@ class Wanted:
         return f"from {first} to {end or last}"
 
 
-def for_operator(caller: Caller, wanted: Wanted, console: Console) -> int:
+def for_operator(caller: Caller, wanted: StatementOptions, console: Console) -> int:
     """Returns the number of lines."""
     found = find_account(caller, wanted.account)
     number, currency = found.account_number, currency_of(found.ledger)
@@ -61,7 +62,7 @@ def for_operator(caller: Caller, wanted: Wanted, console: Console) -> int:
     if wanted.csv_file:
         return write_csv(wanted.csv_file, lines, currency)
     if wanted.pdf_file:
-        from cluster.operations.statement_pdf import Heading, write_pdf
+        from kibubu_admin.reports.statement_pdf import Heading, write_pdf
 
         printed = list(islice(lines, PDF_LINES_MAX + 1))
         ends = books.ends_of(caller, number, printed, from_ns)
@@ -77,7 +78,7 @@ def for_operator(caller: Caller, wanted: Wanted, console: Console) -> int:
     return table.row_count
 
 
-def for_customer(caller: Caller, wanted: Wanted, console: Console) -> int:
+def for_customer(caller: Caller, wanted: StatementOptions, console: Console) -> int:
     """Returns the number of lines."""
     found = find_account(caller, wanted.account)
     clock, now_ns = currency_of(found.ledger).clock, time.time_ns()
@@ -90,7 +91,7 @@ def for_customer(caller: Caller, wanted: Wanted, console: Console) -> int:
     if wanted.csv_file:
         spreadsheet.write_csv(wanted.csv_file, statement)
     elif wanted.pdf_file:
-        from cluster.operations.customer_statement.pdf import write_pdf
+        from kibubu_admin.reports.customer_statement.pdf import write_pdf
 
         write_pdf(wanted.pdf_file, statement, period)
     elif output.is_json():

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 
-from cluster.layout import API, Layout
 from cluster.setup import sandbox
-from cluster.setup.certificates import ensure_certificates, tls_paths
-from cluster.setup.config_files import OPERATOR, tls_table, watching_tables
+from cluster.setup.config_files import tls_table, watching_tables
 from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_admin.layout import API, OPERATOR, Layout
 
 _OWN, _OF_SANDBOX = ("api", API), (OPERATOR, "sandbox")
 

@@ -5,11 +5,22 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from cluster.layout import API, CLUSTER_ID, EDGE, FRAUD, LOOPBACK, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout
-from cluster.layout import CURRENCY as CURRENCY
-from cluster.layout import OPERATOR as OPERATOR
-from cluster.setup.certificates import ensure_certificates, ensure_session_key, tls_paths
 from cluster.setup.pin_key import bring_pin_key
+from kibubu_admin.access.certificates import ensure_certificates, ensure_session_key, tls_paths
+from kibubu_admin.layout import (
+    API,
+    CLUSTER_ID,
+    CURRENCY,
+    EDGE,
+    FRAUD,
+    LOOPBACK,
+    NODE_IDS,
+    OPERATOR,
+    PROMETHEUS,
+    REVIEW,
+    SMS,
+    Layout,
+)
 from kibubu_process.saved_text import text_of
 from kibubu_process.settings import host_and_port
 

@@ -6,8 +6,6 @@ from dataclasses import replace
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from cluster.calls import Caller, CallError, NotAppliedError, UnknownOutcomeError
-from cluster.ids import fixed_id
 from cluster.setup.first_accounts import ISSUANCE as ISSUANCE
 from cluster.setup.first_accounts import LEDGER_UGX as LEDGER_UGX
 from cluster.setup.first_accounts import FirstAccount, look_up
@@ -15,7 +13,9 @@ from cluster.setup.first_accounts import SeedError as SeedError
 from cluster.setup.first_accounts import create_accounts as create_accounts
 from cluster.setup.system_accounts import LIQUIDITY, SYSTEM_ACCOUNTS, put_tiers
 from cluster.setup.system_accounts import TIERS_FILE as TIERS_FILE
-from cluster.vocabulary import COMMAND_DOCUMENT_VERSION_DIFFERS, COMMAND_EXISTS, COMMAND_OK, AccountKind
+from kibubu_admin.calls import Caller, CallError, NotAppliedError, UnknownOutcomeError
+from kibubu_admin.ids import fixed_id
+from kibubu_admin.vocabulary import COMMAND_DOCUMENT_VERSION_DIFFERS, COMMAND_EXISTS, COMMAND_OK, AccountKind
 
 DEMO_PIN = "2468"
 OPENING_MINOR = 1_000_000  # KES 10,000.00

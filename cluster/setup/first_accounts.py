@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller
-from cluster.ids import fixed_id
-from cluster.vocabulary import (
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import fixed_id
+from kibubu_admin.vocabulary import (
     CODE_ISSUE,
     COMMAND_EXISTS,
     COMMAND_OK,

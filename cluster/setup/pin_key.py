@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from cluster.layout import NODE_IDS, Layout
-from cluster.setup.certificates import CertificateError, ensure_pin_key
+from kibubu_admin.access.certificate_authority import CertificateError
+from kibubu_admin.access.certificates import ensure_pin_key
+from kibubu_admin.layout import NODE_IDS, Layout
 
 _LEDGERS = ("raft", "ledger", "snapshots")  # as node/storage/data_folder.py has them; a new disk holds lost+found
 

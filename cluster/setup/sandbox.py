@@ -8,13 +8,13 @@ from dataclasses import replace
 from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from cluster.calls import Caller
-from cluster.ids import fixed_id
-from cluster.progress import Say
 from cluster.setup import sandbox_history
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.first_accounts import FirstAccount, SeedError, create_accounts, handles_of, look_up
-from cluster.vocabulary import SANDBOX_BUSINESS, AccountKind
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import fixed_id
+from kibubu_admin.progress import Say
+from kibubu_admin.vocabulary import SANDBOX_BUSINESS, AccountKind
 
 BUSINESS = SANDBOX_BUSINESS
 CURRENCY = "KES"

@@ -10,11 +10,11 @@ from kibubu.business.v1.accounts_pb2 import PresentBill
 from kibubu.business.v1.common_pb2 import Credential, Party
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller
-from cluster.ids import fixed_id
 from cluster.json_fields import name_in
 from cluster.setup.first_accounts import SeedError
-from cluster.vocabulary import CODE_OPERATOR, LEDGER_KES, STATUS_OK
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import fixed_id
+from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES, STATUS_OK
 from kibubu_client.records import pack_transfer, replies_from_bytes
 from node.ledger.statuses import Status
 

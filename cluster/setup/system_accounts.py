@@ -7,11 +7,11 @@ from pathlib import Path
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from cluster.calls import Caller
-from cluster.ids import fixed_id
-from cluster.layout import CURRENCY
 from cluster.setup.first_accounts import ISSUANCE, LEDGER_UGX, FirstAccount, create_accounts, look_up
-from cluster.vocabulary import AccountKind
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import fixed_id
+from kibubu_admin.layout import CURRENCY
+from kibubu_admin.vocabulary import AccountKind
 from node.ledger.currencies import CURRENCIES
 
 TIERS_FILE = Path(__file__).resolve().parents[1] / "samples" / "tiers.toml"

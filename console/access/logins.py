@@ -12,11 +12,11 @@ import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
-from cluster.calls import Caller
 from console.access.factors import Secrets
 from console.access.roster import Member
 from console.limits import IDLE_S, LOGIN_S, LOGINS_MAX, PERSON_LOGINS_MAX, UNFINISHED_LOGIN_S
-from console.web.navigation import BY_TOKEN
+from console.navigation import BY_TOKEN
+from kibubu_admin.calls import Caller
 
 
 @dataclass(slots=True, repr=False, eq=False)

@@ -6,20 +6,20 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from cluster.calls import Caller
-from cluster.setup import people
-from cluster.setup.analysts import read_analysts
-from cluster.setup.people import PeopleError, Person
 from console.config import ConsoleConfig
+from console.errors import RefusedError
+from console.languages import N_
 from console.limits import LEDGER_DEADLINE_S
-from console.web.languages import N_
-from console.web.refusals import RefusedError
+from kibubu_admin.access import console_users
+from kibubu_admin.access.analyst_tokens import read_analysts
+from kibubu_admin.access.console_users import ConsoleUser, ConsoleUserError
+from kibubu_admin.calls import Caller
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
     name: str
-    person: Person
+    person: ConsoleUser
     file: Path
     is_by_token: bool = False
 
@@ -38,7 +38,7 @@ class _File:
         except FileNotFoundError:
             return {}, {}
         except OSError as error:
-            raise PeopleError(f"{self._path}: {error}") from error
+            raise ConsoleUserError(f"{self._path}: {error}") from error
         if (version := (stat.st_ino, stat.st_mtime_ns, stat.st_size)) != self._state[0]:
             found = self._read(self._path)
             invited = {one.person.invitation_hash: one for one in found if not one.person.is_demo}
@@ -57,14 +57,14 @@ class Roster:
     def _in(self, path: Path) -> list[Member]:
         """The demo's people have no second factor, so they count only where nobody comes from another machine."""
         has_proxy = self._config.file.behind_tls or self._config.file.host_names
-        found = people.read_people(path).items()
+        found = console_users.read_people(path).items()
         return [Member(name, one, path) for name, one in found if not (one.is_demo and has_proxy)]
 
     def named(self, name: str) -> Member | None:
         return self._people.members()[0].get(name)
 
     def with_token(self, token: str) -> Member | None:
-        hashed = people.hash_of(token)
+        hashed = console_users.hash_of(token)
         return self._analysts.members()[1].get(hashed) or self._people.members()[1].get(hashed)
 
     def still_has(self, member: Member) -> bool:
@@ -75,9 +75,12 @@ class Roster:
             raise RefusedError(
                 N_("You have no certificate that fits your login. Ask for a new invitation."), status=403
             )
-        tls = people.own_tls(member.file, self._config.tls.ca, member.name)
+        tls = console_users.own_tls(member.file, self._config.tls.ca, member.name)
         return Caller(self._config.file.nodes, tls, deadline_s=LEDGER_DEADLINE_S, is_far=True, key=key)
 
 
 def _by_token(path: Path) -> list[Member]:
-    return [Member(name, Person(people.ANALYST, hashed), path, True) for name, hashed in read_analysts(path).items()]
+    return [
+        Member(name, ConsoleUser(console_users.ANALYST, hashed), path, True)
+        for name, hashed in read_analysts(path).items()
+    ]

@@ -12,15 +12,15 @@ from kibubu.review.v1 import review_pb2
 from kibubu.review.v1.review_pb2_grpc import ReviewServiceStub
 from starlette.responses import Response
 
-from cluster.calls import CallError
-from cluster.operations import bulk
-from cluster.setup.people import CARE, FINANCE, OPERATIONS
+from console.errors import RefusedError, not_found
 from console.finance import interest_pages
+from console.languages import N_, Sentence
 from console.limits import LONG_LIST_MAX
-from console.web.languages import N_, Sentence
-from console.web.refusals import RefusedError, not_found
+from console.web.context import RequestContext
 from console.web.routes import Pages
-from console.web.visit import Visit
+from kibubu_admin.access.console_users import CARE, FINANCE, OPERATIONS
+from kibubu_admin.bulk import batches as bulk
+from kibubu_admin.calls import CallError
 
 pages = Pages()
 _ROLES = (CARE, FINANCE, OPERATIONS)
@@ -39,45 +39,41 @@ _AS_IT_IS = "{what}"
 
 
 @pages.get("/approvals", _ROLES)
-def _approvals(visit: Visit) -> Response:
+def _approvals(ctx: RequestContext) -> Response:
     def listed(*, decided: bool) -> list[config_pb2.Proposal]:
-        found = visit.ask(
-            ConfigServiceStub, "ListProposals", config_pb2.ListProposalsRequest(decided=decided)
-        ).proposals
-        own = (one for one in found if visit.role != CARE or one.maker == visit.login.name)
+        found = ctx.ask(ConfigServiceStub, "ListProposals", config_pb2.ListProposalsRequest(decided=decided)).proposals
+        own = (one for one in found if ctx.role != CARE or one.maker == ctx.login.name)
         return sorted(own, key=lambda one: one.propose_time_ns)
 
     decided = [one for one in listed(decided=True) if one.state != config_pb2.PROPOSAL_STATE_WAITS]
-    reversals = visit.ask(ReviewServiceStub, "ListReversals", review_pb2.ListReversalsRequest(page_size=LONG_LIST_MAX))
-    batches = bulk.all_batches(visit.caller) if visit.role != CARE else iter(())
-    return visit.page(
+    reversals = ctx.ask(ReviewServiceStub, "ListReversals", review_pb2.ListReversalsRequest(page_size=LONG_LIST_MAX))
+    batches = bulk.all_batches(ctx.caller) if ctx.role != CARE else iter(())
+    return ctx.page(
         "approvals/list.html", waiting=listed(decided=False), decided=decided[::-1][:10], reversals=reversals,
         STATES=STATES, title_of=title_of,
         batches=list(islice((one for one in batches if one.state == bulk_pb2.BATCH_STATE_SUBMITTED), LONG_LIST_MAX)),
     )  # fmt: skip
 
 
-def _found(visit: Visit) -> config_pb2.Proposal:
-    answer = visit.ask(
-        ConfigServiceStub, "GetProposal", config_pb2.GetProposalRequest(proposal_id=visit.in_path("key"))
-    )
-    if not answer.found or (visit.role == CARE and answer.proposal.maker != visit.login.name):
+def _found(ctx: RequestContext) -> config_pb2.Proposal:
+    answer = ctx.ask(ConfigServiceStub, "GetProposal", config_pb2.GetProposalRequest(proposal_id=ctx.in_path("key")))
+    if not answer.found or (ctx.role == CARE and answer.proposal.maker != ctx.login.name):
         raise not_found()
     proposal: config_pb2.Proposal = answer.proposal
     return proposal
 
 
 @pages.get("/proposals/{key}", _ROLES)
-def _proposal(visit: Visit) -> Response:
-    proposal = _found(visit)
+def _proposal(ctx: RequestContext) -> Response:
+    proposal = _found(ctx)
     waits, (kind, key) = proposal.state == config_pb2.PROPOSAL_STATE_WAITS, _document_of(proposal)
-    check = interest_pages.check_of(visit, key, proposal.asked) if kind == "interest" and waits else None
-    reasons = visit.parts.trail.newest(subject=f"/proposals/{proposal.proposal_id}", action="proposed", count=1)
-    return visit.page(
+    check = interest_pages.check_of(ctx, key, proposal.asked) if kind == "interest" and waits else None
+    reasons = ctx.parts.audit_log.newest(subject=f"/proposals/{proposal.proposal_id}", action="proposed", count=1)
+    return ctx.page(
         "approvals/proposal.html", proposal=proposal, title=title_of(proposal), state=STATES[proposal.state],
         waits=waits, check=check,
-        lines=_difference(proposal.now, proposal.asked), effects=_effects(visit, proposal) if waits else None,
-        reason=reasons[0]["detail"] if reasons else "", is_own=proposal.maker == visit.login.name,
+        lines=_difference(proposal.now, proposal.asked), effects=_effects(ctx, proposal) if waits else None,
+        reason=reasons[0]["detail"] if reasons else "", is_own=proposal.maker == ctx.login.name,
     )  # fmt: skip
 
 
@@ -100,34 +96,34 @@ def _difference(now: str, asked: str) -> list[tuple[str, str]]:
     return [("", "…") if line[0] == "@" else (line[0].strip(), line[1:]) for line in list(lines)[3:]]
 
 
-def _effects(visit: Visit, proposal: config_pb2.Proposal) -> config_pb2.PreviewDocumentResponse | None:
+def _effects(ctx: RequestContext, proposal: config_pb2.Proposal) -> config_pb2.PreviewDocumentResponse | None:
     """What a document changes of what is in force, in the leader's words."""
     kind, key = _document_of(proposal)
-    if kind not in ("tariff", "tiers", "rates", "allowances") or visit.role == CARE:
+    if kind not in ("tariff", "tiers", "rates", "allowances") or ctx.role == CARE:
         return None
     request = config_pb2.PreviewDocumentRequest(kind=kind, key=key, body=proposal.asked.encode())
     try:
-        preview: config_pb2.PreviewDocumentResponse = visit.ask(ConfigServiceStub, "PreviewDocument", request)
+        preview: config_pb2.PreviewDocumentResponse = ctx.ask(ConfigServiceStub, "PreviewDocument", request)
     except CallError as error:
         return config_pb2.PreviewDocumentResponse(changes=[str(error)], unusual=[str(error)])
     return preview
 
 
 @pages.post("/proposals/{key}", _ROLES, back=_proposal)
-def _decide(visit: Visit) -> Response:
+def _decide(ctx: RequestContext) -> Response:
     """The digest is of the page that the person has seen; the leader takes no other."""
-    proposal, approve = _found(visit), visit.text("decision") == "approve"
+    proposal, approve = _found(ctx), ctx.text("decision") == "approve"
     kind, key = _document_of(proposal)
     if approve and kind == "interest" and proposal.state == config_pb2.PROPOSAL_STATE_WAITS:
-        interest_pages.require_checked(visit, key, proposal.asked)
+        interest_pages.require_checked(ctx, key, proposal.asked)
     request = config_pb2.DecideProposalRequest(
-        proposal_id=proposal.proposal_id, digest=visit.text("digest"), approve=approve
+        proposal_id=proposal.proposal_id, digest=ctx.text("digest"), approve=approve
     )
-    decided = visit.ask(ConfigServiceStub, "DecideProposal", request).proposal
-    if decided.checker != visit.login.name or (decided.state == config_pb2.PROPOSAL_STATE_APPROVED) != approve:
+    decided = ctx.ask(ConfigServiceStub, "DecideProposal", request).proposal
+    if decided.checker != ctx.login.name or (decided.state == config_pb2.PROPOSAL_STATE_APPROVED) != approve:
         raise RefusedError(N_("It was decided before. Nothing was changed."))
     here = f"/proposals/{proposal.proposal_id}"
-    visit.record("approved" if approve else "refused", here, proposal.what)
+    ctx.record("approved" if approve else "refused", here, proposal.what)
     if approve and decided.outcome != "ok":
         raise RefusedError(N_("The ledger has refused it: {rule}."), rule=decided.outcome.replace("_", " "))
-    return visit.done(here, N_("It is done.") if approve else N_("It is refused."))
+    return ctx.done(here, N_("It is done.") if approve else N_("It is refused."))

@@ -9,15 +9,15 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 from starlette.responses import Response
 
-from cluster.money import currency_named, money
-from cluster.setup.people import BUSINESS
-from console.business.own import accepted, account_in_form, credential_of, own_key, rule_of, shortened
+from console.business.accounts import accepted, account_in_form, credential_of, own_key, rule_of, shortened
 from console.business.today import balance_of
+from console.errors import RefusedError
+from console.languages import N_
 from console.limits import ROWS_SHOWN_MAX
-from console.web.languages import N_
-from console.web.refusals import RefusedError
+from console.web.context import RequestContext
 from console.web.routes import Pages
-from console.web.visit import Visit
+from kibubu_admin.access.console_users import BUSINESS
+from kibubu_admin.money import currency_named, money
 
 pages = Pages()
 _ROLES, _DIALECT, _REFERENCE_BYTES_MAX = (BUSINESS,), "console", 140
@@ -29,9 +29,9 @@ STATES = {
 
 
 @pages.get("/business/pay", _ROLES)
-def _payouts(visit: Visit) -> Response:
-    key = own_key(visit)
-    account, credential = account_in_form(visit, key), credential_of(visit)
+def _payouts(ctx: RequestContext) -> Response:
+    key = own_key(ctx)
+    account, credential = account_in_form(ctx, key), credential_of(ctx)
     requests = (
         pb.ListOperationsRequest(credential=credential, only_awaiting_approval=True),
         pb.ListOperationsRequest(
@@ -41,12 +41,12 @@ def _payouts(visit: Visit) -> Response:
             count=ROWS_SHOWN_MAX,
         ),
     )
-    waiting, lately = (accepted(visit.ask(OperationsServiceStub, "ListOperations", one)).operations for one in requests)
-    return visit.page(
+    waiting, lately = (accepted(ctx.ask(OperationsServiceStub, "ListOperations", one)).operations for one in requests)
+    return ctx.page(
         "business/pay.html",
         key=key,
         account=account,
-        found=balance_of(visit, account),
+        found=balance_of(ctx, account),
         waiting=waiting,
         STATES=STATES,
         lately=[
@@ -62,16 +62,16 @@ def _payouts(visit: Visit) -> Response:
 
 
 @pages.post("/business/pay", _ROLES, back=_payouts)
-def _pay_out(visit: Visit) -> Response:
-    account = account_in_form(visit, own_key(visit))
+def _pay_out(ctx: RequestContext) -> Response:
+    account = account_in_form(ctx, own_key(ctx))
     letters, here = account.currency, f"/business/pay?account={account.account_number}"
-    payee = Party(kind="msisdn", number=visit.phone(letters))
+    payee = Party(kind="msisdn", number=ctx.phone(letters))
     amount_minor, reference = (
-        visit.amount_minor("amount", currency_named(letters)),
-        visit.short("reference", _REFERENCE_BYTES_MAX),
+        ctx.amount_minor("amount", currency_named(letters)),
+        ctx.short("reference", _REFERENCE_BYTES_MAX),
     )
-    wanted = accounts_pb2.GetAccountRequest(credential=credential_of(visit), account=payee, currency=letters)
-    name = visit.ask(AccountsServiceStub, "GetAccount", wanted).account.name
+    wanted = accounts_pb2.GetAccountRequest(credential=credential_of(ctx), account=payee, currency=letters)
+    name = ctx.ask(AccountsServiceStub, "GetAccount", wanted).account.name
     if not name:
         raise RefusedError(N_("There is no such account in {currency}."), field="phone", currency=letters)
     facts = [
@@ -79,20 +79,20 @@ def _pay_out(visit: Visit) -> Response:
         (N_("Goes to"), f"{name} {payee.number}"),
         (N_("Reference"), reference or "–"),
     ]
-    visit.confirm(N_("Pay this out?"), facts, here, remark=N_("The fee of the tariff comes on top."))
+    ctx.confirm(N_("Pay this out?"), facts, here, remark=N_("The fee of the tariff comes on top."))
     pay = pb.Pay(
         purpose=pb.PURPOSE_PAY_OUT, payer=Party(kind=account.kind, number=account.number), payee=payee,
         amount_minor=amount_minor, currency=letters, reference=reference,
     )  # fmt: skip
-    return _submit(visit, pb.Order(pay=pay), here)
+    return _submit(ctx, pb.Order(pay=pay), here)
 
 
-def _original(visit: Visit) -> pb.Transaction:
+def _original(ctx: RequestContext) -> pb.Transaction:
     """The leader tells only of the key's own payments."""
     request = pb.GetOperationsRequest(
-        lookups=[pb.Lookup(credential=credential_of(visit), receipt=visit.needed("receipt", 20).upper())]
+        lookups=[pb.Lookup(credential=credential_of(ctx), receipt=ctx.needed("receipt", 20).upper())]
     )
-    (answer,) = visit.ask(OperationsServiceStub, "GetOperations", request).answers
+    (answer,) = ctx.ask(OperationsServiceStub, "GetOperations", request).answers
     if answer.HasField("refusal"):
         raise RefusedError(N_("None of your payments has this receipt."), field="receipt")
     transaction: pb.Transaction = answer.operation.transaction
@@ -100,53 +100,51 @@ def _original(visit: Visit) -> pb.Transaction:
 
 
 @pages.get("/business/refund", _ROLES, back=_payouts)
-def _refund_form(visit: Visit) -> Response:
-    return visit.page("business/refund.html", original=_original(visit), shortened=shortened)
+def _refund_form(ctx: RequestContext) -> Response:
+    return ctx.page("business/refund.html", original=_original(ctx), shortened=shortened)
 
 
 @pages.post("/business/refund", _ROLES, back=_refund_form)
-def _refund(visit: Visit) -> Response:
-    original = _original(visit)
-    amount_minor = visit.amount_minor("amount", currency_named(original.currency))
+def _refund(ctx: RequestContext) -> Response:
+    original = _original(ctx)
+    amount_minor = ctx.amount_minor("amount", currency_named(original.currency))
     reverse = pb.Reverse(
         receipt=original.receipt, amount_minor=amount_minor, currency=original.currency, is_refund=True
     )
-    return _submit(visit, pb.Order(reverse=reverse), "/business/pay")
+    return _submit(ctx, pb.Order(reverse=reverse), "/business/pay")
 
 
-def _submit(visit: Visit, order: pb.Order, here: str) -> Response:
+def _submit(ctx: RequestContext, order: pb.Order, here: str) -> Response:
     submission = pb.Submission(
-        credential=credential_of(visit), dialect=_DIALECT, idempotency_key=visit.request_id.hex(), order=order
+        credential=credential_of(ctx), dialect=_DIALECT, idempotency_key=ctx.request_id.hex(), order=order
     )
-    (answer,) = visit.ask(
+    (answer,) = ctx.ask(
         OperationsServiceStub, "SubmitOperations", pb.SubmitOperationsRequest(submissions=[submission])
     ).answers
     operation = accepted(accepted(answer).operation)
-    visit.record(
+    ctx.record(
         "paid",
         f"/accounts/{operation.account_number}",
         money(operation.transaction.currency, operation.transaction.amount_minor),
     )
     waits = operation.wait == pb.WAIT_APPROVAL
-    return visit.done(
+    return ctx.done(
         here,
         N_("It waits for a second person.") if waits else N_("It is on its way. The list says what becomes of it."),
     )
 
 
 @pages.post("/business/pay/{id}", _ROLES, back=_payouts)
-def _decide(visit: Visit) -> Response:
+def _decide(ctx: RequestContext) -> Response:
     decisions = {"approve": pb.DECISION_APPROVE, "cancel": pb.DECISION_CANCEL}
-    decision = decisions.get(visit.text("decision"), pb.DECISION_REJECT)
-    request = pb.DecideOperationRequest(
-        credential=credential_of(visit), operation_id=visit.id_in_path(), decision=decision
-    )
-    operation = accepted(visit.ask(OperationsServiceStub, "DecideOperation", request).answer).operation
+    decision = decisions.get(ctx.text("decision"), pb.DECISION_REJECT)
+    request = pb.DecideOperationRequest(credential=credential_of(ctx), operation_id=ctx.id_in_path(), decision=decision)
+    operation = accepted(ctx.ask(OperationsServiceStub, "DecideOperation", request).answer).operation
     is_approved = decision == pb.DECISION_APPROVE
-    visit.record(
+    ctx.record(
         "approved" if is_approved else "refused", f"/accounts/{operation.account_number}", operation.operation_id.hex()
     )
-    return visit.done(
+    return ctx.done(
         "/business/pay",
         N_("It is on its way. The list says what becomes of it.") if is_approved else N_("It is refused."),
     )

@@ -14,16 +14,16 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 from starlette.responses import Response
 
-from cluster.calls import CallError
-from cluster.money import currency_named
 from console.care.query import Query, read_query
 from console.index import queries
 from console.index.queries import Rows, Span
 from console.index.writer import handle_of
 from console.limits import QUERY_CHARACTERS_MAX
-from console.web.navigation import STAFF
+from console.navigation import STAFF
+from console.web.context import RequestContext
 from console.web.routes import Pages
-from console.web.visit import Visit
+from kibubu_admin.calls import CallError
+from kibubu_admin.money import currency_named
 from kibubu_tables import values
 from node.ledger.currencies import BY_NUMBER, Currency
 
@@ -32,53 +32,53 @@ _NAMESAKES_MAX = 200  # whose payments are looked through for an amount or a day
 
 
 @dataclass(slots=True)
-class Found:
+class SearchResults:
     accounts: list[Any] = field(default_factory=list)  # as rows of the index
     payments: Rows = field(default_factory=list)
     amount_minor: int = 0
     has_too_many_namesakes: bool = False
 
 
-def _empty(visit: Visit) -> Response:
-    lately = visit.parts.trail.newest(person=visit.login.name, count=50)
+def _empty(ctx: RequestContext) -> Response:
+    lately = ctx.parts.audit_log.newest(person=ctx.login.name, count=50)
     seen = {row["subject"]: row for row in reversed(lately) if row["action"] == "looked" and row["detail"]}
     newest = sorted(seen.values(), key=lambda row: -row["number"])[:8]
-    return visit.page("care/search.html", query=None, found=Found(), lately=newest, currency=visit.currency.letters)
+    return ctx.page("care/search.html", query=None, found=SearchResults(), lately=newest, currency=ctx.currency.letters)
 
 
 @pages.get("/search", STAFF, back=_empty)
-def _search(visit: Visit) -> Response:
-    text = visit.text("q")[:QUERY_CHARACTERS_MAX]
+def _search(ctx: RequestContext) -> Response:
+    text = ctx.text("q")[:QUERY_CHARACTERS_MAX]
     if not text:
-        return _empty(visit)
-    visit.record("searched", "/search", text)
-    query = read_query(text, currencies_in_use(visit), visit.today)
-    if payment_id := _payment_named(visit, query):
-        return visit.done(f"/stories/{payment_id.hex()}")
-    currency = currency_named(query.currency or visit.currency.letters)
-    accounts = _accounts_by_number(visit, query)
-    with visit.parts.index.reading() as db:
+        return _empty(ctx)
+    ctx.record("searched", "/search", text)
+    query = read_query(text, currencies_in_use(ctx), ctx.today)
+    if payment_id := _payment_named(ctx, query):
+        return ctx.done(f"/stories/{payment_id.hex()}")
+    currency = currency_named(query.currency or ctx.currency.letters)
+    accounts = _accounts_by_number(ctx, query)
+    with ctx.parts.index.reading() as db:
         found = _found(db, query, accounts, currency)
     if len(found.accounts) + len(found.payments) == 1:
         is_account = bool(found.accounts)
-        return visit.done(
+        return ctx.done(
             f"/accounts/{found.accounts[0]['number']}" if is_account else f"/stories/{found.payments[0]['id'].hex()}"
         )
-    return visit.page("care/search.html", query=query, found=found, lately=[], currency=currency.letters)
+    return ctx.page("care/search.html", query=query, found=found, lately=[], currency=currency.letters)
 
 
-def currencies_in_use(visit: Visit) -> list[str]:
+def currencies_in_use(ctx: RequestContext) -> list[str]:
     """The usual one first."""
-    with visit.parts.index.reading() as db:
+    with ctx.parts.index.reading() as db:
         others = [BY_NUMBER[ledger].letters for ledger in queries.ledgers(db) if ledger in BY_NUMBER]
-    return list(dict.fromkeys((visit.parts.config.file.currency, *others)))
+    return list(dict.fromkeys((ctx.parts.config.file.currency, *others)))
 
 
-def _payment_named(visit: Visit, query: Query) -> bytes:
+def _payment_named(ctx: RequestContext, query: Query) -> bytes:
     requests = [payments_pb2.LookupPaymentRequest(receipt=receipt) for receipt in query.receipts]
     for request in [payments_pb2.LookupPaymentRequest(payment_id=query.payment_id)] if query.payment_id else requests:
         try:
-            answer = visit.ask(PaymentsServiceStub, "LookupPayment", request)
+            answer = ctx.ask(PaymentsServiceStub, "LookupPayment", request)
         except CallError as error:
             if type(error) is not CallError:
                 raise
@@ -88,14 +88,14 @@ def _payment_named(visit: Visit, query: Query) -> bytes:
     return b""
 
 
-def _accounts_by_number(visit: Visit, query: Query) -> list[dict[str, Any]]:
+def _accounts_by_number(ctx: RequestContext, query: Query) -> list[dict[str, Any]]:
     """A short number that has found an account is no amount any more, unless it is the only number."""
     handles = [
         ledger_pb2.Handle(key="msisdn", value=phone, ledger=currency_named(letters).number)
         for letters, phone in query.phones.items()
     ]
     if not (query.phones or query.words or query.account_number or (query.currency and len(query.numbers) == 1)):
-        ledgers = [currency_named(letters).number for letters in currencies_in_use(visit)]
+        ledgers = [currency_named(letters).number for letters in currencies_in_use(ctx)]
         handles += [
             ledger_pb2.Handle(key=key, value=code, ledger=ledger)
             for code in query.short_codes[:2] for key in ("till", "paybill", "agent") for ledger in ledgers
@@ -103,7 +103,7 @@ def _accounts_by_number(visit: Visit, query: Query) -> list[dict[str, Any]]:
     if not handles and not query.account_number:
         return []
     request = ledger_pb2.LookupAccountsRequest(account_numbers=filter(None, [query.account_number]), handles=handles)
-    accounts = [one for one in visit.ask(LedgerServiceStub, "LookupAccounts", request).accounts if one.account_number]
+    accounts = [one for one in ctx.ask(LedgerServiceStub, "LookupAccounts", request).accounts if one.account_number]
     if len(query.numbers) > 1 and accounts and not query.phones:
         accounts = [one for one in accounts if handle_of(one) == handle_of(accounts[0])]
         query.numbers = [one for one in query.numbers if one != handle_of(accounts[0])] or query.numbers[:1]
@@ -117,15 +117,15 @@ def _accounts_by_number(visit: Visit, query: Query) -> list[dict[str, Any]]:
     return list(rows.values())
 
 
-def _found(db: sqlite3.Connection, query: Query, accounts: list[Any], currency: Currency) -> Found:
+def _found(db: sqlite3.Connection, query: Query, accounts: list[Any], currency: Currency) -> SearchResults:
     is_only_a_code = len(query.numbers) == 1 and any(one["handle"] == query.numbers[0] for one in accounts)
     names_somebody = bool(query.phones or query.account_number or query.words or accounts)
     if query.words and not (query.phones or query.account_number):
         wants_payments = bool(query.numbers or query.day)
         accounts = queries.accounts_named(db, query.words, *([_NAMESAKES_MAX + 1] if wants_payments else []))
     if not query.day and (is_only_a_code or not query.numbers):
-        return Found(accounts=accounts)
-    found = Found(has_too_many_namesakes=len(accounts) > _NAMESAKES_MAX)
+        return SearchResults(accounts=accounts)
+    found = SearchResults(has_too_many_namesakes=len(accounts) > _NAMESAKES_MAX)
     if not names_somebody or is_only_a_code:
         found.amount_minor = _amount_minor(query, currency)
         if found.amount_minor:

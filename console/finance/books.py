@@ -6,19 +6,19 @@ from datetime import timedelta
 
 from starlette.responses import Response
 
-from cluster.operations import books
-from cluster.setup.people import FINANCE
-from console import words
+from console import labels
 from console.care.search import currencies_in_use
+from console.errors import RefusedError
 from console.finance.bank.matching import EPOCH
 from console.index import queries
+from console.languages import N_
 from console.limits import INDEX_FRESH_S, REPORT_DAYS_MAX
-from console.web.languages import N_
-from console.web.refusals import RefusedError
+from console.web.context import RequestContext
+from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
-from console.web.sheets import Amount, Cell, Sheet, download
 from console.web.templates import time_text
-from console.web.visit import Visit
+from kibubu_admin.access.console_users import FINANCE
+from kibubu_admin.reports import books
 
 pages = Pages()
 _ROLES = (FINANCE,)
@@ -36,9 +36,9 @@ _SUMS = ("amount_minor", "fee_minor", "duty_minor", "commission_minor")
 
 
 @pages.get("/books", _ROLES)
-def _trial_balance(visit: Visit) -> Response:
-    currency, day = visit.currency, min(visit.day("day", visit.today), visit.today)
-    found = books.trial_balance(visit.caller, day if day < visit.today else None, {currency.number})
+def _trial_balance(ctx: RequestContext) -> Response:
+    currency, day = ctx.currency, min(ctx.day("day", ctx.today), ctx.today)
+    found = books.trial_balance(ctx.caller, day if day < ctx.today else None, {currency.number})
     figures = [
         (
             one.balance_minor + one.span_debits_minor - one.span_credits_minor,
@@ -49,53 +49,53 @@ def _trial_balance(visit: Visit) -> Response:
         for one in found
     ]
     totals = [sum(row[column] for row in figures) for column in range(4)]
-    names = [*(words.account_kind(one.kind) for one in found), N_("Total")]
+    names = [*(labels.account_kind(one.kind) for one in found), N_("Total")]
     rows: list[list[Cell]] = [
-        [visit.say(name), *(Amount(minor, currency) for minor in row)]
+        [ctx.say(name), *(Amount(minor, currency) for minor in row)]
         for name, row in zip(names, [*figures, totals], strict=True)
     ]
-    heading = f"{visit.say(N_('Trial balance'))}, {currency.letters}, {day}"
-    sheet = Sheet(f"trial-balance-{currency.letters}-{day}", heading, [*map(visit.say, _TRIAL_TITLES)], rows)
-    return _downloaded(visit, sheet) or visit.page(
-        "finance/books.html", sheet=sheet, day=day, currencies=currencies_in_use(visit),
+    heading = f"{ctx.say(N_('Trial balance'))}, {currency.letters}, {day}"
+    sheet = Sheet(f"trial-balance-{currency.letters}-{day}", heading, [*map(ctx.say, _TRIAL_TITLES)], rows)
+    return _downloaded(ctx, sheet) or ctx.page(
+        "finance/books.html", sheet=sheet, day=day, currencies=currencies_in_use(ctx),
         is_balanced=totals[3] == 0 and totals[1] == totals[2],
     )  # fmt: skip
 
 
 @pages.get("/revenue", _ROLES)
-def _revenue(visit: Visit) -> Response:
+def _revenue(ctx: RequestContext) -> Response:
     """A fee counts on the day on which it is posted, and one that goes back counts against its reversal."""
-    currency, last = visit.currency, visit.day("to", visit.today)
-    first = visit.day("from", last - timedelta(days=6))
+    currency, last = ctx.currency, ctx.day("to", ctx.today)
+    first = ctx.day("from", last - timedelta(days=6))
     if not 0 <= (last - first).days < REPORT_DAYS_MAX:
         raise RefusedError(N_("Choose 1 to {count} days."), field="from", count=REPORT_DAYS_MAX)
-    as_of_ns = visit.parts.index.as_of_ns
-    with visit.parts.index.reading() as db:
+    as_of_ns = ctx.parts.index.as_of_ns
+    with ctx.parts.index.reading() as db:
         found = queries.revenue(db, currency.number, (first - EPOCH).days, (last - EPOCH).days)
     rows: list[list[Cell]] = [
         [
-            str(EPOCH + timedelta(days=row["day"])), visit.say(words.kind(row["kind"])), row["payments"],
+            str(EPOCH + timedelta(days=row["day"])), ctx.say(labels.kind(row["kind"])), row["payments"],
             *(Amount(row[name], currency) for name in _SUMS),
         ]
         for row in found
     ]  # fmt: skip
     totals = {name: sum(row[name] for row in found) for name in ("payments", *_SUMS)}
-    rows.append([visit.say(N_("Total")), "", totals["payments"], *(Amount(totals[name], currency) for name in _SUMS)])
-    heading = f"{visit.say(N_('Revenue'))}, {currency.letters}, {first} – {last}"
-    is_behind = as_of_ns < min(currency.clock.end_ns(last), visit.parts.time_ns() - INDEX_FRESH_S * 1e9)
-    if is_behind and visit.text("as"):  # a file could not say that it is incomplete
+    rows.append([ctx.say(N_("Total")), "", totals["payments"], *(Amount(totals[name], currency) for name in _SUMS)])
+    heading = f"{ctx.say(N_('Revenue'))}, {currency.letters}, {first} – {last}"
+    is_behind = as_of_ns < min(currency.clock.end_ns(last), ctx.parts.time_ns() - INDEX_FRESH_S * 1e9)
+    if is_behind and ctx.text("as"):  # a file could not say that it is incomplete
         raise RefusedError(
             N_("The index has come as far as {time}. Wait until it has these days."),
             time=time_text(as_of_ns, currency.letters),
         )
-    sheet = Sheet(f"revenue-{currency.letters}-{first}-{last}", heading, [*map(visit.say, _REVENUE_TITLES)], rows)
-    return _downloaded(visit, sheet) or visit.page(
-        "finance/revenue.html", sheet=sheet, first=first, last=last, totals=totals, currencies=currencies_in_use(visit)
+    sheet = Sheet(f"revenue-{currency.letters}-{first}-{last}", heading, [*map(ctx.say, _REVENUE_TITLES)], rows)
+    return _downloaded(ctx, sheet) or ctx.page(
+        "finance/revenue.html", sheet=sheet, first=first, last=last, totals=totals, currencies=currencies_in_use(ctx)
     )
 
 
-def _downloaded(visit: Visit, sheet: Sheet) -> Response | None:
-    if not visit.text("as"):
+def _downloaded(ctx: RequestContext, sheet: Sheet) -> Response | None:
+    if not ctx.text("as"):
         return None
-    visit.record("downloaded", visit.request.url.path, sheet.heading)
-    return download(sheet, visit.text("as"))
+    ctx.record("downloaded", ctx.request.url.path, sheet.heading)
+    return download(sheet, ctx.text("as"))

@@ -13,10 +13,10 @@ import numpy as np
 import numpy.typing as npt
 import tomli_w
 
+from console.errors import RefusedError
 from console.finance.bank.matching import EPOCH
+from console.languages import N_
 from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
-from console.web.languages import N_
-from console.web.refusals import RefusedError
 from node.ledger.currencies import Currency
 
 _BALANCE_DAYS = """

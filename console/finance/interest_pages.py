@@ -14,21 +14,21 @@ from kibubu.staff.v1 import staff_pb2
 from kibubu.staff.v1.staff_pb2_grpc import StaffServiceStub
 from starlette.responses import Response
 
-from cluster.calls import Caller
-from cluster.money import currency_named
-from cluster.setup.people import FINANCE
 from console.care.search import currencies_in_use
+from console.errors import RefusedError, not_found
 from console.finance.interest import Shares, Terms, shares_of
 from console.finance.prices import propose_document
 from console.index import queries
 from console.index.file import IndexFile
 from console.jobs import Job
+from console.languages import N_
 from console.limits import REPORT_DAYS_MAX, ROWS_SHOWN_MAX
-from console.web.languages import N_
-from console.web.refusals import RefusedError, not_found
+from console.web.context import RequestContext, ask
 from console.web.routes import Pages
 from console.web.templates import time_text
-from console.web.visit import Visit, ask
+from kibubu_admin.access.console_users import FINANCE
+from kibubu_admin.calls import Caller
+from kibubu_admin.money import currency_named
 
 pages = Pages()
 KIND, _ROLES = "interest", (FINANCE,)
@@ -58,9 +58,9 @@ def _reckoned(index: IndexFile, terms: Terms) -> Shares:
         return shares_of(db, terms)
 
 
-def _check(visit: Visit, terms: Terms, claimed: str = "") -> Check:
-    index = visit.parts.index
-    job = visit.start_job(f"shares {terms}", lambda caller, job: _reckoned(index, terms), fresh_s=_KEPT_S)
+def _check(ctx: RequestContext, terms: Terms, claimed: str = "") -> Check:
+    index = ctx.parts.index
+    job = ctx.start_job(f"shares {terms}", lambda caller, job: _reckoned(index, terms), fresh_s=_KEPT_S)
     largest = job.result.largest(ROWS_SHOWN_MAX) if job.result is not None else []
     with index.reading() as db:
         accounts = queries.accounts_numbered(db, [number for number, _ in largest])
@@ -80,17 +80,17 @@ def _terms_in(key: str, body: str) -> Terms:
     )
 
 
-def check_of(visit: Visit, key: str, body: str) -> Check:
-    return _check(visit, _terms_in(key, body), body)
+def check_of(ctx: RequestContext, key: str, body: str) -> Check:
+    return _check(ctx, _terms_in(key, body), body)
 
 
-def require_checked(visit: Visit, key: str, body: str) -> None:
-    if not check_of(visit, key, body).fits:
+def require_checked(ctx: RequestContext, key: str, body: str) -> None:
+    if not check_of(ctx, key, body).fits:
         raise RefusedError(N_("These are not the shares that the rule gives, or they are still being reckoned."))
 
 
-def _agreed(visit: Visit, key: str) -> config_pb2.Document:
-    found = visit.ask(ConfigServiceStub, "GetDocument", config_pb2.GetDocumentRequest(kind=KIND, key=key))
+def _agreed(ctx: RequestContext, key: str) -> config_pb2.Document:
+    found = ctx.ask(ConfigServiceStub, "GetDocument", config_pb2.GetDocumentRequest(kind=KIND, key=key))
     if not found.found:
         raise not_found()
     document: config_pb2.Document = found.document
@@ -98,59 +98,57 @@ def _agreed(visit: Visit, key: str) -> config_pb2.Document:
 
 
 @pages.get("/interest", _ROLES)
-def _periods(visit: Visit) -> Response:
-    listed = visit.ask(ConfigServiceStub, "ListDocuments", config_pb2.ListDocumentsRequest(kind=KIND, page_size=1_000))
-    own = [one for one in listed.documents if one.key.startswith(visit.currency.letters)][::-1][:ROWS_SHOWN_MAX]
-    periods = [(_terms_in(one.key, _agreed(visit, one.key).body.decode()), one.author) for one in own]
-    return visit.page(
-        "finance/interest.html", periods=periods, currencies=currencies_in_use(visit), PERCENT=HOLDERS_PERCENT
+def _periods(ctx: RequestContext) -> Response:
+    listed = ctx.ask(ConfigServiceStub, "ListDocuments", config_pb2.ListDocumentsRequest(kind=KIND, page_size=1_000))
+    own = [one for one in listed.documents if one.key.startswith(ctx.currency.letters)][::-1][:ROWS_SHOWN_MAX]
+    periods = [(_terms_in(one.key, _agreed(ctx, one.key).body.decode()), one.author) for one in own]
+    return ctx.page(
+        "finance/interest.html", periods=periods, currencies=currencies_in_use(ctx), PERCENT=HOLDERS_PERCENT
     )
 
 
-def _typed_terms(visit: Visit) -> Terms:
-    first, last = visit.day("from"), visit.day("to")
+def _typed_terms(ctx: RequestContext) -> Terms:
+    first, last = ctx.day("from"), ctx.day("to")
     if not 0 <= (last - first).days < REPORT_DAYS_MAX:
         raise RefusedError(N_("Choose 1 to {count} days."), field="from", count=REPORT_DAYS_MAX)
-    if last >= visit.today:
+    if last >= ctx.today:
         raise RefusedError(N_("The last day must be over."), field="to")
     return Terms(
-        visit.currency,
+        ctx.currency,
         first,
         last,
-        visit.amount_minor("earned", visit.currency),
-        visit.number("percent", low=1, high=100),
+        ctx.amount_minor("earned", ctx.currency),
+        ctx.number("percent", low=1, high=100),
     )
 
 
 @pages.get("/interest/shares", _ROLES, back=_periods)
-def _shares(visit: Visit) -> Response:
-    return visit.page(
-        "finance/shares.html", check=_check(visit, _typed_terms(visit)), agreed=None, paying=None, names={}
-    )
+def _shares(ctx: RequestContext) -> Response:
+    return ctx.page("finance/shares.html", check=_check(ctx, _typed_terms(ctx)), agreed=None, paying=None, names={})
 
 
 @pages.post("/interest/shares", _ROLES, back=_shares)
-def _propose(visit: Visit) -> Response:
-    check = _check(visit, _typed_terms(visit))
+def _propose(ctx: RequestContext) -> Response:
+    check = _check(ctx, _typed_terms(ctx))
     if check.job.result is None:
         raise RefusedError(N_("These are not the shares that the rule gives, or they are still being reckoned."))
-    return propose_document(visit, KIND, check.terms.key, check.job.result.document().encode(), 0)
+    return propose_document(ctx, KIND, check.terms.key, check.job.result.document().encode(), 0)
 
 
-def _key_in_path(visit: Visit) -> str:
-    return f"{visit.in_path('currency')}/{visit.in_path('day')}"
+def _key_in_path(ctx: RequestContext) -> str:
+    return f"{ctx.in_path('currency')}/{ctx.in_path('day')}"
 
 
 @pages.get("/interest/{currency}/{day}", _ROLES)
-def _period(visit: Visit) -> Response:
-    agreed = _agreed(visit, _key_in_path(visit))
-    paying = visit.parts.jobs.find(f"interest {agreed.key}")
+def _period(ctx: RequestContext) -> Response:
+    agreed = _agreed(ctx, _key_in_path(ctx))
+    paying = ctx.parts.jobs.find(f"interest {agreed.key}")
     refused = list(paying.result.refused)[:ROWS_SHOWN_MAX] if paying is not None and paying.result else []
-    with visit.parts.index.reading() as db:
+    with ctx.parts.index.reading() as db:
         names = queries.accounts_numbered(db, refused)
-        paid_minor = queries.issued_minor(db, currency_named(visit.in_path("currency")).number, _narrative(agreed))
-    check = check_of(visit, agreed.key, agreed.body.decode())
-    return visit.page(
+        paid_minor = queries.issued_minor(db, currency_named(ctx.in_path("currency")).number, _narrative(agreed))
+    check = check_of(ctx, agreed.key, agreed.body.decode())
+    return ctx.page(
         "finance/shares.html", check=check, agreed=agreed, paying=paying, names=names, paid_minor=paid_minor
     )
 
@@ -160,13 +158,13 @@ def _narrative(agreed: config_pb2.Document) -> str:
 
 
 @pages.post("/interest/{currency}/{day}", _ROLES, back=_period)
-def _pay(visit: Visit) -> Response:
-    agreed = _agreed(visit, _key_in_path(visit))
-    require_checked(visit, agreed.key, agreed.body.decode())
-    shares = check_of(visit, agreed.key, agreed.body.decode()).job.result
-    visit.record("paid", f"/interest/{agreed.key}")
-    visit.start_job(f"interest {agreed.key}", partial(_pay_pages, shares))
-    return visit.done(f"/interest/{agreed.key}")
+def _pay(ctx: RequestContext) -> Response:
+    agreed = _agreed(ctx, _key_in_path(ctx))
+    require_checked(ctx, agreed.key, agreed.body.decode())
+    shares = check_of(ctx, agreed.key, agreed.body.decode()).job.result
+    ctx.record("paid", f"/interest/{agreed.key}")
+    ctx.start_job(f"interest {agreed.key}", partial(_pay_pages, shares))
+    return ctx.done(f"/interest/{agreed.key}")
 
 
 def _pay_pages(shares: Shares, caller: Caller, job: Job) -> staff_pb2.PayInterestResponse:

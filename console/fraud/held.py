@@ -6,16 +6,16 @@ from kibubu.review.v1 import review_pb2
 from kibubu.review.v1.review_pb2_grpc import ReviewServiceStub
 from starlette.responses import Response
 
-from cluster.calls import CallError
-from cluster.setup.people import ANALYST
-from console.fraud import pictures
+from console.errors import RefusedError
+from console.fraud import charts
+from console.languages import N_
 from console.limits import LONG_LIST_MAX
-from console.web.languages import N_
-from console.web.navigation import BY_TOKEN
-from console.web.refusals import RefusedError
+from console.navigation import BY_TOKEN
+from console.web.context import RequestContext
 from console.web.routes import Pages
-from console.web.visit import Visit
 from fraud import words as fraud_words
+from kibubu_admin.access.console_users import ANALYST
+from kibubu_admin.calls import CallError
 
 pages = Pages()
 ROLES = (ANALYST, BY_TOKEN)
@@ -33,47 +33,45 @@ def reason_of(name: str) -> str:
 
 
 @pages.get("/payments", ROLES)
-def queue(visit: Visit) -> Response:
-    held = visit.ask(ReviewServiceStub, "ListHeldPayments", review_pb2.ListHeldPaymentsRequest(page_size=LONG_LIST_MAX))
-    return visit.page("fraud/queue.html", payments=held.payments, total=held.waiting_total, reason_of=reason_of)
+def queue(ctx: RequestContext) -> Response:
+    held = ctx.ask(ReviewServiceStub, "ListHeldPayments", review_pb2.ListHeldPaymentsRequest(page_size=LONG_LIST_MAX))
+    return ctx.page("fraud/queue.html", payments=held.payments, total=held.waiting_total, reason_of=reason_of)
 
 
 @pages.get("/payments/{id}", ROLES)
-def _payment(visit: Visit) -> Response:
-    request = review_pb2.GetHeldPaymentRequest(payment_id=visit.id_in_path())
-    details = visit.ask(ReviewServiceStub, "GetHeldPayment", request)
+def _payment(ctx: RequestContext) -> Response:
+    request = review_pb2.GetHeldPaymentRequest(payment_id=ctx.id_in_path())
+    details = ctx.ask(ReviewServiceStub, "GetHeldPayment", request)
     if not details.found:
         raise RefusedError(N_("No held payment has this id."), status=404)
     held = details.payment
-    visit.record("looked", f"/payments/{held.payment_id.hex()}", f"{held.payer.name} → {held.payee.name}")
-    return visit.page(
-        "fraud/payment.html", details=details, held=held, pictures=pictures, reason_of=reason_of, fraud=fraud_words,
+    ctx.record("looked", f"/payments/{held.payment_id.hex()}", f"{held.payer.name} → {held.payee.name}")
+    return ctx.page(
+        "fraud/payment.html", details=details, held=held, pictures=charts, reason_of=reason_of, fraud=fraud_words,
         state=STATES.get(held.state, ("?", "")), waits=held.state == review_pb2.REVIEW_STATE_WAITING,
         RELEASE=review_pb2.VERDICT_RELEASE,
     )  # fmt: skip
 
 
 @pages.post("/payments/{id}", ROLES, back=_payment)
-def _decide(visit: Visit) -> Response:
+def _decide(ctx: RequestContext) -> Response:
     """The node knows the analyst by their own certificate. As in release 0.1.0, the answer is the page itself."""
-    name = visit.text("verdict")
+    name = ctx.text("verdict")
     if name not in VERDICTS:
         raise RefusedError(N_("The verdict must be release or refuse."))
     request = review_pb2.DecideHeldPaymentRequest(
-        payment_id=visit.id_in_path(), verdict=VERDICTS[name], comment=visit.short("comment")
+        payment_id=ctx.id_in_path(), verdict=VERDICTS[name], comment=ctx.short("comment")
     )
-    response = visit.ask(ReviewServiceStub, "DecideHeldPayment", request)
+    response = ctx.ask(ReviewServiceStub, "DecideHeldPayment", request)
     if response.status:
         raise RefusedError(N_("It was decided before. Nothing was changed."), status=200)
-    visit.parts.verdicts.labels(name).inc()
-    visit.record(
-        "approved" if name == "release" else "refused", f"/payments/{request.payment_id.hex()}", request.comment
-    )
+    ctx.parts.verdicts.labels(name).inc()
+    ctx.record("approved" if name == "release" else "refused", f"/payments/{request.payment_id.hex()}", request.comment)
     done = N_("It is released.") if name == "release" else N_("It is refused.")
     waits = N_("Your opinion is recorded. Another analyst must agree.")
-    visit.login.notice = visit.say(waits if response.analysts_missing else done), ""
-    visit.form = {}
+    ctx.login.notice = ctx.say(waits if response.analysts_missing else done), ""
+    ctx.form = {}
     try:
-        return _payment(visit)
+        return _payment(ctx)
     except CallError:  # its page would say that nothing was changed
-        return visit.done(f"/payments/{request.payment_id.hex()}")
+        return ctx.done(f"/payments/{request.payment_id.hex()}")

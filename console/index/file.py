@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
+from console.errors import RefusedError
+from console.languages import N_
 from console.limits import INDEX_READ_S_MAX
-from console.web.languages import N_
-from console.web.refusals import RefusedError
 
 FORMAT = 1
 OFFSET_BITS = 20  # a place is position << OFFSET_BITS | offset, of an event of the feed

@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.ledger.v1 import ledger_pb2
 
-from cluster.money import currency_named
-from cluster.vocabulary import CODE_INTEREST, AccountKind
 from console.index.file import place_of
 from console.index.names import words_of
+from kibubu_admin.money import currency_named
+from kibubu_admin.vocabulary import CODE_INTEREST, AccountKind
 from node.ledger.currencies import clock_of_ledger
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind

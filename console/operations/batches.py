@@ -9,20 +9,20 @@ from kibubu.bulk.v1 import bulk_pb2
 from kibubu.bulk.v1.bulk_pb2_grpc import BulkServiceStub
 from starlette.responses import Response
 
-from cluster.calls import Caller
-from cluster.money import currency_named
-from cluster.operations import bulk
-from cluster.operations.bulk_review import Person, Review, payer_of, review_of
-from cluster.setup.people import FINANCE, OPERATIONS
-from console.approvals.allowances import allowances_minor
 from console.care.search import currencies_in_use
+from console.errors import RefusedError, not_found, refused_by_ledger
 from console.jobs import Job
+from console.languages import N_
 from console.limits import LONG_LIST_MAX
-from console.web.languages import N_
-from console.web.refusals import RefusedError, not_found, refused_by_ledger
+from console.web.allowances import allowances_minor
+from console.web.context import RequestContext
+from console.web.downloads import Amount, Cell, Sheet, download
 from console.web.routes import Pages
-from console.web.sheets import Amount, Cell, Sheet, download
-from console.web.visit import Visit
+from kibubu_admin.access.console_users import FINANCE, OPERATIONS
+from kibubu_admin.bulk import batches
+from kibubu_admin.bulk.preview import BatchPreview, Payee, payer_of, review_of
+from kibubu_admin.calls import Caller
+from kibubu_admin.money import currency_named
 
 pages = Pages()
 _ROLES = (FINANCE, OPERATIONS)
@@ -39,110 +39,112 @@ CHANGES = {
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
-    review: Review
+class BatchOverview:
+    review: BatchPreview
     repeats: list[bulk_pb2.Repeat]
-    tally: bulk.Tally
+    tally: batches.BatchProgress
     fees_minor: int
     hindered: list[bulk_pb2.RowOutcome]
     largest: list[bulk_pb2.RowOutcome]
-    changed: list[Person]
+    changed: list[Payee]
 
 
 @pages.get("/bulk", _ROLES)
-def listed(visit: Visit) -> Response:
-    newest = sorted(bulk.all_batches(visit.caller), key=lambda one: -one.submit_time_ns)[:LONG_LIST_MAX]
-    return visit.page("operations/bulk.html", batches=newest, STATES=STATES, currencies=currencies_in_use(visit))
+def listed(ctx: RequestContext) -> Response:
+    newest = sorted(batches.all_batches(ctx.caller), key=lambda one: -one.submit_time_ns)[:LONG_LIST_MAX]
+    return ctx.page("operations/bulk.html", batches=newest, STATES=STATES, currencies=currencies_in_use(ctx))
 
 
-def _batch(visit: Visit) -> bulk_pb2.Batch:
-    answer = visit.ask(BulkServiceStub, "GetBatch", bulk_pb2.GetBatchRequest(batch_id=visit.in_path("batch")))
+def _batch(ctx: RequestContext) -> bulk_pb2.Batch:
+    answer = ctx.ask(BulkServiceStub, "GetBatch", bulk_pb2.GetBatchRequest(batch_id=ctx.in_path("batch")))
     if answer.status != bulk_pb2.BULK_STATUS_OK:
         raise not_found()
     batch: bulk_pb2.Batch = answer.batch
     return batch
 
 
-def _look_through(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> Seen:
-    review, tally = review_of(caller, batch), bulk.Tally()
+def _look_through(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> BatchOverview:
+    review, tally = review_of(caller, batch), batches.BatchProgress()
     for one in review.rows:
         tally.add(one)
     fees_minor = tally.fees_minor + sum(one.prospect.fee_minor for one in review.due)
     largest = sorted(review.rows, key=lambda one: -one.row.amount_minor)[:LONG_LIST_MAX]
     changed = [one for one in review.people if one.change in CHANGES][:LONG_LIST_MAX]
-    return Seen(review, bulk.repeats_of(caller, batch.batch_id), tally, fees_minor, review.hindered(), largest, changed)
+    return BatchOverview(
+        review, batches.repeats_of(caller, batch.batch_id), tally, fees_minor, review.hindered(), largest, changed
+    )
 
 
 @pages.get("/bulk/{batch}", _ROLES)
-def _review(visit: Visit) -> Response:
-    batch = _batch(visit)
-    paying, currency = visit.parts.jobs.find(f"pay {batch.batch_id}"), currency_named(batch.currency)
+def _review(ctx: RequestContext) -> Response:
+    batch = _batch(ctx)
+    paying, currency = ctx.parts.jobs.find(f"pay {batch.batch_id}"), currency_named(batch.currency)
     job = paying
     if paying is None or not paying.is_running:  # a look after each paying, and after the decision
         key = f"review {batch.batch_id} {batch.state} {paying.began_s if paying else 0}"
-        job = visit.start_job(key, partial(_look_through, batch), fresh_s=_REVIEW_KEPT_S + batch.rows / 100)
-    seen = job.result if job is not None and isinstance(job.result, Seen) else None
-    if seen is not None and visit.text("as"):
-        return _download(visit, seen)
-    waits, is_own = batch.state == bulk_pb2.BATCH_STATE_SUBMITTED, batch.maker == visit.login.name
-    if not visit.is_refresh:
-        visit.record("looked", f"/bulk/{batch.batch_id}", batch.batch_id)
-    return visit.page(
-        "operations/batch.html", batch=batch, job=job, seen=seen, paying=paying, waits=waits, is_own=is_own, bulk=bulk,
-        payer=payer_of(visit.caller, batch), state=STATES[batch.state], CHANGES=CHANGES,
+        job = ctx.start_job(key, partial(_look_through, batch), fresh_s=_REVIEW_KEPT_S + batch.rows / 100)
+    seen = job.result if job is not None and isinstance(job.result, BatchOverview) else None
+    if seen is not None and ctx.text("as"):
+        return _download(ctx, seen)
+    waits, is_own = batch.state == bulk_pb2.BATCH_STATE_SUBMITTED, batch.maker == ctx.login.name
+    if not ctx.is_refresh:
+        ctx.record("looked", f"/bulk/{batch.batch_id}", batch.batch_id)
+    return ctx.page(
+        "operations/batch.html", batch=batch, job=job, seen=seen, paying=paying, waits=waits, is_own=is_own,
+        bulk=batches, payer=payer_of(ctx.caller, batch), state=STATES[batch.state], CHANGES=CHANGES,
         is_approved=batch.state == bulk_pb2.BATCH_STATE_APPROVED,
-        may_decide=waits and (not is_own or allowances_minor(visit, currency)["bulk"] >= batch.total_minor),
+        may_decide=waits and (not is_own or allowances_minor(ctx, currency)["bulk"] >= batch.total_minor),
     )  # fmt: skip
 
 
-def _download(visit: Visit, seen: Seen) -> Response:
+def _download(ctx: RequestContext, seen: BatchOverview) -> Response:
     batch = seen.review.batch
     currency = currency_named(batch.currency)
     rows: list[list[Cell]] = [
         [
             one.row.row,
             one.row.payee,
-            bulk.name_of(one),
+            batches.name_of(one),
             one.row.reference,
             Amount(one.row.amount_minor, currency),
-            bulk.status_of(one),
+            batches.status_of(one),
             one.outcome.receipt,
         ]
         for one in seen.review.rows
     ]
     titles = (N_("Row"), N_("Phone"), N_("Name"), N_("Reference"), N_("Amount"), N_("State"), N_("Receipt"))
-    visit.record("downloaded", f"/bulk/{batch.batch_id}")
-    return download(Sheet(batch.batch_id, batch.batch_id, [*map(visit.say, titles)], rows), visit.text("as"))
+    ctx.record("downloaded", f"/bulk/{batch.batch_id}")
+    return download(Sheet(batch.batch_id, batch.batch_id, [*map(ctx.say, titles)], rows), ctx.text("as"))
 
 
 @pages.post("/bulk/{batch}", _ROLES, back=_review)
-def _decide(visit: Visit) -> Response:
-    batch, approve = _batch(visit), visit.text("decision") == "approve"
+def _decide(ctx: RequestContext) -> Response:
+    batch, approve = _batch(ctx), ctx.text("decision") == "approve"
     request = bulk_pb2.DecideBatchRequest(
-        batch_id=batch.batch_id, approve=approve, digest=visit.text("digest"), refuse_repeats=not visit.text("again")
+        batch_id=batch.batch_id, approve=approve, digest=ctx.text("digest"), refuse_repeats=not ctx.text("again")
     )
-    status = visit.ask(BulkServiceStub, "DecideBatch", request).status
+    status = ctx.ask(BulkServiceStub, "DecideBatch", request).status
     if status == bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH:
         raise RefusedError(
             N_("People would be paid twice. Refuse this batch, or tick that it is meant."), field="again"
         )
     if status != bulk_pb2.BULK_STATUS_OK:
-        raise refused_by_ledger(bulk.SENTENCES.get(status, str(status)))
-    visit.record("approved" if approve else "refused", f"/bulk/{batch.batch_id}")
-    return _go_on(visit) if approve else visit.done(f"/bulk/{batch.batch_id}", N_("It is refused."))
+        raise refused_by_ledger(batches.SENTENCES.get(status, str(status)))
+    ctx.record("approved" if approve else "refused", f"/bulk/{batch.batch_id}")
+    return _go_on(ctx) if approve else ctx.done(f"/bulk/{batch.batch_id}", N_("It is refused."))
 
 
 @pages.post("/bulk/{batch}/pay", _ROLES, back=_review)
-def _go_on(visit: Visit) -> Response:
-    batch = _batch(visit)
-    visit.record("paid", f"/bulk/{batch.batch_id}")
-    visit.start_job(f"pay {batch.batch_id}", partial(_pay, batch))
-    return visit.done(f"/bulk/{batch.batch_id}")
+def _go_on(ctx: RequestContext) -> Response:
+    batch = _batch(ctx)
+    ctx.record("paid", f"/bulk/{batch.batch_id}")
+    ctx.start_job(f"pay {batch.batch_id}", partial(_pay, batch))
+    return ctx.done(f"/bulk/{batch.batch_id}")
 
 
-def _pay(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> bulk.Tally:
-    def note(tally: bulk.Tally) -> None:
+def _pay(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> batches.BatchProgress:
+    def note(tally: batches.BatchProgress) -> None:
         job.done = tally.rows
 
     job.total = batch.rows
-    return bulk.run(caller, batch, note, bulk.submitted_again(caller, batch))
+    return batches.run(caller, batch, note, batches.submitted_again(caller, batch))

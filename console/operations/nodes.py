@@ -11,20 +11,20 @@ from kibubu.admin.v1 import admin_pb2
 from kibubu.admin.v1.admin_pb2_grpc import AdminServiceStub
 from starlette.responses import Response
 
-from cluster.calls import Caller
-from cluster.layout import PORT_BASE_DEFAULT, Layout
-from cluster.operations import rolling
-from cluster.operations.health import find_leader, node_status
-from cluster.operations.same_settings import setting_lines
-from cluster.operations.services import ClusterError
-from cluster.operations.wellness import wait_well
-from cluster.remote import RemoteLayout
-from cluster.setup.people import OPERATIONS
+from console.errors import RefusedError
 from console.jobs import Job, Work
-from console.web.languages import N_
-from console.web.refusals import RefusedError
+from console.languages import N_
+from console.web.context import RequestContext
 from console.web.routes import Pages
-from console.web.visit import Visit
+from kibubu_admin.access.console_users import OPERATIONS
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import PORT_BASE_DEFAULT, Layout
+from kibubu_admin.nodes import rolling_restart
+from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
+from kibubu_admin.nodes.health import find_leader, node_status
+from kibubu_admin.nodes.services import ClusterError
+from kibubu_admin.nodes.settings_drift import setting_lines
+from kibubu_admin.remote_layout import RemoteLayout
 
 pages = Pages()
 _ROLES = (OPERATIONS,)
@@ -37,15 +37,15 @@ QUEUES = {
 Statuses = dict[str, admin_pb2.GetStatusResponse | None]
 
 
-def _statuses(visit: Visit) -> Statuses:
+def _statuses(ctx: RequestContext) -> Statuses:
     """By address."""
-    addresses = visit.parts.config.file.nodes
+    addresses = ctx.parts.config.file.nodes
     with ThreadPoolExecutor(len(addresses)) as threads:
-        return dict(zip(addresses, threads.map(partial(node_status, visit.caller), addresses), strict=True))
+        return dict(zip(addresses, threads.map(partial(node_status, ctx.caller), addresses), strict=True))
 
 
-def _layout(visit: Visit, found: Statuses) -> Layout:
-    restart = visit.parts.config.file.restart
+def _layout(ctx: RequestContext, found: Statuses) -> Layout:
+    restart = ctx.parts.config.file.restart
     if restart.home is not None:
         return Layout(home=restart.home, port_base=restart.port_base)
     nodes = {status.node_id if status is not None else address: address for address, status in found.items()}
@@ -69,58 +69,58 @@ def state_of(status: admin_pb2.GetStatusResponse | None, others: int) -> tuple[s
 
 
 @pages.get("/nodes", _ROLES)
-def _nodes(visit: Visit) -> Response:
-    found, restart = _statuses(visit), visit.parts.config.file.restart
+def _nodes(ctx: RequestContext) -> Response:
+    found, restart = _statuses(ctx), ctx.parts.config.file.restart
     answered = {one.node_id: one for one in found.values() if one is not None}
-    return visit.page(
+    return ctx.page(
         "operations/nodes.html", found=found, state_of=partial(state_of, others=len(found) - 1), QUEUES=QUEUES,
         leader=max((one for one in answered.values() if one.role == "leader"), key=lambda one: one.term, default=None),
         committed=max((one.commit_position for one in answered.values()), default=0),
         differences=setting_lines(answered),
-        reading=visit.parts.meters.read(), job=visit.parts.jobs.find(_JOB),
+        reading=ctx.parts.meters.read(), job=ctx.parts.jobs.find(_JOB),
         may_restart=bool(restart.home or restart.command),
     )  # fmt: skip
 
 
-def _begin(visit: Visit, work: Work, action: str, detail: str) -> Response:
-    running = visit.parts.jobs.find(_JOB)
+def _begin(ctx: RequestContext, work: Work, action: str, detail: str) -> Response:
+    running = ctx.parts.jobs.find(_JOB)
     if running is not None and running.is_running:
         raise RefusedError(N_("Another restart or hand-over is under way."))
-    visit.record(action, "/nodes", detail)
-    visit.start_job(_JOB, work)
-    return visit.done("/nodes")
+    ctx.record(action, "/nodes", detail)
+    ctx.start_job(_JOB, work)
+    return ctx.done("/nodes")
 
 
 @pages.post("/nodes/restart", _ROLES, back=_nodes)
-def _restart(visit: Visit) -> Response:
+def _restart(ctx: RequestContext) -> Response:
     layout, node, command = (
-        _layout(visit, _statuses(visit)),
-        visit.text("node"),
-        visit.parts.config.file.restart.command,
+        _layout(ctx, _statuses(ctx)),
+        ctx.text("node"),
+        ctx.parts.config.file.restart.command,
     )
     if node and node not in layout.node_ids:
         raise RefusedError(N_("Choose one of the list."), field="node")
     nodes = [node] if node else list(layout.node_ids)
     remark = N_("One at a time, and only while all nodes are well. Payments go on.")
-    visit.confirm(N_("Restart?"), [(N_("Nodes"), ", ".join(nodes))], "/nodes", remark=remark)
+    ctx.confirm(N_("Restart?"), [(N_("Nodes"), ", ".join(nodes))], "/nodes", remark=remark)
     return _begin(
-        visit,
-        lambda caller, job: rolling.restart(layout, caller, nodes, job.lines.append, command),
+        ctx,
+        lambda caller, job: rolling_restart.restart(layout, caller, nodes, job.lines.append, command),
         "restarted",
         ", ".join(nodes),
     )
 
 
 @pages.post("/nodes/hand-over", _ROLES, back=_nodes)
-def _hand_over(visit: Visit) -> Response:
-    layout, node = _layout(visit, _statuses(visit)), visit.text("node")
+def _hand_over(ctx: RequestContext) -> Response:
+    layout, node = _layout(ctx, _statuses(ctx)), ctx.text("node")
     if node not in layout.node_ids:
         raise RefusedError(N_("Choose one of the list."), field="node")
-    return _begin(visit, partial(_lead_to, layout, node), "handed_over", node)
+    return _begin(ctx, partial(_lead_to, layout, node), "handed_over", node)
 
 
 def _lead_to(layout: Layout, node: str, caller: Caller, job: Job) -> None:
-    if ailments := wait_well(layout, caller, _WELL_S, job.lines.append):
+    if ailments := wait_for_healthy_nodes(layout, caller, _WELL_S, job.lines.append):
         raise ClusterError(f"{'; '.join(map(str, ailments))} (the lead stays where it is)")
     if (leader := find_leader(caller, layout)) != node:
         request = admin_pb2.TransferLeadershipRequest(target_node_id=node)
@@ -131,9 +131,9 @@ def _lead_to(layout: Layout, node: str, caller: Caller, job: Job) -> None:
 
 
 @pages.post("/nodes/index", _ROLES, back=_nodes)
-def _make_index_anew(visit: Visit) -> Response:
+def _make_index_anew(ctx: RequestContext) -> Response:
     remark = N_("Until it has caught up, names and amounts are not found. Receipts and numbers are.")
-    visit.confirm(N_("Make the index anew?"), [], "/nodes", remark=remark)
-    visit.parts.index.is_to_begin_anew = True
-    visit.record("restarted", "/nodes", "index")
-    return visit.done("/nodes", N_("The index is being made anew."))
+    ctx.confirm(N_("Make the index anew?"), [], "/nodes", remark=remark)
+    ctx.parts.index.is_to_begin_anew = True
+    ctx.record("restarted", "/nodes", "index")
+    return ctx.done("/nodes", N_("The index is being made anew."))

@@ -6,47 +6,47 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
 from starlette.responses import Response
 
-from cluster.setup.people import OPERATIONS
-from cluster.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from console.care.search import currencies_in_use
+from console.errors import RefusedError, refused_by_ledger
 from console.finance.floats import OUTLETS
-from console.web.languages import N_
-from console.web.refusals import RefusedError, refused_by_ledger
+from console.languages import N_
+from console.web.context import RequestContext
 from console.web.routes import Pages
-from console.web.visit import Visit
+from kibubu_admin.access.console_users import OPERATIONS
+from kibubu_admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 
 pages = Pages()
 _NAME_BYTES_MAX, _DIGITS_MAX = 64, 8
 
 
 @pages.get("/outlets", (OPERATIONS,))
-def _form(visit: Visit) -> Response:
-    return visit.page("operations/outlets.html", kinds=OUTLETS, currencies=currencies_in_use(visit))
+def _form(ctx: RequestContext) -> Response:
+    return ctx.page("operations/outlets.html", kinds=OUTLETS, currencies=currencies_in_use(ctx))
 
 
 @pages.post("/outlets", (OPERATIONS,), back=_form)
-def _propose(visit: Visit) -> Response:
-    currency, kind, number = visit.currency, visit.text("kind"), visit.needed("number").replace(" ", "")
+def _propose(ctx: RequestContext) -> Response:
+    currency, kind, number = ctx.currency, ctx.text("kind"), ctx.needed("number").replace(" ", "")
     if kind not in OUTLETS:
         raise RefusedError(N_("Choose one of the list."), field="kind")
     if not (number.isascii() and number.isdecimal() and len(number) <= _DIGITS_MAX):
         raise RefusedError(N_("Write at most {count} digits."), field="number", count=_DIGITS_MAX)
     name, handles = (
-        visit.needed("name", _NAME_BYTES_MAX),
+        ctx.needed("name", _NAME_BYTES_MAX),
         {"number": ledger_pb2.Handle(key=kind, value=number, ledger=currency.number)},
     )
-    if visit.text("phone"):
-        handles["phone"] = ledger_pb2.Handle(key="msisdn", value=visit.phone(currency.letters), ledger=currency.number)
-    taken = visit.ask(LedgerServiceStub, "LookupAccounts", ledger_pb2.LookupAccountsRequest(handles=handles.values()))
+    if ctx.text("phone"):
+        handles["phone"] = ledger_pb2.Handle(key="msisdn", value=ctx.phone(currency.letters), ledger=currency.number)
+    taken = ctx.ask(LedgerServiceStub, "LookupAccounts", ledger_pb2.LookupAccountsRequest(handles=handles.values()))
     for field, account in zip(handles, taken.accounts, strict=True):
         if account.account_number:
             raise RefusedError(N_("{name} has this number."), field=field, name=account.name)
     new = ledger_pb2.NewAccount(
-        request_id=visit.request_id, ledger=currency.number, kind=AccountKind[kind.upper()],
+        request_id=ctx.request_id, ledger=currency.number, kind=AccountKind[kind.upper()],
         flags=DEBITS_MUST_NOT_EXCEED_CREDITS, name=name, handles=handles.values(),
     )  # fmt: skip
-    (result,) = visit.ask(LedgerServiceStub, "CreateAccounts", ledger_pb2.CreateAccountsRequest(accounts=[new])).results
+    (result,) = ctx.ask(LedgerServiceStub, "CreateAccounts", ledger_pb2.CreateAccountsRequest(accounts=[new])).results
     if not result.proposal_id:
         raise refused_by_ledger(result.status_name)
-    visit.record("proposed", f"/proposals/{result.proposal_id}")
-    return visit.done(f"/proposals/{result.proposal_id}", N_("It waits for a second person."))
+    ctx.record("proposed", f"/proposals/{result.proposal_id}")
+    return ctx.done(f"/proposals/{result.proposal_id}", N_("It waits for a second person."))

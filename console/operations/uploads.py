@@ -15,22 +15,22 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
 from starlette.responses import Response
 
-from cluster.calls import Caller
-from cluster.money import currency_named
-from cluster.operations.bulk_submit import Submission
-from cluster.setup.people import FINANCE, OPERATIONS
-from cluster.tables.columns import PHONE
-from cluster.tables.salaries import AMOUNT, CORRECTS, read_salaries
+from console.errors import RefusedError
 from console.finance.floats import outlet_in_form
 from console.jobs import Job
+from console.languages import N_
 from console.operations import batches
+from console.web.context import RequestContext, ask
+from console.web.downloads import attachment
 from console.web.guards import Upload
-from console.web.languages import N_
-from console.web.refusals import RefusedError
 from console.web.routes import Pages
-from console.web.sheets import attachment
 from console.web.uploads import as_file, saved_as
-from console.web.visit import Visit, ask
+from kibubu_admin.access.console_users import FINANCE, OPERATIONS
+from kibubu_admin.bulk.submission import Submission
+from kibubu_admin.calls import Caller
+from kibubu_admin.money import currency_named
+from kibubu_admin.tables.columns import PHONE
+from kibubu_admin.tables.salaries import AMOUNT, CORRECTS, read_salaries
 from kibubu_tables.table import Line, Saved
 
 pages = Pages()
@@ -55,19 +55,17 @@ class Draft:
 
 
 @pages.post("/bulk", _ROLES, back=batches.listed, takes_file=True)
-def _upload(visit: Visit) -> Response:
-    kind = "paybill" if visit.text("kind") == "paybill" else "till"
-    upload, payer, letters = visit.file(), outlet_in_form(visit, kind), visit.currency.letters
-    batch_id = f"{visit.today:%Y%m%d}-{visit.request_id[-5:].hex()}"
-    named = (batch_id, f"{kind}:{visit.text('number').replace(' ', '')}", letters)
-    visit.start_job(
-        _key(visit, batch_id), partial(_read, upload, saved_as(visit), bool(visit.text("doubles")), payer, named)
-    )
-    return visit.done(f"/bulk/uploads/{batch_id}")
+def _upload(ctx: RequestContext) -> Response:
+    kind = "paybill" if ctx.text("kind") == "paybill" else "till"
+    upload, payer, letters = ctx.file(), outlet_in_form(ctx, kind), ctx.currency.letters
+    batch_id = f"{ctx.today:%Y%m%d}-{ctx.request_id[-5:].hex()}"
+    named = (batch_id, f"{kind}:{ctx.text('number').replace(' ', '')}", letters)
+    ctx.start_job(_key(ctx, batch_id), partial(_read, upload, saved_as(ctx), bool(ctx.text("doubles")), payer, named))
+    return ctx.done(f"/bulk/uploads/{batch_id}")
 
 
-def _key(visit: Visit, batch_id: str) -> str:
-    return f"upload {visit.login.name} {batch_id}"
+def _key(ctx: RequestContext, batch_id: str) -> str:
+    return f"upload {ctx.login.name} {batch_id}"
 
 
 def _read(
@@ -110,35 +108,35 @@ def _accounts(caller: Caller, rows: Sequence[bulk_pb2.Row], letters: str, job: J
     return found
 
 
-def _job(visit: Visit) -> Job:
-    job = visit.parts.jobs.find(_key(visit, visit.in_path("batch")))
+def _job(ctx: RequestContext) -> Job:
+    job = ctx.parts.jobs.find(_key(ctx, ctx.in_path("batch")))
     if job is None:
         raise RefusedError(N_("This upload is gone. Bring the file again."), status=404)
     return job
 
 
 @pages.get("/bulk/uploads/{batch}", _ROLES)
-def _draft(visit: Visit) -> Response:
-    job, batch_id = _job(visit), visit.in_path("batch")
-    if job.result is not None and visit.text("as"):
+def _draft(ctx: RequestContext) -> Response:
+    job, batch_id = _job(ctx), ctx.in_path("batch")
+    if job.result is not None and ctx.text("as"):
         table, text = job.result.submission.salaries.table, io.StringIO()
         table.write_errors(
             text, {CORRECTS: lambda line: table.text(line, CORRECTS)} if CORRECTS in table.places else {}
         )
         return attachment(text.getvalue().encode("utf-8-sig"), "text/csv", f"errors-{batch_id}.csv")
-    signing = visit.parts.jobs.find(f"submit {batch_id}")
+    signing = ctx.parts.jobs.find(f"submit {batch_id}")
     if signing is not None and signing.result is not None:
-        return visit.done(f"/bulk/{batch_id}", N_("It waits for a second person."))
-    return visit.page("operations/upload.html", job=job, draft=job.result, signing=signing)
+        return ctx.done(f"/bulk/{batch_id}", N_("It waits for a second person."))
+    return ctx.page("operations/upload.html", job=job, draft=job.result, signing=signing)
 
 
 @pages.post("/bulk/uploads/{batch}", _ROLES, back=_draft)
-def _sign(visit: Visit) -> Response:
-    draft, batch_id = _job(visit).result, visit.in_path("batch")
+def _sign(ctx: RequestContext) -> Response:
+    draft, batch_id = _job(ctx).result, ctx.in_path("batch")
     if draft is None or not draft.rows:
         raise RefusedError(N_("There is nothing to pay in this file."))
-    if draft.submission.salaries.table.problems and not visit.text("leave_out"):
+    if draft.submission.salaries.table.problems and not ctx.text("leave_out"):
         raise RefusedError(N_("Mend the file, or tick that these lines are left out."), field="leave_out")
-    visit.record("proposed", f"/bulk/{batch_id}", draft.file_name[:200])
-    visit.start_job(f"submit {batch_id}", lambda caller, job: replace(draft.submission, caller=caller).submit())
-    return visit.done(f"/bulk/uploads/{batch_id}")
+    ctx.record("proposed", f"/bulk/{batch_id}", draft.file_name[:200])
+    ctx.start_job(f"submit {batch_id}", lambda caller, job: replace(draft.submission, caller=caller).submit())
+    return ctx.done(f"/bulk/uploads/{batch_id}")

@@ -13,9 +13,9 @@ from starlette.formparsers import MultiPartException
 from starlette.requests import ClientDisconnect, Request
 from starlette.types import Message
 
+from console.errors import RefusedError
+from console.languages import N_
 from console.limits import FIELDS_MAX, FORM_BYTES_MAX, UPLOAD_BYTES_MAX
-from console.web.languages import N_
-from console.web.refusals import RefusedError
 
 METHODS = ("GET", "POST")
 RESPONSE_HEADERS = {

@@ -12,9 +12,8 @@ from pathlib import Path
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
-from cluster.money import currency_named, currency_of, money
-from console import limits, words
-from console.web import languages, navigation
+from console import labels, languages, limits, navigation
+from kibubu_admin.money import currency_named, currency_of, money
 from kibubu_client.phones import national
 from kibubu_process.country_clock import clock_of
 
@@ -34,7 +33,7 @@ def _environment(language: str) -> Environment:
     )  # fmt: skip
     environment.globals.update(
         _=functools.partial(languages.say, language), LANGUAGES=languages.LANGUAGES, VERSION=_VERSION, limits=limits,
-        words=words, navigation=navigation,
+        words=labels, navigation=navigation,
     )  # fmt: skip
     environment.filters.update(
         money=lambda amount_minor, letters: money(letters, amount_minor).replace(" ", "\N{NO-BREAK SPACE}"),

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from console.web.context import RequestContext
 from console.web.guards import Upload
-from console.web.visit import Visit
 from kibubu_tables.table import Saved
 
 
@@ -22,5 +22,5 @@ def as_file(upload: Upload) -> Iterator[Path]:
         yield path
 
 
-def saved_as(visit: Visit) -> Saved:
-    return Saved(decimal_mark={"point": ".", "comma": ","}.get(visit.text("decimal_mark"), ""))
+def saved_as(ctx: RequestContext) -> Saved:
+    return Saved(decimal_mark={"point": ".", "comma": ","}.get(ctx.text("decimal_mark"), ""))

@@ -12,7 +12,7 @@ import numpy.typing as npt
 from fraud.evaluate import average_precision
 from fraud.ledger.learning import FRAUDS_MIN
 from fraud.paysim.errors import DataError
-from fraud.simulate import History
+from fraud.simulate import SimulatedHistory
 from fraud.train import CALIBRATED
 
 ALERT_RATE = 0.005
@@ -25,7 +25,7 @@ class Contest:
     is_better: bool
 
 
-def contest(history: History, unseen_from_ns: int, in_use: Scorer, new: Scorer) -> Contest:
+def contest(history: SimulatedHistory, unseen_from_ns: int, in_use: Scorer, new: Scorer) -> Contest:
     """`unseen_from_ns`: 0 = the new model has seen none of them. Raises DataError."""
     newest_ns = unseen_from_ns or int(history.times_ns[int(len(history.times_ns) * CALIBRATED)])
     newest = history.only(history.times_ns >= newest_ns)
@@ -44,7 +44,7 @@ def contest(history: History, unseen_from_ns: int, in_use: Scorer, new: Scorer) 
     return Contest(lines, precisions[1] > precisions[0])
 
 
-def _money_found(history: History, scores: npt.NDArray[Any]) -> float:
+def _money_found(history: SimulatedHistory, scores: npt.NDArray[Any]) -> float:
     order, stolen = np.argsort(-scores, kind="stable"), history.amounts_minor * history.fraud
     passed = np.cumsum(history.row_weights[order])
     return float(stolen[order[passed <= ALERT_RATE * passed[-1]]].sum() / stolen.sum())

@@ -10,7 +10,7 @@ import numpy.typing as npt
 
 from fraud.ledger.replay import PAID
 from fraud.paysim.errors import DataError
-from fraud.simulate import History
+from fraud.simulate import SimulatedHistory
 from fraud.train import Split
 from node.ledger.records import Records, id_keys
 
@@ -59,7 +59,7 @@ def records_of(table: Any) -> Records:
     return records
 
 
-def split_with_enough_frauds(history: History) -> Split:
+def split_with_enough_frauds(history: SimulatedHistory) -> Split:
     """Raises DataError with the numbers that are needed: a model from fewer frauds finds next to nothing."""
     needed = ", ".join(f"{count} for {name}" for name, count in FRAUDS_MIN.items())
     found = f"{int(history.fraud.sum()):,}"

@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 from fraud.ledger.learning import Verdicts, records_of
 from fraud.ledger.replay import PAID, FactsOf, LogEntry, Replay
 from fraud.paysim.errors import DataError
-from fraud.simulate.replay import History
+from fraud.simulate.replay import SimulatedHistory
 from fraud.simulate.town import Typology
 from node.ledger import features as f
 from node.ledger.records import Records
@@ -109,7 +109,7 @@ class HistoryFolder:
             if old != arrays:
                 old.unlink()
 
-    def history(self, labels: Mapping[bytes, bool], maturity_days: float) -> History:
+    def history(self, labels: Mapping[bytes, bool], maturity_days: float) -> SimulatedHistory:
         """What can be learned from: payments older than the maturity, as `Verdicts` judges them. Raises DataError."""
         until_ns = self.replay.timestamp_ns - int(maturity_days * DAY_NS)
         verdicts, total, chance, kept = Verdicts(labels), 0, np.random.default_rng(0), []
@@ -125,7 +125,7 @@ class HistoryFolder:
         if not kept:
             raise DataError(f"the ledger holds no payment that is older than {maturity_days:g} days")
         paid, rows, fraud, weights = map(np.concatenate, zip(*kept, strict=True))
-        return History(
+        return SimulatedHistory(
             features=rows, weights=weights,
             typology=np.where(fraud, int(Typology.FOUND), 0).astype(np.int8),
             times_ns=paid["time_ns"], amounts_minor=paid["amount_minor"], payers=paid["payer"], payees=paid["payee"],

@@ -12,7 +12,7 @@ from fraud.model import Model
 from fraud.simulate.books import Sieve
 from fraud.simulate.incident import Hand, Result
 from fraud.simulate.proofs import Proof, Proofs
-from fraud.simulate.replay import History
+from fraud.simulate.replay import SimulatedHistory
 from fraud.simulate.town import (
     AIRTIME,
     AMOUNT,
@@ -75,7 +75,7 @@ class FraudCheck:
         self._held: list[int] = []  # payments, each known by time + payer
         self._challenged: list[int] = []
 
-    def stops(self, history: History) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
+    def stops(self, history: SimulatedHistory) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
         """Which payments were held or refused, and which were questioned."""
         keys = history.times_ns + history.payers
         return np.isin(keys, np.array(self._held, np.int64)), np.isin(keys, np.array(self._challenged, np.int64))

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 
 from fraud.paysim.errors import DataError
 from fraud.paysim.frames import PARQUET, begins_with
-from fraud.simulate.replay import History, OnProgress, simulate_in_parts
+from fraud.simulate.replay import OnProgress, SimulatedHistory, simulate_in_parts
 from node.ledger import features as f
 
 _SCHEMA_KEY = b"kibubu_feature_schema"
@@ -47,18 +47,18 @@ def write_simulated(path: Path, customers: int, days: int, seed: int, on_progres
     return rows
 
 
-def _with(first: History, rest: Iterator[History]) -> Iterator[History]:
+def _with(first: SimulatedHistory, rest: Iterator[SimulatedHistory]) -> Iterator[SimulatedHistory]:
     yield first
     yield from rest
 
 
-def _table(history: History) -> pa.Table:
+def _table(history: SimulatedHistory) -> pa.Table:
     facts = [pa.array(getattr(history, name), type=kind) for name, kind in _FACTS.values()]
     features = [pa.array(np.ascontiguousarray(history.features[:, k])) for k in range(f.FEATURE_COUNT)]
     return pa.Table.from_arrays(facts + features, schema=SCHEMA)
 
 
-def read_history(path: Path) -> History:
+def read_history(path: Path) -> SimulatedHistory:
     """Raises DataError: no such file, not Parquet, other features, not in order of time, values that are NaN."""
     if not begins_with(path, PARQUET):
         raise DataError(f"{path}: is not Parquet; for a PaySim file say --format paysim")
@@ -85,4 +85,4 @@ def read_history(path: Path) -> History:
         raise DataError(
             f"{path}: row {backward[0] + 1}: time_ns: earlier than the row before; must be in order of time"
         )
-    return History(features=features, **facts)
+    return SimulatedHistory(features=features, **facts)

@@ -39,7 +39,7 @@ OnProgress = Callable[[int, int], None]  # events done, events in all
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class SimulatedHistory:
     """One row for each payment that was tried, in time order."""
 
     features: npt.NDArray[np.float32]  # (n, FEATURE_COUNT)
@@ -60,16 +60,16 @@ class History:
     def row_weights(self) -> npt.NDArray[np.float64]:
         return np.ones(len(self.typology)) if self.weights is None else self.weights.astype(np.float64)
 
-    def only(self, rows: npt.NDArray[Any]) -> History:
+    def only(self, rows: npt.NDArray[Any]) -> SimulatedHistory:
         """By a mask or by row numbers."""
         columns = {name: getattr(self, name) for name in self.__slots__}
-        return History(**{name: column[rows] for name, column in columns.items() if column is not None})
+        return SimulatedHistory(**{name: column[rows] for name, column in columns.items() if column is not None})
 
 
-def joined(parts: Sequence[History]) -> History:
+def joined(parts: Sequence[SimulatedHistory]) -> SimulatedHistory:
     """Of parts without weights."""
-    names = (name for name in History.__slots__ if name != "weights")
-    return History(*(np.concatenate([getattr(part, name) for part in parts]) for name in names))
+    names = (name for name in SimulatedHistory.__slots__ if name != "weights")
+    return SimulatedHistory(*(np.concatenate([getattr(part, name) for part in parts]) for name in names))
 
 
 class Check(Protocol):
@@ -78,24 +78,24 @@ class Check(Protocol):
     def meet(self, columns: Ints, payment: Ints, row: npt.NDArray[np.float32], hand: Hand, luck: float) -> Result: ...
 
 
-def simulate(customers: int, days: int, seed: int, *, is_new: bool = False) -> History:
+def simulate(customers: int, days: int, seed: int, *, is_new: bool = False) -> SimulatedHistory:
     """The whole history at once, with nothing stopped. Raises ValueError for a town that is too small."""
     return joined(list(simulate_in_parts(customers, days, seed, lambda _done, _total: None, is_new=is_new)))
 
 
 def simulate_in_parts(
     customers: int, days: int, seed: int, on_progress: OnProgress, *, is_new: bool = False
-) -> Iterator[History]:
+) -> Iterator[SimulatedHistory]:
     town = found(customers, days, seed, is_new=is_new)
     honest.live(town)
     events = town.events()
-    replay = Replay(town, events, crimes.plots(town, crimes.usual_incidents(town)))
+    replay = TownRun(town, events, crimes.plots(town, crimes.usual_incidents(town)))
     for part in replay.parts():
         on_progress(replay.events_done, len(events))
         yield part
 
 
-class Replay:
+class TownRun:
     """One run through a town's days; the `Scene` of its incidents."""
 
     def __init__(
@@ -120,7 +120,7 @@ class Replay:
         self._turns = itertools.count()
         self.incidents = [plot.begin(self, case) for case, plot in enumerate(plots, 1)]
 
-    def parts(self) -> Iterator[History]:
+    def parts(self) -> Iterator[SimulatedHistory]:
         """Incidents are played to their end, though the history ends with the town's last day."""
         while self._waiting or self.events_done < len(self._events):
             until_ns = self._waiting[0][0] if self._waiting else self.town.end_ns
@@ -133,7 +133,7 @@ class Replay:
                 yield self._part()
         yield self._part()
 
-    def finished(self) -> Replay:
+    def finished(self) -> TownRun:
         for _ in self.parts():
             pass
         return self
@@ -161,10 +161,10 @@ class Replay:
             books.post(self.columns, self._bands, payment)
         return result
 
-    def _part(self) -> History:
+    def _part(self) -> SimulatedHistory:
         count, self._made = int(self._payments[: self._made, TIME].searchsorted(self.town.end_ns)), 0
         made = self._payments[:count]
-        return History(
+        return SimulatedHistory(
             features=self._rows[:count].copy(),
             typology=made[:, LABEL].astype(np.int8),
             times_ns=made[:, TIME].copy(),

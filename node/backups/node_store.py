@@ -8,7 +8,7 @@ from node.ledger.ruleset import UnknownRulesError
 from node.service.config import NodeConfig
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
-from node.storage.disk.damage import STORAGE_FAILURES, DamagedFolderError
+from node.storage.damage import STORAGE_FAILURES, DamagedFolderError
 from node.storage.disk.host import FolderInUseError
 from node.storage.disk.room import map_bytes_for
 from node.storage.journal.errors import RaftLogError

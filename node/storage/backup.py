@@ -22,8 +22,8 @@ from node.storage.archive.copies import copy_archive
 from node.storage.books.ledger_db import adopt_copy, copy_ledger, read_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.long_readers import GrowthGuard
+from node.storage.damage import FOLDERS, MARK
 from node.storage.data_folder import NEW_CLUSTER, RESTORING
-from node.storage.disk.damage import FOLDERS, MARK
 from node.storage.disk.files import make_parents, sync_path
 from node.storage.disk.kept_away import why_kept_away
 from node.storage.journal.raft_log import RaftLog

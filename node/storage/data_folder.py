@@ -24,8 +24,8 @@ from node.ledger import ruleset
 from node.storage.archive.copies import unpack_archive
 from node.storage.books.ledger_db import adopt_copy
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
+from node.storage.damage import DAMAGE, DamagedFolderError, damage_of, mark_damaged, set_aside
 from node.storage.disk.checked import DamagedDataError
-from node.storage.disk.damage import DAMAGE, DamagedFolderError, damage_of, mark_damaged, set_aside
 from node.storage.disk.files import sync_path
 from node.storage.disk.folder import SystemFolder
 from node.storage.disk.kept_away import why_kept_away

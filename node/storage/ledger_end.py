@@ -11,7 +11,7 @@ from pathlib import Path
 import lmdb
 
 from node.storage.books.ledger_db import state_in
-from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.damage import STORAGE_FAILURES
 from node.storage.disk.files import write_durably
 from node.storage.manifest import DATA, crashes_its_reader
 

@@ -23,7 +23,7 @@ from typing import Any, Protocol
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books.copies import read_through
 from node.storage.books.long_readers import ReaderCancelledError, check_growth
-from node.storage.disk.damage import DAMAGE, SET_ASIDE
+from node.storage.damage import DAMAGE, SET_ASIDE
 from node.storage.disk.files import sync_path
 from node.storage.disk.folder import Folder, replace_file
 from node.storage.disk.host import SYSTEM_HOST, Background, Host
@@ -59,7 +59,7 @@ class InstallableLog(Protocol):
     def install(self, position: int, term: int) -> None: ...
 
 
-class State(Protocol):
+class SnapshotState(Protocol):
     """Of one moment, whatever is written meanwhile: see moment.py."""
 
     @property
@@ -79,7 +79,7 @@ class SnapshotFiles:
     def __init__(
         self,
         folder: Path,
-        take: Callable[[], tuple[int, State]],
+        take: Callable[[], tuple[int, SnapshotState]],
         host: Host = SYSTEM_HOST,
         sync_every_bytes: int = SYNC_EVERY_BYTES,
         reserve_bytes: int = 0,
@@ -90,8 +90,8 @@ class SnapshotFiles:
         self._sync_every_bytes, self._reserve_bytes = sync_every_bytes, reserve_bytes
         self._is_open = True
         self._making: Background | None = None
-        self._finished: tuple[SnapshotInfo, State] | None = None
-        self._newest: tuple[SnapshotInfo, State] | None = None
+        self._finished: tuple[SnapshotInfo, SnapshotState] | None = None
+        self._newest: tuple[SnapshotInfo, SnapshotState] | None = None
         self._damage: BaseException | None = None
         self._again_at = self._used_at = 0.0
         self._incoming: Incoming | None = None
@@ -113,11 +113,11 @@ class SnapshotFiles:
             self._again_at = self._host.monotonic() + AGAIN_S
             _log.warning("a snapshot is given up before another node has all of it: %s", error)
 
-    def _check_growth(self, state: State) -> None:
+    def _check_growth(self, state: SnapshotState) -> None:
         grown, left = state.growth()
         check_growth(grown, min(left, self._host.free_bytes(self._folder)), self._reserve_bytes)
 
-    def _is_wanted(self, state: State) -> bool:
+    def _is_wanted(self, state: SnapshotState) -> bool:
         """Whether to go on making a snapshot. Raises ReaderCancelledError."""
         self._check_growth(state)
         return self._is_open
@@ -156,7 +156,7 @@ class SnapshotFiles:
 
     def _make(self) -> None:
         """After a failure a later offer tries again. Damage is reported to the engine."""
-        state: State | None = None
+        state: SnapshotState | None = None
         try:
             position, state = self._take()
             digest = self._digest_of(state)
@@ -170,7 +170,7 @@ class SnapshotFiles:
             self._again_at = self._host.monotonic() + AGAIN_S
             _log.warning(f"no snapshot was made: {type(error).__name__}: {error}")
 
-    def _digest_of(self, state: State) -> bytes:
+    def _digest_of(self, state: SnapshotState) -> bytes:
         digest = hashlib.blake2b(digest_size=32)
         for offset in range(0, state.size, _READ_AT_ONCE):
             if self._is_wanted(state):

@@ -20,7 +20,7 @@ _ROOT = _HERE / _IN_SDIST if (_HERE / _IN_SDIST).is_dir() else _HERE.parents[1]
 class Metadata(MetadataHookInterface):
     def update(self, metadata: dict[str, Any]) -> None:
         project = tomllib.loads((_ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-        extras = runpy.run_path(str(_ROOT / "cluster" / "extras.py"))["LIBRARIES"]
+        extras = runpy.run_path(str(_ROOT / "kibubu_admin" / "extras.py"))["LIBRARIES"]
         pins = {re.split(r"[\[=]", pin)[0]: pin for pin in project["dependencies"]}
         optional = {name for names in extras.values() for name in names}
         metadata.update({key: project[key] for key in ("version", "requires-python", "classifiers")})

@@ -20,7 +20,7 @@ from kibubu.payments.v1 import payments_pb2_grpc
 from prometheus_client import CollectorRegistry
 
 from api_edge.app import ApiApp, Worker
-from api_edge.callbacks.addresses import AddressRules
+from api_edge.callback_addresses import AddressRules
 from api_edge.settings import EdgeSettings
 from api_edge.wiring import build_app
 from kibubu_client import Client, TlsFiles

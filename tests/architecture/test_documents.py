@@ -27,6 +27,7 @@ PACKAGES = (
     "kibubu_client",
     "kibubu_process",
     "kibubu_tables",
+    "kibubu_admin",
     "ussd_edge",
     "api_edge",
     "fraud",

@@ -13,7 +13,8 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = (
-    "node", "kibubu_client", "kibubu_process", "kibubu_tables", "ussd_edge", "api_edge", "fraud", "cluster", "console",
+    "node", "kibubu_client", "kibubu_process", "kibubu_tables", "kibubu_admin", "ussd_edge", "api_edge", "fraud",
+    "cluster", "console",
 )  # fmt: skip
 FORBIDDEN_MODULES = {"pickle", "marshal", "shelve", "dill", "cloudpickle", "jsonpickle"}
 FORBIDDEN_CALLS = {"eval", "exec", "compile", "__import__"}
@@ -61,9 +62,9 @@ def test_imports_point_one_way() -> None:
         ("api_edge/frame.py", "import api_edge.dialects.mtn.codes", "only in its own folder BROKEN"),
         ("api_edge/dialects/mtn/codes.py", "import api_edge.dialects.daraja.codes", "knows another BROKEN"),
         ("kibubu_process/start.py", "import ussd_edge.app", "knows no process BROKEN"),
-        ("cluster/money.py", "import console.words", "nobody knows the console BROKEN"),
+        ("kibubu_admin/money.py", "import console.labels", "nobody knows the console BROKEN"),
         ("cluster/chaos/checker/model.py", "import node.ledger.statuses", "a model of its own BROKEN"),
-        ("cluster/chaos/arena.py", "import cluster.chaos.faults.kinds", "no circle of imports BROKEN"),
+        ("cluster/chaos/testbed.py", "import cluster.chaos.faults.kinds", "no circle of imports BROKEN"),
     ],
 )
 def test_a_planted_import_is_found(tmp_path: Path, module: str, planted: str, broken: str) -> None:

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from cluster.chaos import shim
-from cluster.chaos.images import Image, Kind, Step, images, read_trace
+from cluster.chaos.crash_images import DiskOperation, Image, Kind, images, read_trace
 from tests.chaos.crash_workload import Entry, journal_state, ledger_state, open_journal, open_ledger
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -30,7 +30,7 @@ _OPENERS = ("journal", "ledger")
 State = dict[str, object]
 
 
-def record(folder: Path, seed: int, steps: int) -> list[Step]:
+def record(folder: Path, seed: int, steps: int) -> list[DiskOperation]:
     """Runs the workload under the shim; its files are only a by-product."""
     data = folder / "data"
     data.mkdir()
@@ -49,7 +49,7 @@ class Promises:
     promised: dict[str, State | None] = field(default_factory=lambda: dict.fromkeys(_OPENERS))
     coming: dict[str, State | None] = field(default_factory=lambda: dict.fromkeys(_OPENERS))
 
-    def take(self, mark: Step) -> None:
+    def take(self, mark: DiskOperation) -> None:
         said = json.loads(mark.data)
         if said["what"] == "begin":
             self.coming[said["part"]] = said["state"]
@@ -72,7 +72,7 @@ class Tally:
     seconds: float = 0.0  # of processor time
 
 
-def judge(steps: Sequence[Step], seed: int, work: Path, every: int = 1, *, until_bad: bool = False) -> Tally:
+def judge(steps: Sequence[DiskOperation], seed: int, work: Path, every: int = 1, *, until_bad: bool = False) -> Tally:
     """Every image of the trace, or every so-manieth; to the end, or until one is bad."""
     tally, promises, passed = Tally(), Promises(), 0
     started_s = time.process_time()

@@ -23,12 +23,12 @@ import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
 from cluster.chaos import shim
-from cluster.chaos.images import Image, Kind, Step, images, read_trace
+from cluster.chaos.crash_images import DiskOperation, Image, Kind, images, read_trace
 from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
+from node.storage.damage import SET_ASIDE
 from node.storage.data_folder import DataFolder, open_data_folder
-from node.storage.disk.damage import SET_ASIDE
 from node.storage.journal.raft_log import RaftLog
 from node.storage.snapshot_files import SnapshotFiles
 from tests.chaos.crash_images import ROOT, Tally
@@ -110,7 +110,7 @@ def workload(root: Path, other: Path) -> None:
     leader.close()
 
 
-def record(folder: Path) -> list[Step]:
+def record(folder: Path) -> list[DiskOperation]:
     data = folder / "data"
     data.mkdir()
     one = shim.Shim(shim.build(folder), folder / "control", data)
@@ -120,7 +120,7 @@ def record(folder: Path) -> list[Step]:
     return [step for step in read_trace(folder / "trace") if not step.path.endswith(("lock.mdb", "owner"))]
 
 
-def judge(steps: Sequence[Step], work: Path, every: int = 1, *, until_bad: bool = False) -> Tally:
+def judge(steps: Sequence[DiskOperation], work: Path, every: int = 1, *, until_bad: bool = False) -> Tally:
     """Every so-manieth image from where the transfer begins."""
     tally, said, passed = Tally(), "", 0
     for number, image in enumerate(images(steps, 1)):

@@ -12,17 +12,18 @@ import pytest
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from prometheus_client.parser import text_string_to_metric_families
 
-from cluster.calls import operator_caller
-from cluster.chaos.arena import open_arena
-from cluster.chaos.needs import forbidden
-from cluster.ids import new_id
-from cluster.layout import NODE_IDS, Layout
-from cluster.operations import lifecycle, processes
+from cluster.chaos.requirements import forbidden
+from cluster.chaos.testbed import open_testbed
+from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
-from cluster.operations.health import find_leader
 from cluster.setup import demo
 from cluster.setup.demo import DEMO_PIN, DemoAccount
-from cluster.vocabulary import AccountKind
+from kibubu_admin.calls import operator_caller
+from kibubu_admin.ids import new_id
+from kibubu_admin.layout import NODE_IDS, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.vocabulary import AccountKind
 from tests.cluster.phone import dial, pay, wait_for
 from ussd_edge.menu import texts
 
@@ -33,8 +34,8 @@ needs_network = pytest.mark.skipif(bool(_NO_NETWORK), reason="; ".join(_NO_NETWO
 
 
 class Cluster:
-    def __init__(self, arena, operator):
-        self.layout, self.network, self.operator = arena.layout, arena.network, operator
+    def __init__(self, testbed, operator):
+        self.layout, self.network, self.operator = testbed.layout, testbed.network, operator
         self._http = httpx.Client(trust_env=False)
 
     def customer(self, name, opening_minor=1_000_000):
@@ -90,8 +91,8 @@ class Cluster:
 @pytest.fixture(scope="module")
 def world(tmp_path_factory):
     beside, needs = Layout(home=tmp_path_factory.mktemp("reads"), port_base=0), () if _NO_NETWORK else ("hub",)
-    with open_arena(beside, needs, print) as arena, operator_caller(arena.layout) as operator:
-        made = Cluster(arena, operator)
+    with open_testbed(beside, needs, print) as testbed, operator_caller(testbed.layout) as operator:
+        made = Cluster(testbed, operator)
         with made._http:
             yield made
 

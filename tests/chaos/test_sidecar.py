@@ -8,10 +8,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from cluster.chaos.arena import open_arena
 from cluster.chaos.run import CLIENT_DEADLINE_S, ordeal
-from cluster.chaos.scenarios import Plan, scenarios
-from cluster.layout import Layout
+from cluster.chaos.scenarios import FaultPlan, scenarios
+from cluster.chaos.testbed import open_testbed
+from kibubu_admin.layout import Layout
 from node.ledger.statuses import FraudDecision
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
@@ -19,8 +19,8 @@ pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
 
 def test_every_transfer_is_answered_while_the_sidecar_is_away(tmp_path: Path) -> None:
     faults = scenarios()["sidecar"].faults
-    with open_arena(Layout(home=tmp_path, port_base=0), frozenset(), print) as arena:
-        report, saved = ordeal(arena, "sidecar", Plan(faults, seconds=6.0), 1, print)
+    with open_testbed(Layout(home=tmp_path, port_base=0), frozenset(), print) as testbed:
+        report, saved = ordeal(testbed, "sidecar", FaultPlan(faults, seconds=6.0), 1, print)
     assert report.problems == []
     assert {event.fault for event in report.events} == {"sidecar-killed", "sidecar-stopped"}
     assert (report.surely_not, report.unknown) == (0, 0)

@@ -12,12 +12,12 @@ from typing import Any
 import numpy as np
 import pytest
 
-from cluster.chaos.arena import open_arena
-from cluster.chaos.needs import forbidden
+from cluster.chaos.requirements import forbidden
 from cluster.chaos.run import ordeal
-from cluster.chaos.saved import load
-from cluster.chaos.scenarios import TOUR, Plan, scenarios
-from cluster.layout import Layout
+from cluster.chaos.saved_run import load
+from cluster.chaos.scenarios import TOUR, FaultPlan, scenarios
+from cluster.chaos.testbed import open_testbed
+from kibubu_admin.layout import Layout
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
 ROOT = Path(__file__).resolve().parents[2]
@@ -97,8 +97,8 @@ def test_disks_that_lie_about_syncs_are_found(tmp_path: Path) -> None:
     """The canary: acknowledged transfers are gone on all nodes, and the ordeal must say so."""
     (lying,) = scenarios()["lying-disks"].faults
     here = Layout(home=tmp_path, port_base=0)
-    with open_arena(here, lying.needs, print) as arena:
-        report, _ = ordeal(arena, "lying-disks", Plan((lying,), seconds=1.0, strikes=1), 1, print)
+    with open_testbed(here, lying.needs, print) as testbed:
+        report, _ = ordeal(testbed, "lying-disks", FaultPlan((lying,), seconds=1.0, strikes=1), 1, print)
     found = "\n".join(report.problems)
     assert "an acknowledged transfer is not in the log" in found or "did not come back" in found, found
 

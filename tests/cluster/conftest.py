@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from cluster.bench.collector import Collector, collecting
-from cluster.calls import Caller, operator_caller
-from cluster.layout import FRAUD, Layout, free_port_base
 from cluster.operations import lifecycle
 from cluster.packages import ensure_packages
 from cluster.setup import demo
 from cluster.setup.config_files import WATCHING_FILE
-from cluster.vocabulary import AccountKind
+from kibubu_admin.calls import Caller, operator_caller
+from kibubu_admin.layout import FRAUD, Layout, free_port_base
+from kibubu_admin.vocabulary import AccountKind
 from tests.cluster import command
 from tests.cluster.phone import pay, wait_for
 

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from cluster.layout import PROJECT_ROOT, Layout
 from cluster.setup import sandbox
+from kibubu_admin.layout import PROJECT_ROOT, Layout
 from tests.cluster.command import environment, kibubu
 
 

@@ -14,8 +14,8 @@ from kibubu.config.v1 import config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2_grpc
 from prometheus_client import CollectorRegistry
 
-from cluster.layout import Layout, free_port_base
-from cluster.setup.certificates import ensure_certificates, tls_paths
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_admin.layout import Layout, free_port_base
 from node.payments.tariffs import load_tariffs
 from node.service.outputs.audit.servicer import AuditServicer
 from node.service.rpc.admission import Admission

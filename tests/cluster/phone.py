@@ -10,12 +10,12 @@ import httpx
 import pytest
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
-from cluster.calls import Caller
-from cluster.ids import new_id
-from cluster.layout import Layout
 from cluster.operations.accounts import find_account
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import new_id
+from kibubu_admin.layout import Layout
 
 Customer = Callable[..., str]
 _TLS = httpx.create_ssl_context()  # else each request reads all authorities anew, which takes far longer than a screen

@@ -34,4 +34,4 @@ class ScriptedCaller:
 
 def answer_commands(monkeypatch: pytest.MonkeyPatch, caller: ScriptedCaller) -> None:
     """Every `kibubu` command gets this caller."""
-    monkeypatch.setattr("cluster.commands.person._connect", lambda *_: caller)
+    monkeypatch.setattr("cluster.commands.shared_options._connect", lambda *_: caller)

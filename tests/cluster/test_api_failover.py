@@ -15,10 +15,11 @@ import pytest
 from cluster.bench.api.receivers import receiving, url_of
 from cluster.bench.api.servers import another_edge
 from cluster.bench.api.shops import Shop, open_shop
-from cluster.calls import Caller
-from cluster.layout import LOOPBACK, Layout
-from cluster.operations import lifecycle, processes
-from cluster.operations.health import find_leader
+from cluster.operations import lifecycle
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import LOOPBACK, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader
 from tests.cluster.phone import Customer, balance_minor
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(240)]

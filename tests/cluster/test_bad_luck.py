@@ -13,13 +13,13 @@ from pathlib import Path
 import httpx
 import pytest
 
-from cluster.calls import Caller
-from cluster.layout import EDGE, Layout
-from cluster.operations import processes
 from cluster.operations.accounts import find_account
-from cluster.operations.health import find_leader
-from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import EDGE, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.nodes.services import start_service
 from tests.cluster.phone import Customer, balance_minor, dial, wait_for
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Wire, replay
 from ussd_edge.menu import texts

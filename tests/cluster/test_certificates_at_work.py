@@ -13,18 +13,19 @@ import pytest
 from kibubu.payments.v1.payments_pb2 import GetLanguageRequest
 from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 
-from cluster.calls import Caller, NotAppliedError, operator_caller
 from cluster.clients import operator_client
-from cluster.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout, free_port_base
-from cluster.operations import lifecycle, processes, rolling
+from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
-from cluster.operations.health import find_leader, node_status
 from cluster.setup import config_files
-from cluster.setup.authority import roles_are_proved
-from cluster.setup.certificates import ensure_certificates, tls_paths
+from kibubu_admin.access.certificate_authority import roles_are_proved
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_admin.calls import Caller, NotAppliedError, operator_caller
+from kibubu_admin.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout, free_port_base
+from kibubu_admin.nodes import processes, rolling_restart
+from kibubu_admin.nodes.health import find_leader, node_status
 from tests.cluster.command import kibubu
-from tests.cluster.operations.test_rolling import Load
 from tests.cluster.phone import balance_minor, dial, wait_for
+from tests.cluster.test_rolling_restart import Load
 from tests.kibubu_client import released_certificates
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180)]
@@ -100,7 +101,7 @@ async def test_a_released_cluster_takes_up_certificates_with_roles_and_no_call_f
         said = await asyncio.to_thread(up, released)
         assert "from now on, each process checks the role" in said
         with operator_caller(released) as caller:
-            await asyncio.to_thread(rolling.restart, released, caller, NODE_IDS, lambda _: None)
+            await asyncio.to_thread(rolling_restart.restart, released, caller, NODE_IDS, lambda _: None)
             shown = await asyncio.to_thread(dial, released, "254712000001", "1*0712000002*500*2468")
             assert shown.startswith("END Sent KES 500.00")
         load.stopping = True

@@ -12,8 +12,8 @@ from click.testing import CliRunner
 from cluster.cli import SECTIONS, main
 from cluster.command_tree import Root
 from cluster.commands.local import _print_addresses
-from cluster.layout import Layout
 from cluster.setup.config_files import prepare
+from kibubu_admin.layout import Layout
 
 COMMANDS = (
     "up", "down", "status", "kill", "start", "pause", "resume", "transfer", "balance", "statement", "verify", "bench",
@@ -65,7 +65,7 @@ def test_help_is_grouped_and_each_summary_is_one_line_that_begins_with_a_verb() 
 
 
 def test_a_command_without_a_section_is_still_listed() -> None:
-    root = Root("kibubu", places={"up": "local:up", "down": "local:down"}, sections={"Begin": ["up"], "Empty": ["x"]})
+    root = Root("kibubu", places={"up": ".local:up", "down": ".local:down"}, sections={"Begin": ["up"], "Empty": ["x"]})
     assert (
         CliRunner()
         .invoke(root, ["--help"])

@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from cluster import vocabulary
-from cluster.calls import CallError, NotAppliedError, UnknownOutcomeError
 from cluster.cli import main
 from cluster.operations.api_keys import RIGHTS
+from kibubu_admin import vocabulary
+from kibubu_admin.calls import CallError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.callbacks import STATES
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.cluster.test_cli import ASKING, TARIFF, commands, required

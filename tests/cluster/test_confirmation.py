@@ -11,9 +11,9 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.review.v1 import review_pb2
 
 from cluster import confirmation
-from cluster.calls import CallError, NotAppliedError
 from cluster.cli import main
 from cluster.errors import CommandError, ExitCode
+from kibubu_admin.calls import CallError, NotAppliedError
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 from tests.cluster.test_cli import commands
 from tests.cluster.test_without_cents import ACCOUNTS, ID

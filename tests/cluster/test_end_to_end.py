@@ -14,16 +14,17 @@ import pytest
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
-from cluster.calls import Caller
 from cluster.clients import operator_client
-from cluster.ids import new_id
-from cluster.layout import FRAUD, NODE_IDS, Layout
-from cluster.operations import inspection, lifecycle, processes
+from cluster.operations import inspection, lifecycle
 from cluster.operations.accounts import find_account
-from cluster.operations.health import find_leader, node_status
-from cluster.operations.services import process_environment, start_service
 from cluster.setup.demo import DEMO_PIN
-from cluster.vocabulary import CODE_OPERATOR, LEDGER_KES
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import new_id
+from kibubu_admin.layout import FRAUD, NODE_IDS, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader, node_status
+from kibubu_admin.nodes.services import process_environment, start_service
+from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 from kibubu_client import new_id as new_number
 from kibubu_client import pack_transfer
 from tests.cluster.command import kibubu, result_of

@@ -16,14 +16,14 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
-from cluster.calls import Caller
-from cluster.ids import new_id
-from cluster.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout
-from cluster.operations import processes
-from cluster.operations.health import find_leader
-from cluster.operations.services import start_service
-from cluster.setup.certificates import tls_paths
 from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.access.certificates import tls_paths
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import new_id
+from kibubu_admin.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.nodes.services import start_service
 from kibubu_client.channels import COMMAND_TO_NODE, COMMAND_TO_SIDECAR
 from tests.cluster.phone import Customer, balance_minor, dial, pay, promql, wait_for
 

@@ -8,14 +8,15 @@ from collections.abc import Callable
 import pytest
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
-from cluster.calls import Caller
 from cluster.clients import operator_client
-from cluster.layout import NODE_IDS, Layout
-from cluster.operations import lifecycle, processes
+from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
-from cluster.operations.health import find_leader
-from cluster.operations.services import start_service
-from cluster.vocabulary import CODE_OPERATOR, LEDGER_KES
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import NODE_IDS, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.nodes.services import start_service
+from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 from kibubu_client import Client, KibubuError, new_id, pack_transfer
 from node.ledger.entry import decode_entry
 

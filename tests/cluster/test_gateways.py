@@ -9,9 +9,9 @@ from collections.abc import Callable
 import httpx
 import pytest
 
-from cluster.calls import Caller
-from cluster.layout import Layout
 from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import Layout
 from tests.cluster.phone import Customer, balance_minor
 from tests.ussd_edge.wires import LAST_INPUT, WIRES, Wire, replay
 from ussd_edge.menu import texts

@@ -12,9 +12,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from cluster import home_migration
 from cluster.environment import default_home
 from cluster.home import PROGRAM_FOLDER, HomeError
-from cluster.operations import home_move, processes
+from kibubu_admin.nodes import processes
 
 LEDGER = "data/n1/ledger/data.mdb"
 
@@ -141,7 +142,7 @@ def test_the_next_command_finishes_wherever_one_was_killed(tmp_path, any_disks, 
 
 def test_an_original_that_was_used_after_its_copy_arrived_is_kept(upgraded, two_disks, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(home_move, "_finish", lambda *_: None)
+        patch.setattr(home_migration, "_finish", lambda *_: None)
         upgraded.home()
     (upgraded.old / LEDGER).write_text("later")
     with pytest.raises(HomeError, match="two clusters"):
@@ -178,7 +179,7 @@ def test_it_needs_room_for_itself_and_to_grow(upgraded, two_disks, monkeypatch, 
     disk = SimpleNamespace(free=0)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: disk)
     upgraded.assert_stays(capsys, "and 0 MiB are free")
-    disk.free = sum(path.lstat().st_size for path in upgraded.old.rglob("*")) + home_move.SPARE_BYTES_MIN - 1
+    disk.free = sum(path.lstat().st_size for path in upgraded.old.rglob("*")) + home_migration.SPARE_BYTES_MIN - 1
     upgraded.assert_stays(capsys, "MiB are free")
     disk.free += 1
     upgraded.assert_moves()

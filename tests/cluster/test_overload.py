@@ -15,19 +15,19 @@ import pytest
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller, operator_caller
-from cluster.chaos.arena import Arena, open_arena
-from cluster.chaos.ground import wait_for
-from cluster.chaos.needs import forbidden
-from cluster.layout import Layout
-from cluster.operations import inspection, processes
+from cluster.chaos.cluster_under_test import wait_for
+from cluster.chaos.requirements import forbidden
+from cluster.chaos.testbed import ChaosTestbed, open_testbed
+from cluster.harness.packed_transfers import IdSource, fresh_batch, template
+from cluster.operations import inspection
 from cluster.operations.accounts import find_account
-from cluster.operations.health import find_leader, node_status
-from cluster.packed import IdSource, fresh_batch, template
 from cluster.setup import demo
-from cluster.setup.certificates import tls_paths
-from cluster.setup.config_files import OPERATOR
-from cluster.vocabulary import CODE_ISSUE, LEDGER_KES
+from kibubu_admin.access.certificates import tls_paths
+from kibubu_admin.calls import Caller, operator_caller
+from kibubu_admin.layout import OPERATOR, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader, node_status
+from kibubu_admin.vocabulary import CODE_ISSUE, LEDGER_KES
 from kibubu_client.attempts import NOT_APPLIED_KEY, trailers_of
 from kibubu_client.channels import COMMAND_TO_NODE, Shown
 from node.service.limits import ENTRIES_IN_FLIGHT_MAX, QUEUED_TRANSFERS_MAX, TRANSFERS_IN_CALL_MAX
@@ -141,7 +141,7 @@ def test_an_edge_without_a_leader_says_so_and_lives(cluster: Layout, operator: C
 
 @pytest.mark.skipif(bool(forbidden(("volumes",))), reason="; ".join(forbidden(("volumes",))))
 def test_full_disks_stop_new_work_before_they_are_full(tmp_path: Path) -> None:
-    with open_arena(Layout(home=tmp_path, port_base=0), ("volumes",), print) as arena:
+    with open_testbed(Layout(home=tmp_path, port_base=0), ("volumes",), print) as arena:
         layout = arena.layout
         with operator_caller(layout, deadline_s=WAIT_S) as caller:
             accounts = parties(caller)
@@ -174,7 +174,7 @@ def refused_by_leader(layout: Layout, caller: Caller, packed: bytes) -> Any:
         return None if moved else call
 
 
-def fill(arena: Arena) -> None:
+def fill(arena: ChaosTestbed) -> None:
     for volume in arena.volumes.values():
         room = os.statvfs(volume.folder)
         with (volume.folder / "filler").open("wb") as file:

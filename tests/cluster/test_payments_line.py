@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from kibubu.admin.v1 import admin_pb2
 
-from cluster.layout import Layout
 from cluster.operations.inspection import payments_line, status_table
+from kibubu_admin.layout import Layout
 
 FULL = "refused, the disk of data_dir is nearly full"
 

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from cluster.host.services import SERVICES
-from cluster.layout import PROMETHEUS, Layout
 from cluster.packages import ensure_packages
 from cluster.setup.config_files import PROMETHEUS_SOURCES, prepare
 from cluster.setup.grafana import DASHBOARD
+from kibubu_admin.layout import PROMETHEUS, Layout
 from tests.cluster.grafana.dashboard import NEVER
 
 RULES = PROMETHEUS_SOURCES / "kibubu.rules.yml"

@@ -9,11 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cluster.calls import Caller
-from cluster.layout import Layout
-from cluster.operations import processes, thresholds
-from cluster.operations.health import find_leader
+from cluster.fraud import thresholds
 from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader
 from tests.cluster.phone import Customer, dial, wait_for
 from tests.cluster.test_sms import texts_to
 

@@ -18,16 +18,17 @@ from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.raft.v1 import raft_pb2, raft_pb2_grpc
 
-from cluster.calls import Caller, CallError
-from cluster.ids import new_id
-from cluster.layout import Layout
 from cluster.operations.accounts import find_account
-from cluster.operations.health import find_leader, node_status
-from cluster.setup import certificates, demo
-from cluster.setup.authority import signing
-from cluster.setup.certificates import TlsPaths, tls_paths
+from cluster.setup import demo
 from cluster.setup.config_files import SERVICE_CODE
-from cluster.vocabulary import LEDGER_KES, AccountKind
+from kibubu_admin.access import certificates
+from kibubu_admin.access.certificate_authority import signing
+from kibubu_admin.access.certificates import TlsPaths, tls_paths
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.ids import new_id
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes.health import find_leader, node_status
+from kibubu_admin.vocabulary import LEDGER_KES, AccountKind
 from kibubu_client import new_id as new_number
 from kibubu_client import pack_transfer
 

@@ -12,15 +12,16 @@ import pytest
 from kibubu.admin.v1 import admin_pb2
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller, operator_caller
-from cluster.layout import NODE_IDS, Layout, free_port_base
-from cluster.operations import inspection, lifecycle, processes
+from cluster.harness.packed_transfers import IdSource, fresh_batch, template
+from cluster.operations import inspection, lifecycle
 from cluster.operations.accounts import find_account
-from cluster.operations.health import find_leader, node_status
-from cluster.operations.services import start_service
-from cluster.packed import IdSource, fresh_batch, template
 from cluster.setup import config_files, demo
-from cluster.vocabulary import CODE_OPERATOR, LEDGER_KES
+from kibubu_admin.calls import Caller, operator_caller
+from kibubu_admin.layout import NODE_IDS, Layout, free_port_base
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader, node_status
+from kibubu_admin.nodes.services import start_service
+from kibubu_admin.vocabulary import CODE_OPERATOR, LEDGER_KES
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 SHORT_LOG = """

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 import tomli_w
 
-from cluster.host.record import Record, write_record
-from cluster.layout import OPERATOR, Layout
-from cluster.setup.certificates import ensure_certificates
+from cluster.host.plan_state import PlanState, write_record
+from kibubu_admin.access.certificates import ensure_certificates
+from kibubu_admin.layout import OPERATOR, Layout
 from tests.cluster.host.plans import made, run
 from tests.cluster.one_node import served
 
@@ -53,7 +53,7 @@ def test_a_running_cluster(cluster: Layout, tmp_path: Path) -> None:
     assert "leader" in run(*far, "status")
     assert "n1 has a ledger" in run(*far, "host", "begin", fails=True)
     assert f"{cluster.fraud_address}: champion" in run(*far, "fraud", "model")
-    write_record(tmp_path, Record(origin="here"))
+    write_record(tmp_path, PlanState(origin="here"))
     assert "install the bundles" in run(*far, "fraud", "model", "--challenge", cluster.fraud_model_dir, fails=True)
     assert len(list(tmp_path.glob("models/offered/*/model.cbm"))) == 1
     for ending, message in (("true", "ended before"), ("false", "exit status 1")):

@@ -7,8 +7,8 @@ import secrets
 
 import pytest
 
-from cluster.calls import Caller
-from cluster.layout import Layout
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import Layout
 from tests.cluster.phone import Customer, balance_minor, dial
 from ussd_edge.menu import texts
 from ussd_edge.septets import fits

@@ -11,12 +11,12 @@ import httpx
 import pytest
 
 from cluster.bench.decisions import decisions
-from cluster.calls import Caller
-from cluster.layout import EDGE, NODE_IDS, Layout
-from cluster.operations import processes
-from cluster.operations.health import find_leader
-from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import EDGE, NODE_IDS, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.nodes.services import start_service
 from tests.cluster.phone import Customer, balance_minor, dial, wait_for
 from tests.cluster.test_sms import texts_to
 from tests.ussd_edge.wires import LAST_INPUT, WIRES, Hubtel, Shown, Wire, replay

@@ -9,11 +9,11 @@ import secrets
 import httpx
 import pytest
 
-from cluster.calls import Caller
-from cluster.layout import SMS, Layout
-from cluster.operations import processes
-from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import SMS, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.services import start_service
 from tests.cluster.phone import Customer, dial, wait_for
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

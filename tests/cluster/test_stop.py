@@ -14,13 +14,15 @@ import httpx
 import pytest
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
-from cluster.calls import Caller
-from cluster.layout import EDGE, NODE_IDS, Layout
-from cluster.operations import lifecycle, processes, thresholds
+from cluster.fraud import thresholds
+from cluster.operations import lifecycle
 from cluster.operations.accounts import find_account
-from cluster.operations.health import find_leader
-from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import EDGE, NODE_IDS, Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.nodes.services import start_service
 from node.payments.tariffs import SAMPLE_FOLDER
 from tests.cluster.phone import Customer, balance_minor, dial, wait_for
 from tests.cluster.test_questions import AS_SHIPPED, ASKS_ALL

@@ -17,12 +17,13 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 from kibubu.review.v1 import review_pb2
 
-from cluster.calls import operator_caller
-from cluster.layout import Layout
-from cluster.operations import books, review
-from cluster.setup.certificates import ensure_certificates
+from cluster.fraud import review
 from fraud.ledger.replay import Replay
 from fraud.ledger.store import HistoryFolder
+from kibubu_admin.access.certificates import ensure_certificates
+from kibubu_admin.calls import operator_caller
+from kibubu_admin.layout import Layout
+from kibubu_admin.reports import books
 from node.ledger import features as f
 from node.ledger.columns import AccountKind
 from node.payments.tariffs import DatedTariffs, Tariff, tariff_of

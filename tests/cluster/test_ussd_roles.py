@@ -7,9 +7,9 @@ import secrets
 
 import pytest
 
-from cluster.calls import Caller
-from cluster.layout import Layout
 from cluster.setup.demo import DEMO_PIN
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import Layout
 from tests.cluster.phone import Customer, balance_minor, dial
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

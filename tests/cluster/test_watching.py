@@ -17,13 +17,13 @@ from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 from prometheus_client import CollectorRegistry
 
 from cluster.bench.collector import Collector
-from cluster.calls import Caller
-from cluster.ids import new_id
-from cluster.layout import LOOPBACK, PROMETHEUS, Layout
 from cluster.setup import sandbox
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.grafana import DASHBOARD
 from fraud.drift import ROWS_MIN
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import new_id
+from kibubu_admin.layout import LOOPBACK, PROMETHEUS, Layout
 from kibubu_client.channels import COMMAND_TO_SIDECAR
 from kibubu_process.start import serve_metrics
 from node.ledger.features import FEATURE_COUNT, FEATURE_SCHEMA

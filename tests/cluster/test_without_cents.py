@@ -15,7 +15,8 @@ from pypdf import PdfReader
 from rich.console import Console
 
 from cluster import cli
-from cluster.operations import payments, review
+from cluster.fraud import review
+from cluster.operations import payments
 from cluster.output import Report
 from tests.cluster.scripted import ScriptedCaller, answer_commands
 

@@ -8,12 +8,12 @@ import pytest
 from argon2.profiles import CHEAPEST
 from prometheus_client import CollectorRegistry
 
-from cluster.calls import Caller, NotAppliedError
-from cluster.setup.certificates import ensure_certificates, tls_paths
 from console.access import factors
 from console.app import application
 from console.config import load_config
-from console.parts import Parts
+from console.state import AppState
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_admin.calls import Caller, NotAppliedError
 from tests.console.access.invited import Invited
 from tests.console.client import Client
 
@@ -44,7 +44,7 @@ class Served(httpx.BaseTransport):
 
     def __init__(self, config_file):
         self.now_ns, self.registry = 1_800_000_000 * 10**9, CollectorRegistry()
-        self.parts = Parts(load_config(config_file), self.registry, lambda: self.now_ns)
+        self.parts = AppState(load_config(config_file), self.registry, lambda: self.now_ns)
         self._application = httpx.ASGITransport(application(self.parts, follows=False))
 
     def handle_request(self, request):

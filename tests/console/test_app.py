@@ -3,13 +3,13 @@
 import pytest
 from kibubu.review.v1 import review_pb2
 
-from cluster.setup.analysts import new_token, remove_analyst
-from cluster.setup.certificates import make_sealed
-from cluster.setup.people import ANALYST, folder_of
-from console.app import DOORS
+from console.app import ROUTES
 from console.limits import FIELDS_MAX, FORM_BYTES_MAX, NOTE_BYTES_MAX
+from console.web.context import RequestContext
 from console.web.guards import RESPONSE_HEADERS
-from console.web.visit import Visit
+from kibubu_admin.access.analyst_tokens import new_token, remove_analyst
+from kibubu_admin.access.certificates import make_sealed
+from kibubu_admin.access.console_users import ANALYST, folder_of
 from tests.console.access.invited import is_inside
 from tests.console.conftest import HOST
 
@@ -91,9 +91,11 @@ def test_other_programs_cookies_log_nobody_out(served, serve, config_file, analy
 
 def test_a_token_opens_the_held_payments_and_nothing_else(inside):
     own = {"/", "/payments", "/payments/{id}", "/logout", "/{other:path}"}
-    for door in (door for door in DOORS if door.roles is not None and door.path not in own):
-        answer = inside.http.request(door.method, door.path, data={"form_token": inside.form_token})
-        assert (answer.status_code, "Your role does not include" in answer.text) == (403, True), door.path
+    for page_route in (
+        page_route for page_route in ROUTES if page_route.roles is not None and page_route.path not in own
+    ):
+        answer = inside.http.request(page_route.method, page_route.path, data={"form_token": inside.form_token})
+        assert (answer.status_code, "Your role does not include" in answer.text) == (403, True), page_route.path
 
 
 def test_only_own_forms_count(inside):
@@ -177,7 +179,7 @@ def test_a_verdict_in_the_form_of_that_release_is_given_and_counted(served, insi
         decided.append((request.verdict, request.comment))
         return review_pb2.DecideHeldPaymentResponse(status=len(decided) - 1)
 
-    monkeypatch.setattr(Visit, "ask", ask)
+    monkeypatch.setattr(RequestContext, "ask", ask)
     form = {"form_token": inside.form_token, "verdict": "release", "comment": comment}
     for said in ("It is released", "It was decided before"):
         answer = inside.http.post(PAYMENT, data=form)

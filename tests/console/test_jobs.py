@@ -3,12 +3,12 @@ from contextlib import nullcontext
 
 import pytest
 
-from cluster.calls import CallError
 from console import jobs as module
+from console.errors import RefusedError
 from console.jobs import Jobs
+from console.languages import say
 from console.limits import JOBS_MAX, JOBS_RUNNING_MAX
-from console.web.languages import say
-from console.web.refusals import RefusedError
+from kibubu_admin.calls import CallError
 from kibubu_client.reasons import METADATA, REASON_KEY, reason
 
 

@@ -6,7 +6,7 @@ import pytest
 from kibubu.config.v1 import config_pb2
 
 from console.limits import LONG_LIST_MAX, REPORT_DAYS_MAX
-from console.web.visit import Visit
+from console.web.context import RequestContext
 
 LAST = date(2026, 12, 31)
 
@@ -14,7 +14,7 @@ LAST = date(2026, 12, 31)
 @pytest.mark.parametrize("path", ["/revenue", "/interest/shares"])
 def test_the_days_of_a_report(served, invite, monkeypatch, path):
     client = invite(served, "amina", "finance").begin().client
-    monkeypatch.setattr(Visit, "ask", lambda *_: config_pb2.ListDocumentsResponse())
+    monkeypatch.setattr(RequestContext, "ask", lambda *_: config_pb2.ListDocumentsResponse())
     for days, status in ((1, 200), (REPORT_DAYS_MAX, 200), (REPORT_DAYS_MAX + 1, 400), (0, 400)):
         period = {"from": str(LAST - timedelta(days=days - 1)), "to": str(LAST)}
         said = client.get(path, **period, earned="1", percent="90")
@@ -33,9 +33,9 @@ def test_the_years_of_a_day(served, invite, day, status):
 def test_the_trail_goes_on_behind_its_longest_page(served, invite):
     client = invite(served, "amina", "operations").begin().client
     for number in range(LONG_LIST_MAX + 1):
-        served.parts.trail.add("baraka", "care", "searched", "/search", f"word-{number}.")
+        served.parts.audit_log.add("baraka", "care", "searched", "/search", f"word-{number}.")
     newest = client.get("/trail", person="baraka")
     assert (newest.count("word-"), "word-0." in newest) == (LONG_LIST_MAX, False)
-    (last,) = served.parts.trail.newest(person="baraka")[-1:]
+    (last,) = served.parts.audit_log.newest(person="baraka")[-1:]
     assert f"before={last['number']}" in client.last.text
     assert client.get("/trail", person="baraka", before=last["number"]).count("word-") == 1

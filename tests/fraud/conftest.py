@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from fraud.simulate import History, simulate
+from fraud.simulate import SimulatedHistory, simulate
 
 
 @pytest.fixture(scope="session")
-def history() -> History:
+def history() -> SimulatedHistory:
     return simulate(2_500, 30, 3)

@@ -18,10 +18,10 @@ import pytest
 from catboost import CatBoostClassifier
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 
-from cluster.setup.certificates import ensure_certificates, tls_paths
 from fraud import reading_apart
 from fraud.model import SHIPPED, ModelError, load_model, sha256_of
 from fraud.reading_apart import load_apart
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from node.ledger import features
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(180)]

@@ -15,13 +15,13 @@ import pytest
 from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 from prometheus_client import CollectorRegistry, generate_latest
 
-from cluster.setup.certificates import ensure_certificates, tls_paths
 from fraud.config import FraudConfig
 from fraud.fitting import QUICK
 from fraud.model import SHIPPED, Model, load_model
 from fraud.serve import MESSAGE_BYTES_MAX, ROWS_MAX, build_server
 from fraud.simulate import simulate
 from fraud.train import train
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from node.ledger import features
 
 SCHEMA, COUNT = features.FEATURE_SCHEMA, features.FEATURE_COUNT

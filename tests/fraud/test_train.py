@@ -14,7 +14,7 @@ from cluster.cli import main
 from fraud.fitting import QUICK
 from fraud.model import load_model, sha256_of
 from fraud.paysim.errors import DataError, LeakError
-from fraud.simulate import History
+from fraud.simulate import SimulatedHistory
 from fraud.train import Split, train
 from node.ledger import features
 
@@ -25,7 +25,7 @@ def silent(*_: Any) -> None: ...
 
 
 @pytest.mark.timeout(300)
-def test_training_again_gives_the_same_bytes(history: History, tmp_path: Path) -> None:
+def test_training_again_gives_the_same_bytes(history: SimulatedHistory, tmp_path: Path) -> None:
     source = {"source": "test", "customers": 2_500, "days": 30, "seed": 3}
     cards = [train(history, source, 5, tmp_path / name, QUICK, silent) for name in ("a", "b")]
     assert cards[0] == cards[1]
@@ -44,7 +44,7 @@ def test_training_again_gives_the_same_bytes(history: History, tmp_path: Path) -
     assert (model.raw(rows) >= before).all()
 
 
-def test_a_split_by_payments_looks_at_no_clock(history: History) -> None:
+def test_a_split_by_payments_looks_at_no_clock(history: SimulatedHistory) -> None:
     late = replace(history, times_ns=np.concatenate([history.times_ns[:1] - 10**18, history.times_ns[1:]]))
     with pytest.raises(DataError, match="the training days hold no fraud"):
         Split(late)
@@ -56,10 +56,12 @@ def test_a_split_by_payments_looks_at_no_clock(history: History) -> None:
     assert not set(moments.times_ns[parts.later].tolist()) & set(moments.times_ns[~parts.later].tolist())
 
 
-def test_data_that_gives_itself_away_is_refused(history: History, tmp_path: Path) -> None:
+def test_data_that_gives_itself_away_is_refused(history: SimulatedHistory, tmp_path: Path) -> None:
     changed = history.features.copy()
     changed[:, 4] += history.fraud * 1e9
-    leaky = History(**({name: getattr(history, name) for name in History.__slots__} | {"features": changed}))
+    leaky = SimulatedHistory(
+        **({name: getattr(history, name) for name in SimulatedHistory.__slots__} | {"features": changed})
+    )
     with pytest.raises(LeakError, match=r"one feature alone passes AUPRC 0\.9: payer_age_h"):
         train(leaky, {"source": "test"}, 1, tmp_path / "m", QUICK, silent)
     assert not (tmp_path / "m").exists()

@@ -13,12 +13,12 @@ import httpx
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 
-from cluster.calls import Caller
-from cluster.layout import Layout
-from cluster.operations import api_keys, people
+from cluster.operations import api_keys, console_users
 from cluster.operations.accounts import find_account
 from cluster.setup import demo
-from cluster.vocabulary import AccountKind
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import Layout
+from kibubu_admin.vocabulary import AccountKind
 from tests.cluster import command
 from tests.console.client import Client
 
@@ -38,7 +38,7 @@ class Cluster:
         """Returns the console as one of the demo's people sees it."""
         if name not in self.logins:
             client = Client(httpx.Client(transport=self.console, base_url=self.layout.console_url, timeout=60))
-            client.post("/login", name=name, password=people.demo_logins(self.layout)[1])
+            client.post("/login", name=name, password=console_users.demo_logins(self.layout)[1])
             self.logins[name] = client
         return self.logins[name]
 
@@ -92,9 +92,11 @@ class Scene:
 
     def employee(self, job: str, *rights: str) -> Client:
         """Returns the console as one of the business's people sees it."""
-        name, password = f"{job}-{self.paybill}", people.demo_logins(self.layout)[1]
+        name, password = f"{job}-{self.paybill}", console_users.demo_logins(self.layout)[1]
         if name not in self.cluster.logins:
-            people.invite_to_business(self.layout, self.caller, name, password, self._terms(*rights), is_demo=True)
+            console_users.invite_to_business(
+                self.layout, self.caller, name, password, self._terms(*rights), is_demo=True
+            )
         return self.cluster.logged_in(name)
 
     def _terms(self, *rights: str) -> Key:

@@ -7,7 +7,7 @@ import sys
 import pytest
 import yaml
 
-from cluster.host import bundle, installing, making, program
+from cluster.host import bundle, generation, installing, releases
 from cluster.host.plan import read_plan
 from cluster.host.services import SERVICES
 from tests.install.environments import ROOT, run
@@ -54,13 +54,13 @@ def test_the_services_read_their_bundles_which_fit_a_secret_and_begin_no_cluster
     shutil.copy(DEPLOY / "plan.toml", tmp_path)
     (tmp_path / "gateway.secret").write_text("s" * 64)
     plan = read_plan(tmp_path / "plan.toml")
-    making.make(plan, is_new=True)
+    generation.make(plan, is_new=True)
     for name in ("node", "fraud", "edge"):
         bundles = [plan.bundle_file(host).read_bytes() for host in plan.hosts_of(name)]
         assert sum(map(len, bundles)) <= 1 << 20
         installing.install(bundle.unpack(bundles[0]), tmp_path / name)
         assert [path.name for path in (tmp_path / name).iterdir()] == ["etc"]
-        assert program.examine(ROOT / sys.prefix, [SERVICES[name]], tmp_path / name)[0] == {}
+        assert releases.examine(ROOT / sys.prefix, [SERVICES[name]], tmp_path / name)[0] == {}
     for path in (*MANIFESTS, DEPLOY / "compose.yaml", DEPLOY / "Dockerfile"):
         assert not re.search(r"^[^#\n]*(begin|new-cluster)", path.read_text(), re.MULTILINE)
 

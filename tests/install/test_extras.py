@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from cluster.extras import OF_SERVICE
-from cluster.layout import Launch, Layout, free_port_base
 from cluster.operations import lifecycle
+from kibubu_admin.extras import OF_SERVICE
+from kibubu_admin.layout import Launch, Layout, free_port_base
 from tests.install.environments import ROOT, kernels, make_environment, once, run, site_packages, uv, wheel
 from tests.install.person import Person
 
@@ -21,13 +21,13 @@ for name in sys.argv[1:]:
             importlib.import_module(module.name)
 """
 CODE = {
-    "": "cluster.commands cluster.host cluster.setup cluster.tables kibubu_tables",
+    "": "cluster.commands cluster.host cluster.setup kibubu_admin.tables kibubu_tables",
     "node": "node",
     "edge": "ussd_edge api_edge",
     "console": "console",
     "training": "fraud",
     "bench": "cluster.bench cluster.chaos cluster.harness",
-    "pdf": "cluster.operations.statement_pdf cluster.operations.customer_statement",
+    "pdf": "kibubu_admin.reports.statement_pdf kibubu_admin.reports.customer_statement",
 }
 
 

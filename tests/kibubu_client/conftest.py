@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from cluster.setup.certificates import ensure_certificates, tls_paths
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_client import Client, TlsFiles
 from tests.kibubu_client.scripted import ScriptedNode
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.setup import authority, certificates
+from kibubu_admin.access import certificate_authority, certificates
 from kibubu_client.channels import ROLES_PROVED
 
 
@@ -15,7 +15,7 @@ def make(folder: Path, wanted: list[tuple[str, str]], *, days_ago: int = 0) -> N
     then = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=days_ago)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(certificates, "_now", lambda: then)
-        patch.setattr(authority, "VALID_DAYS", 825)
+        patch.setattr(certificate_authority, "VALID_DAYS", 825)
         patch.setattr(certificates, "SERVER_ROLES", certificates.ROLES)
         patch.setattr(certificates, "_server_names", lambda role: ["localhost", "kibubu"])
         certificates.ensure_certificates(folder, wanted)

@@ -11,7 +11,7 @@ import numpy as np
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
-from cluster.setup.certificates import TlsPaths
+from kibubu_admin.access.certificates import TlsPaths
 from kibubu_client import id_bytes, new_id, pack_transfer
 from kibubu_client.records import REPLY, TRANSFER
 

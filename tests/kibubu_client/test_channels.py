@@ -16,9 +16,9 @@ from pathlib import Path
 import grpc
 import pytest
 
-from cluster.operations.health import proves_role
-from cluster.setup.authority import roles_are_proved
-from cluster.setup.certificates import ROLES, demand_roles, ensure_certificates, renew, tls_paths
+from kibubu_admin.access.certificate_authority import roles_are_proved
+from kibubu_admin.access.certificates import ROLES, demand_roles, ensure_certificates, renew, tls_paths
+from kibubu_admin.nodes.health import proves_role
 from kibubu_client import Client, TlsFiles, channels, pack_transfer
 from kibubu_client.channels import Callee, Shown, server_credentials
 from tests.kibubu_client import released_certificates
@@ -104,7 +104,17 @@ def test_a_server_shows_a_replaced_certificate_from_the_next_connection_on(tmp_p
 
 def test_no_caller_and_no_server_has_credentials_or_options_of_its_own() -> None:
     of_its_own = re.compile(r"ssl_(channel|server)_credentials\(|grpc\.keepalive|ssl_target_name_override")
-    packages = ("node", "kibubu_client", "kibubu_process", "kibubu_tables", "ussd_edge", "fraud", "cluster", "console")
+    packages = (
+        "node",
+        "kibubu_client",
+        "kibubu_process",
+        "kibubu_tables",
+        "kibubu_admin",
+        "ussd_edge",
+        "fraud",
+        "cluster",
+        "console",
+    )
     sources = [path for package in packages for path in (PROJECT / package).rglob("*.py")]
     found = {path.name for path in sources if of_its_own.search(path.read_text(encoding="utf-8"))}
     assert found == {"channels.py"}

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from cluster.layout import PROJECT_ROOT
-from cluster.operations.health import answers_http
-from cluster.setup.certificates import ensure_certificates
+from kibubu_admin.access.certificates import ensure_certificates
+from kibubu_admin.layout import PROJECT_ROOT
+from kibubu_admin.nodes.health import answers_http
 from kibubu_client.channels import Shown, server_credentials
 from kibubu_client.proxies import USE_PROXY
 from tests.kibubu_client.test_channels import CALLEES, files, is_taken, served

@@ -11,7 +11,7 @@ import pytest
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
 
-from cluster.setup.certificates import ensure_certificates, tls_paths
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_client import Client, TlsFiles, screen_reads
 from kibubu_client.channels import server_credentials
 

@@ -12,10 +12,10 @@ import pytest
 from kibubu.fraud.v1 import fraud_pb2_grpc
 from prometheus_client import CollectorRegistry
 
-from cluster.setup import certificates
-from cluster.setup.certificates import ensure_certificates, write_secret
 from fraud.config import FraudConfig
 from fraud.serve import build_server
+from kibubu_admin.access import certificates
+from kibubu_admin.access.certificates import ensure_certificates, write_secret
 from kibubu_client import Client
 from kibubu_client.channels import TO_SIDECAR, Shown
 from kibubu_client.tls_source import TlsFiles, source_of

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from cluster.setup import certificates
-from cluster.setup.certificates import TlsPaths
+from kibubu_admin.access import certificates
+from kibubu_admin.access.certificates import TlsPaths
 from kibubu_client import channels
 from kibubu_client.tls_source import TlsSource, source_of
 from kibubu_process.certificates import ROLES_PROVED, note_certificate

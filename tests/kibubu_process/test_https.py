@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.setup import certificates
-from cluster.setup.certificates import ensure_certificates, write_secret
+from kibubu_admin.access import certificates
+from kibubu_admin.access.certificates import ensure_certificates, write_secret
 from kibubu_process.https import Https, server_context
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.layout import PROJECT_ROOT
+from kibubu_admin.layout import PROJECT_ROOT
 from kibubu_process.config import ConfigError
 from kibubu_process.logs import CAUSES_MAX, TextLines
 from kibubu_process.settings import TRACED_ONE_IN_MAX

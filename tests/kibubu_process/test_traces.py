@@ -10,7 +10,7 @@ import pytest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from cluster.bench.collector import collecting
-from cluster.layout import PROJECT_ROOT
+from kibubu_admin.layout import PROJECT_ROOT
 from kibubu_process.release import version
 from kibubu_process.traces import Spans
 from kibubu_process.trail import ERROR, Trail

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.layout import Layout, free_port_base
 from cluster.operations import lifecycle
+from kibubu_admin.layout import Layout, free_port_base
 from tests.cluster import command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from node.consensus.seams import StateDiffersError
 from node.ledger import ruleset
-from node.storage.disk.damage import DAMAGE
+from node.storage.damage import DAMAGE
 from node.storage.journal.member import Seen
 from tests.simulation.ageing import FileFlip, Flip
 from tests.simulation.calls import Exchange

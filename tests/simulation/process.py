@@ -34,7 +34,7 @@ from node.service.settings.tariffs import TariffsInForce
 from node.service.transfers.pipeline import ScoringPolicy, TransferPipeline
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.scrub import Scrubber
-from node.storage.disk.damage import DAMAGE
+from node.storage.damage import DAMAGE
 from node.storage.disk.host import Host
 from tests.simulation import requests
 from tests.simulation.calls import AbortedError, CallError, Exchange

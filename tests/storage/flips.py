@@ -18,7 +18,7 @@ from pathlib import Path
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.scrub import Scrubber
-from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.damage import STORAGE_FAILURES
 from node.storage.journal.identity import IDENTITY, NOTE
 from node.storage.journal.raft_log import RaftLog, RaftLogError
 

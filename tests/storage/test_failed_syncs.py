@@ -15,7 +15,7 @@ from node.storage.disk.folder import content_of
 from node.storage.disk.host import Host
 from node.storage.incoming import DATA
 from node.storage.journal.raft_log import RaftLog
-from node.storage.snapshot_files import SnapshotFiles, SnapshotInfo, State
+from node.storage.snapshot_files import SnapshotFiles, SnapshotInfo, SnapshotState
 from tests.simulation.disk import DiskFailedError, SimDisk
 from tests.simulation.points import PowerCutError
 from tests.simulation.test_disk import Host as Process
@@ -109,7 +109,7 @@ def test_name_of_a_new_segment_is_durable_with_its_first_group() -> None:
 # Received snapshots
 
 
-def nothing() -> tuple[int, State]:
+def nothing() -> tuple[int, SnapshotState]:
     raise NotImplementedError("this node sends no snapshots")
 
 

@@ -15,12 +15,12 @@ import pytest
 from node.storage import snapshot_files
 from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import StoreConfig
+from node.storage.damage import SET_ASIDE
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
 from node.storage.disk.checked import DamagedDataError
-from node.storage.disk.damage import SET_ASIDE
 from node.storage.disk.host import SYSTEM_HOST
 from node.storage.journal.raft_log import RaftLog, RaftLogCorruptError
-from node.storage.snapshot_files import AGAIN_S, SnapshotError, SnapshotFiles, SnapshotInfo, State, check_room
+from node.storage.snapshot_files import AGAIN_S, SnapshotError, SnapshotFiles, SnapshotInfo, SnapshotState, check_room
 from tests.service.one_node import OneNode
 
 MAP_BYTES = 1 << 28
@@ -44,7 +44,7 @@ def completed(files: SnapshotFiles, info: SnapshotInfo, term: int = 1) -> bool:
     return is_complete
 
 
-def nothing() -> tuple[int, State]:
+def nothing() -> tuple[int, SnapshotState]:
     raise NotImplementedError("this node sends no snapshots")
 
 
@@ -333,7 +333,7 @@ def test_a_copy_that_does_not_fit_is_not_begun(
 
 
 def test_failed_copy_costs_nothing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    def fail() -> tuple[int, State]:
+    def fail() -> tuple[int, SnapshotState]:
         raise OSError("no space left")
 
     now = [1_000.0]

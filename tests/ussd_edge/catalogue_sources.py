@@ -13,7 +13,7 @@ from babel.messages.mofile import write_mo
 from babel.messages.pofile import read_po, write_po
 
 import console
-from console.web import languages as console_languages
+from console import languages as console_languages
 from fraud import words as fraud_words
 from ussd_edge import menu, sms
 from ussd_edge.catalogues import FOLDER, MENU_DOMAIN, SMS_DOMAIN, SOURCE_LANGUAGE

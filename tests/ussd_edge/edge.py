@@ -14,7 +14,7 @@ import httpx
 from kibubu.payments.v1 import payments_pb2
 from prometheus_client import CollectorRegistry, generate_latest
 
-from cluster.setup.certificates import ensure_certificates, tls_paths
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_client import Client, TlsFiles
 from tests.kibubu_client.scripted import NOT_LEADER, ScriptedNode
 from tests.ussd_edge.wires import CODE

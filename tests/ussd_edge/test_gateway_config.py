@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.setup.certificates import ensure_certificates
+from kibubu_admin.access.certificates import ensure_certificates
 from kibubu_process.config import ConfigError
 from tests.ussd_edge.test_config import write
 from ussd_edge.config import EdgeConfig, load_config

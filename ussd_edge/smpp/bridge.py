@@ -17,7 +17,7 @@ from ussd_edge.gateways.seam import SECRET_HEADER
 from ussd_edge.smpp import ussd
 from ussd_edge.smpp.connection import LinkError
 from ussd_edge.smpp.link import NotBoundError, SmppLink
-from ussd_edge.smpp.ussd import IN_FLIGHT_MAX, Answer, Delivered, LinkSettings
+from ussd_edge.smpp.ussd import IN_FLIGHT_MAX, Delivered, LinkSettings, UssdReply
 
 EDGE_TIMEOUT_S = 10.0
 SCREEN_S_MAX = 10.0  # for handing a screen to the centre: after that the network has given up on it
@@ -90,10 +90,10 @@ class Bridge:
         elif answer["silent"]:
             self._metrics.steps.labels("ended").inc()
         else:
-            is_shown = await self._show(Answer(delivered, answer["text"], bool(answer["ends"])))
+            is_shown = await self._show(UssdReply(delivered, answer["text"], bool(answer["ends"])))
             self._metrics.steps.labels("answered" if is_shown else "lost").inc()
 
-    async def _show(self, answer: Answer) -> bool:
+    async def _show(self, answer: UssdReply) -> bool:
         """Sends a screen again only if it surely was not taken: shown twice, it would be answered twice."""
         fields = ussd.submitted(answer, self._settings)
         with contextlib.suppress(LinkError, TimeoutError):

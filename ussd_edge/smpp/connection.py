@@ -33,7 +33,7 @@ class LinkError(Exception):
     """No answer came: nobody knows whether the centre has taken the request."""
 
 
-class Response(Struct, frozen=True, gc=False):
+class SmppResponse(Struct, frozen=True, gc=False):
     status: int
     message_id: str
 
@@ -46,7 +46,7 @@ class Connection:
         self._reader, self._writer, self._take = reader, writer, take
         self._sequence = self._pdus_read = 0
         # By sequence, with the time at which each is given up; None = the connection ended.
-        self._awaited: dict[int, tuple[asyncio.Future[Response | None], float]] = {}
+        self._awaited: dict[int, tuple[asyncio.Future[SmppResponse | None], float]] = {}
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         self._gathered: list[bytes] = []
@@ -67,11 +67,11 @@ class Connection:
             raise LinkError("the connection has ended")
         return self._sequence
 
-    async def ask(self, name: str, **fields: object) -> Response:
+    async def ask(self, name: str, **fields: object) -> SmppResponse:
         """Many may wait at once, and the centre may answer in any order. Raises LinkError."""
         return await self._answer(name, self.post(name, **fields))
 
-    def submit(self, body: bytes) -> Awaitable[Response]:
+    def submit(self, body: bytes) -> Awaitable[SmppResponse]:
         """As `ask`, of a submit_sm that is packed already. All of one turn of the loop leave in one write."""
         if not self._gathered:
             self._loop.call_soon(self._flush)
@@ -88,8 +88,8 @@ class Connection:
             self._write(b"".join(self._gathered))
             self._gathered.clear()
 
-    async def _answer(self, name: str, sequence: int) -> Response:
-        awaited: asyncio.Future[Response | None] = self._loop.create_future()
+    async def _answer(self, name: str, sequence: int) -> SmppResponse:
+        awaited: asyncio.Future[SmppResponse | None] = self._loop.create_future()
         self._awaited[sequence], pdus_read = (awaited, self._loop.time() + TIMEOUT_S), self._pdus_read
         if self._timer is None:
             self._timer = self._loop.call_later(TIMEOUT_S, self._time_out)
@@ -166,7 +166,7 @@ class Connection:
             status = consts.SMPP_ESME_RUNKNOWNERR  # a refusal, even without a reason
         awaited, _ = self._awaited.get(sequence, (None, 0))
         if awaited is not None and not awaited.done():
-            awaited.set_result(Response(status, body.partition(b"\0")[0].decode("ascii", "replace")))
+            awaited.set_result(SmppResponse(status, body.partition(b"\0")[0].decode("ascii", "replace")))
         if status == consts.SMPP_ESME_RINVBNDSTS:  # the centre has forgotten our bind
             self._hang_up()
 

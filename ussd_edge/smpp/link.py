@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from ussd_edge.smpp.connection import TIMEOUT_S, Connection, LinkError, Response
+from ussd_edge.smpp.connection import TIMEOUT_S, Connection, LinkError, SmppResponse
 from ussd_edge.smpp.deliver_sm import DeliverSm
 
 PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 30.0  # between two times that we bind
@@ -62,7 +62,7 @@ class SmppLink:
             self._binding = asyncio.create_task(self._stay_bound())
         return self._binding
 
-    async def submit(self, **fields: object) -> Response:
+    async def submit(self, **fields: object) -> SmppResponse:
         """Without a connection it waits for the next bind and does not hasten it, for centres lock out who binds too
         often. Raises LinkError."""
         return await (await self.bound()).ask("submit_sm", **fields)

@@ -42,13 +42,13 @@ class Delivered:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class UssdReply:
     to: Delivered
     text: str
     ends: bool
 
 
-def submitted(answer: Answer, settings: LinkSettings) -> dict[str, object]:
+def submitted(answer: UssdReply, settings: LinkSettings) -> dict[str, object]:
     """The fields of its submit_sm."""
     (message, coding), to = encoded(answer.text, settings.alphabet), answer.to
     fields = {

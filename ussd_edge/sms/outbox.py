@@ -26,7 +26,7 @@ from ussd_edge.sms.metrics import Followed, Metrics
 from ussd_edge.sms.nodes_time import NodesTime
 from ussd_edge.sms.pace import Pace
 from ussd_edge.sms.places import first_position
-from ussd_edge.sms.queue import Queue, Waiting
+from ussd_edge.sms.queue import Queue, QueuedSms
 from ussd_edge.sms.seam import SmsGateway
 from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.share import EVERYTHING, Share
@@ -66,7 +66,7 @@ class Outbox:
         self._queue, self._pace = Queue(), Pace(settings.texts_per_second_max / share.count)
         self._on_their_way = self._lag = 0
         self._attempts: dict[str, asyncio.Task[None]] = {}  # by id; none raises, so they need no task group
-        self._ended: list[tuple[Waiting, Outcome]] = []  # with what became of the attempt, not noted yet
+        self._ended: list[tuple[QueuedSms, Outcome]] = []  # with what became of the attempt, not noted yet
         self._parts_taken: dict[str, int] = {}  # by id, not noted yet
         self._oldest_ns = 0
         self._brings_back = True  # as long as there may be texts that are not too old any more
@@ -132,7 +132,7 @@ class Outbox:
                 place = self._source.share.next_place((page.next_position, page.next_offset))
                 self._store.take_in(*place, texts)
                 self._lag = max(page.applied_position + 1 - place[0], 0)
-                self._add([Waiting(sms) for sms in texts])
+                self._add([QueuedSms(sms) for sms in texts])
                 if place != (page.next_position, page.next_offset):
                     return
 
@@ -148,7 +148,7 @@ class Outbox:
             self._brings_back = bool(found)
             self._add(found)
 
-    def _add(self, texts: list[Waiting]) -> None:
+    def _add(self, texts: list[QueuedSms]) -> None:
         now_s = self._monotonic()
         for one in texts:
             self._queue.add(one, now_s)
@@ -197,7 +197,7 @@ class Outbox:
             return True
         return self._clock_ns() - self._oldest_ns <= self._age_ns_max
 
-    async def _send_one(self, one: Waiting) -> None:
+    async def _send_one(self, one: QueuedSms) -> None:
         def on_part(count: int) -> None:
             one.sms = replace(one.sms, parts_taken=count)
             self._parts_taken[one.sms.id] = count
@@ -206,7 +206,7 @@ class Outbox:
         self._end(one, await attempt(self._gateway, one, on_part, self._pace, self._monotonic))
         del self._attempts[one.sms.id]
 
-    def _end(self, one: Waiting, outcome: Outcome) -> None:
+    def _end(self, one: QueuedSms, outcome: Outcome) -> None:
         self._ended.append((one, outcome))
         self._changed.set()
 

@@ -15,14 +15,14 @@ _Place = tuple[float, int, str]  # when it is due, its number in the line, its i
 
 
 @dataclass(slots=True)
-class Waiting:
+class QueuedSms:
     sms: Sms
     attempts: int = 0
 
 
 class Queue:
     def __init__(self) -> None:
-        self._waiting: dict[str, Waiting] = {}  # by id, in the order in which they came
+        self._waiting: dict[str, QueuedSms] = {}  # by id, in the order in which they came
         self._line: deque[_Place] = deque()  # of what came in the order in which it is due: nearly all
         self._due: list[_Place] = []  # a heap of the rest
         self._numbers = itertools.count()
@@ -42,7 +42,7 @@ class Queue:
     def next_due_s(self) -> float:
         return min((places[0][0] for places in (self._line, self._due) if places), default=float("inf"))
 
-    def add(self, one: Waiting, due_s: float) -> None:
+    def add(self, one: QueuedSms, due_s: float) -> None:
         if one.sms.id not in self._waiting:
             self._waiting[one.sms.id] = one
             if self._line and due_s < self._line[-1][0]:
@@ -50,7 +50,7 @@ class Queue:
             else:
                 self._line.append((due_s, next(self._numbers), one.sms.id))
 
-    def take(self, now_s: float) -> Waiting | None:
+    def take(self, now_s: float) -> QueuedSms | None:
         """One to be sent now; `done`, `again` or `put_back` must follow."""
         while (place := self._pop(now_s)) is not None:
             one = self._waiting[place[2]]
@@ -59,19 +59,19 @@ class Queue:
             self._behind.setdefault(one.sms.msisdn, deque()).append(place)
         return None
 
-    def done(self, one: Waiting) -> None:
+    def done(self, one: QueuedSms) -> None:
         """Removes a text that needs no further attempt."""
         del self._waiting[one.sms.id]
         self._serve_next(one.sms.msisdn)
 
-    def again(self, one: Waiting, due_s: float) -> None:
+    def again(self, one: QueuedSms, due_s: float) -> None:
         """It failed. Those behind it wait for a few more tries, not for a text that never gets through."""
         one.attempts += 1
         self._put(one, due_s)
         if one.attempts >= IN_ORDER_ATTEMPTS:
             self._serve_next(one.sms.msisdn)
 
-    def put_back(self, one: Waiting, now_s: float) -> None:
+    def put_back(self, one: QueuedSms, now_s: float) -> None:
         """The gateway takes nothing at present. That counts as no try, and no later text to the phone overtakes it."""
         self._put(one, now_s)
 
@@ -81,7 +81,7 @@ class Queue:
             return line.popleft() if line[0][0] <= now_s else None
         return heapq.heappop(due) if due and due[0][0] <= now_s else None
 
-    def _put(self, one: Waiting, due_s: float) -> None:
+    def _put(self, one: QueuedSms, due_s: float) -> None:
         heapq.heappush(self._due, (due_s, next(self._numbers), one.sms.id))
 
     def _serve_next(self, msisdn: str) -> None:

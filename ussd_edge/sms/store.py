@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from ussd_edge.sms.limits import TOO_OLD_KEPT_MAX
-from ussd_edge.sms.queue import Waiting
+from ussd_edge.sms.queue import QueuedSms
 from ussd_edge.sms.seam import Sms
 
 _SCHEMA = """
@@ -82,12 +82,12 @@ class OutboxStore:
             self._db.executemany("INSERT OR IGNORE INTO waiting (id, msisdn, text, made_ns) VALUES (?, ?, ?, ?)", rows)
             self._db.execute("INSERT OR REPLACE INTO cursor VALUES (1, ?, ?)", (position, offset))
 
-    def all_waiting(self) -> list[tuple[Waiting, int]]:
+    def all_waiting(self) -> list[tuple[QueuedSms, int]]:
         """Each text with the machine's time in ms at which it is due, the oldest first."""
         rows = self._db.execute(
             f"SELECT {_TEXT}, parts_taken, attempts, due_ms FROM waiting ORDER BY {_AS_IN_THE_FEED}"
         )
-        return [(Waiting(Sms(*row[:5]), row[5]), row[6]) for row in rows]
+        return [(QueuedSms(Sms(*row[:5]), row[5]), row[6]) for row in rows]
 
     def waiting_ids(self) -> list[str]:
         return [row[0] for row in self._db.execute("SELECT id FROM waiting")]
@@ -133,7 +133,7 @@ class OutboxStore:
                 "UPDATE waiting SET parts_taken = ? WHERE id = ?", [(count, one) for one, count in parts_taken]
             )
 
-    def bring_back(self, since_ns: int, limit: int) -> list[Waiting]:
+    def bring_back(self, since_ns: int, limit: int) -> list[QueuedSms]:
         """Queues again the texts that were too old, but are within an age limit that has been raised."""
         with self._db:
             self._db.execute("BEGIN IMMEDIATE")
@@ -145,7 +145,7 @@ class OutboxStore:
             )
             self._db.executemany("DELETE FROM too_old WHERE number = ?", [row[:1] for row in rows])
         self.changes += len(rows)
-        return [Waiting(Sms(*row[1:])) for row in rows]
+        return [QueuedSms(Sms(*row[1:])) for row in rows]
 
     def forget_too_old(self, before_ns: int) -> None:
         """Deletes the unsent texts from before this time, and all but the newest TOO_OLD_KEPT_MAX."""

@@ -8,7 +8,7 @@ from kibubu.business.v1.callbacks_pb2 import Event, Registration, Verdict
 from kibubu.payments.v1 import payments_pb2
 
 from api_edge.amounts import amount_text
-from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
+from api_edge.callback_addresses import URL_CHARACTERS_MAX
 from api_edge.dialects.daraja.context import choice, own_account, timestamp
 from api_edge.dialects.daraja.stk import ACCOUNT_KINDS
 from api_edge.fields import Fields

@@ -23,7 +23,7 @@ Kind = Literal["stk", "b2c", "b2b", "reversal", "enquiry"]
 _ID = re.compile(r"(?:ws_CO|AG_[0-9]{8})_([0-9a-f]{32})")
 
 
-class Context(msgspec.Struct, frozen=True, omit_defaults=True):
+class DarajaContext(msgspec.Struct, frozen=True, omit_defaults=True):
     """It is stored for ever, so a new field needs a default."""
 
     kind: Kind
@@ -32,8 +32,8 @@ class Context(msgspec.Struct, frozen=True, omit_defaults=True):
     parameters: dict[str, str | int] = {}  # the answer to an enquiry
 
 
-def context_of(operation: Operation) -> Context:
-    return msgspec.json.decode(operation.context, type=Context)
+def context_of(operation: Operation) -> DarajaContext:
+    return msgspec.json.decode(operation.context, type=DarajaContext)
 
 
 def checkout_id(operation: Operation) -> str:

@@ -15,10 +15,10 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.keys_pb2 import RIGHT_READ
 from kibubu.business.v1.operations_pb2 import Answer, Notice, Operation, Order, Pay, Reverse
 
-from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
+from api_edge.callback_addresses import URL_CHARACTERS_MAX
 from api_edge.dialects.daraja import results
 from api_edge.dialects.daraja.context import (
-    Context,
+    DarajaContext,
     Kind,
     choice,
     conversation_id,
@@ -135,10 +135,10 @@ def _result_url(fields: Fields) -> str:
     return fields.text("ResultURL", length_max=URL_CHARACTERS_MAX)
 
 
-def _context(request: Request, fields: Fields, kind: Kind, parameters: dict[str, str | int]) -> Context:
+def _context(request: Request, fields: Fields, kind: Kind, parameters: dict[str, str | int]) -> DarajaContext:
     timeout_url = fields.text("QueueTimeOutURL", "", length_max=URL_CHARACTERS_MAX)
     occasion = fields.text("Occasion" if "Occasion" in fields else "Occassion", "", or_number=True)  # Daraja has both
-    return Context(kind, request.checked_url(timeout_url, "QueueTimeOutURL"), occasion, parameters)
+    return DarajaContext(kind, request.checked_url(timeout_url, "QueueTimeOutURL"), occasion, parameters)
 
 
 async def _move(

@@ -10,7 +10,7 @@ from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_FAILED, STA
 
 from api_edge.amounts import amount_number, amount_text
 from api_edge.dialects.daraja.codes import result_of
-from api_edge.dialects.daraja.context import Context, context_of, conversation_id, public_name, timestamp
+from api_edge.dialects.daraja.context import DarajaContext, context_of, conversation_id, public_name, timestamp
 from api_edge.seam import Rendered, json_bytes
 from kibubu_process.country_clock import clock_of
 
@@ -41,7 +41,7 @@ def _items(values: Mapping[str, object]) -> list[dict[str, object]]:
     return [{"Key": key, "Value": value} for key, value in values.items()]
 
 
-def _references(operation: Operation, context: Context) -> object:
+def _references(operation: Operation, context: DarajaContext) -> object:
     """Daraja has a list for B2B, and a single item elsewhere."""
     item = {"Occasion": context.occasion} if context.occasion else {"QueueTimeoutURL": context.timeout_url}
     if context.kind == "b2b":

@@ -9,10 +9,10 @@ from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, STATE_COMPLETED, Answer, Operation, Order, Pay
 
 from api_edge.amounts import amount_number
-from api_edge.callbacks.addresses import URL_CHARACTERS_MAX
+from api_edge.callback_addresses import URL_CHARACTERS_MAX
 from api_edge.dialects.daraja.codes import result_of
 from api_edge.dialects.daraja.context import (
-    Context,
+    DarajaContext,
     checkout_id,
     choice,
     operation_id_in,
@@ -30,7 +30,7 @@ ACCOUNT_KINDS = {"CustomerPayBillOnline": "paybill", "CustomerBuyGoodsOnline": "
 _SUCCESS = "Success. Request accepted for processing"
 ACCEPTED = {"ResponseCode": "0", "ResponseDescription": _SUCCESS, "CustomerMessage": _SUCCESS}
 FOUND = {"ResponseCode": "0", "ResponseDescription": "The service request has been accepted successfully"}
-_CONTEXT = json_bytes(Context("stk"))
+_CONTEXT = json_bytes(DarajaContext("stk"))
 
 
 async def push(request: Request) -> Response:

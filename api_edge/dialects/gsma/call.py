@@ -14,9 +14,9 @@ from kibubu.business.v1.accounts_pb2 import Account, GetAccountRequest, Window
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Operation, Order
 
-from api_edge.dialects.gsma.context import Context, Resource, context_of
+from api_edge.dialects.gsma.context import GsmaContext, Resource, context_of
 from api_edge.dialects.gsma.errors import malformed, unknown
-from api_edge.dialects.gsma.interface import NAME, Endpoint, Json
+from api_edge.dialects.gsma.interface import NAME, GsmaEndpoint, Json
 from api_edge.dialects.gsma.readers import Reader
 from api_edge.dialects.gsma.rights import rights_for
 from api_edge.dialects.gsma.states import first_state
@@ -35,7 +35,7 @@ _canonical = msgspec.json.Encoder(order="sorted").encode
 @dataclass(slots=True)
 class Call:
     request: Request
-    endpoint: Endpoint
+    endpoint: GsmaEndpoint
     parameters: Json  # of path, query and headers, by the specification's names
     body: Any
 
@@ -118,7 +118,7 @@ class Call:
         return operation
 
     async def accept(
-        self, context: Context, translate: Callable[[], Order | Awaitable[Order]], short_code: str = ""
+        self, context: GsmaContext, translate: Callable[[], Order | Awaitable[Order]], short_code: str = ""
     ) -> Response:
         """Whatever is valid by the specification is answered 202. What cannot be translated fails as an operation, so
         that it has a request state and a callback like any other."""

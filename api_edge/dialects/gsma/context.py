@@ -16,7 +16,7 @@ _NOT_KEPT = frozenset(("oneTimeCode", "idNumber", "dateOfBirth", "fees"))
 _WITH_PERSONS = frozenset(("senderKyc", "recipientKyc", "identity", "identityKyc", "idDocument"))
 
 
-class Context(msgspec.Struct, array_like=True, frozen=True):
+class GsmaContext(msgspec.Struct, array_like=True, frozen=True):
     """It is stored as an array, so new members go to the end and have defaults."""
 
     version: int = 1
@@ -27,12 +27,12 @@ class Context(msgspec.Struct, array_like=True, frozen=True):
     is_patch: bool = False
 
 
-_decode = msgspec.json.Decoder(Context).decode
+_decode = msgspec.json.Decoder(GsmaContext).decode
 
 
-def context_of(holder: Operation | Consent) -> Context:
+def context_of(holder: Operation | Consent) -> GsmaContext:
     """An empty one for what was made in another dialect, or on a phone."""
-    return _decode(holder.context) if holder.dialect == NAME and holder.context else Context()
+    return _decode(holder.context) if holder.dialect == NAME and holder.context else GsmaContext()
 
 
 def echo_of(value: Any) -> Any:

@@ -11,7 +11,7 @@ NAME = "gsma"
 Json = dict[str, Any]
 
 
-class Endpoint(msgspec.Struct, frozen=True):
+class GsmaEndpoint(msgspec.Struct, frozen=True):
     """An operation of the specification. `request` and `callback` name schemas."""
 
     method: str
@@ -26,7 +26,7 @@ class Endpoint(msgspec.Struct, frozen=True):
 
 class _Interface(msgspec.Struct):
     source: str
-    operations: dict[str, Endpoint]
+    operations: dict[str, GsmaEndpoint]
     parameters: dict[str, Json]
     schemas: dict[str, Json]
 

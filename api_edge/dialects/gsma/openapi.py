@@ -3,7 +3,15 @@
 from __future__ import annotations
 
 from api_edge.dialects.gsma.call import COUNT_IS_CUT
-from api_edge.dialects.gsma.interface import ENDPOINTS, PARAMETERS, SCHEMAS, SOURCE, Endpoint, Json, schema_reference
+from api_edge.dialects.gsma.interface import (
+    ENDPOINTS,
+    PARAMETERS,
+    SCHEMAS,
+    SOURCE,
+    GsmaEndpoint,
+    Json,
+    schema_reference,
+)
 from api_edge.dialects.gsma.routes import TOKEN_PATH, handler_of, is_public
 
 TITLE = "GSMA Mobile Money API 1.2"
@@ -91,7 +99,7 @@ def _errors() -> Json:
     return {status: {"description": meaning, **error} for status, meaning in _ERRORS.items()}
 
 
-def _operation(name: str, endpoint: Endpoint) -> Json:
+def _operation(name: str, endpoint: GsmaEndpoint) -> Json:
     # A decision about a transaction is made at once, which the specification allows beside 202.
     status = 204 if name == "transactionsTransactionReferencePATCH" else endpoint.status
     operation: Json = {
@@ -113,7 +121,7 @@ def _operation(name: str, endpoint: Endpoint) -> Json:
     return operation
 
 
-def _answer(endpoint: Endpoint, status: int) -> Json:
+def _answer(endpoint: GsmaEndpoint, status: int) -> Json:
     answer, schema = {"description": _ANSWERS[status]}, endpoint.response
     if schema is None or status == 204:
         return answer

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_REVERSE, Right
 
-from api_edge.dialects.gsma.context import Context
+from api_edge.dialects.gsma.context import GsmaContext
 
 
-def rights_for(context: Context) -> tuple[Right.ValueType, ...]:
+def rights_for(context: GsmaContext) -> tuple[Right.ValueType, ...]:
     """The key needs at least one of the returned rights."""
     match context.resource, context.echo.get("type"):
         case "batch", _:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from api_edge.dialects.gsma.call import Call
-from api_edge.dialects.gsma.interface import ENDPOINTS, PARAMETERS, Endpoint
+from api_edge.dialects.gsma.interface import ENDPOINTS, PARAMETERS, GsmaEndpoint
 from api_edge.dialects.gsma.readers import named_reader, reader
 from api_edge.dialects.gsma.resources import (
     accounts,
@@ -88,17 +88,17 @@ _PLACES: dict[str, Callable[[Request, str], Any]] = {
 }
 
 
-def handler_of(endpoint: Endpoint) -> Handler:
+def handler_of(endpoint: GsmaEndpoint) -> Handler:
     """The two ways to name an account in a path share theirs."""
     path = re.sub(r"(/\{\w+\})+", "/*", endpoint.path)
     return _HANDLERS[f"{endpoint.method} {path}"]
 
 
-def is_public(endpoint: Endpoint) -> bool:
+def is_public(endpoint: GsmaEndpoint) -> bool:
     return handler_of(endpoint) is supporting.get_heartbeat
 
 
-def _route(name: str, endpoint: Endpoint) -> Route:
+def _route(name: str, endpoint: GsmaEndpoint) -> Route:
     handler = handler_of(endpoint)
     described = [PARAMETERS[parameter] for parameter in endpoint.parameters]
     readers = [(one["name"], _PLACES[one["in"]], reader(one["schema"])) for one in described]

@@ -7,7 +7,7 @@ from urllib.parse import quote
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.operations_pb2 import Operation
 
-from api_edge.dialects.gsma.context import Context, context_of
+from api_edge.dialects.gsma.context import GsmaContext, context_of
 from api_edge.dialects.gsma.errors import FIELDS, TEXT_CHARACTERS_MAX, error_object
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.times import time_text
@@ -48,7 +48,7 @@ _OWN_FIELDS = {
 }  # fmt: skip
 
 
-def object_reference(operation: Operation, context: Context) -> str:
+def object_reference(operation: Operation, context: GsmaContext) -> str:
     """It never changes. Clients take all after the seventh character of a new account's for its phone number; a
     registration that was refused at once has no account, and is found by its own id in that place."""
     if context.resource == "account" and not context.is_patch and operation.ended_at_once and has_failed(operation):
@@ -66,7 +66,7 @@ def link_of(operation: Operation) -> str:
     return quote(_LINKS[context.resource].format(account=context.account, reference=reference), safe="/@$+")
 
 
-def first_state(operation: Operation, context: Context) -> Json:
+def first_state(operation: Operation, context: GsmaContext) -> Json:
     """The body of the 202. It has only what never changes, so that a repeat gets the same bytes."""
     return {
         "serverCorrelationId": reference_of(operation.operation_id),
@@ -89,7 +89,7 @@ def request_state(operation: Operation) -> Json:
     return state
 
 
-def _error(operation: Operation, context: Context) -> Json:
+def _error(operation: Operation, context: GsmaContext) -> Json:
     error = error_object(operation.refusal, operation.end_time_ns, FIELDS | _OWN_FIELDS.get(context.resource, {}))
     parties = [*context.echo.get("debitParty", ()), *context.echo.get("creditParty", ())]
     if error["errorCode"] == "noMandateAuthority" and value_of(parties, "linkref"):

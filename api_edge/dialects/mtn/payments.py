@@ -29,7 +29,7 @@ _STATUSES = {
 _NOTES = ("externalId", "payerMessage", "payeeNote")
 
 
-class Context(msgspec.Struct, frozen=True):
+class MtnContext(msgspec.Struct, frozen=True):
     """It is stored for ever, so a new field needs a default."""
 
     resource: str  # as collection/requesttopay
@@ -97,7 +97,7 @@ async def create(resource: str, read_order: ReadOrder, request: Request) -> Resp
     echo = {"amount": str(fields.value("amount")), "currency": fields.text("currency"), **notes}
     await request.submit(
         order, key, callback_url=url, callback_field="X-Callback-Url",
-        context=json_bytes(Context(resource, echo)), content=json_bytes([resource, notes, url]),
+        context=json_bytes(MtnContext(resource, echo)), content=json_bytes([resource, notes, url]),
     )  # fmt: skip
     return Response(202, content_type="text/plain")
 
@@ -118,8 +118,8 @@ async def find(request: Request, fields: Fields, name: str, resource: str) -> Op
     raise not_found(name, f"no {resource} has it")
 
 
-def context_of(operation: Operation) -> Context:
-    return msgspec.json.decode(operation.context, type=Context)
+def context_of(operation: Operation) -> MtnContext:
+    return msgspec.json.decode(operation.context, type=MtnContext)
 
 
 def callback(event: Event) -> Rendered | None:

@@ -6,7 +6,7 @@ from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.operations_pb2 import Notice, Operation, Order
 
 from api_edge.credentials import secret_credential, usual_credential
-from api_edge.dialects.mtn.payments import Context, context_of, find
+from api_edge.dialects.mtn.payments import MtnContext, context_of, find
 from api_edge.dialects.mtn.reading import reference_id
 from api_edge.fields import Fields
 from api_edge.request import Request
@@ -30,7 +30,7 @@ async def token(request: Request) -> Response:
 async def create(request: Request) -> Response:
     request.require_sandbox()
     user = {"providerCallbackHost": request.fields().text("providerCallbackHost"), "targetEnvironment": "sandbox"}
-    context = json_bytes(Context(_RESOURCE, user))
+    context = json_bytes(MtnContext(_RESOURCE, user))
     await request.submit(Order(notice=Notice()), reference_id(request), context=context, content=context)
     return Response(201, content_type="text/plain")
 

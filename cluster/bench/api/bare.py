@@ -7,7 +7,7 @@ import sys
 import falcon.asgi
 
 from api_edge.limits import CONNECTIONS_MAX
-from cluster.layout import LOOPBACK
+from kibubu_admin.layout import LOOPBACK
 from kibubu_process import http
 from kibubu_process.small_calls import rest_collector
 

@@ -26,23 +26,23 @@ import uvloop
 from kibubu.ledger.v1.ledger_pb2 import LookupAccountsRequest
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_REQUEST, MakePaymentRequest
 
+from cluster.bench.accounts import make_customers
 from cluster.bench.api.receivers import url_of
 from cluster.bench.api.senders import _Connection
 from cluster.bench.api.servers import another_edge
 from cluster.bench.api.shops import Shop, _headers, open_shop
 from cluster.bench.load import Payers, Tally
-from cluster.bench.measured import Run
+from cluster.bench.measurement import Run
 from cluster.bench.meters import Meter
-from cluster.bench.people import make_customers
 from cluster.bench.repeats import CLIENT_DEADLINE_S, run_once, warm_up
 from cluster.bench.ussd import whole_answer
-from cluster.calls import operator_caller
 from cluster.clients import operator_client
 from cluster.environment import layout_from_environment
-from cluster.layout import LOOPBACK
-from cluster.operations.health import find_leader
+from cluster.harness.temporary_cluster import temporary_cluster
 from cluster.setup.demo import DEMO_PIN
-from cluster.temporary import temporary_cluster
+from kibubu_admin.calls import operator_caller
+from kibubu_admin.layout import LOOPBACK
+from kibubu_admin.nodes.health import find_leader
 from kibubu_client import Client
 from kibubu_process.settings import host_and_port
 
@@ -90,7 +90,7 @@ def _minor(amount: str) -> int:
 _read_accepted, _read_callback = msgspec.json.Decoder(_Accepted).decode, msgspec.json.Decoder(_Callback).decode
 
 
-class _Receiver(asyncio.Protocol):
+class _CheckoutReceiver(asyncio.Protocol):
     def __init__(self, journeys: Journeys, shop: Shop, stack: AsyncExitStack) -> None:
         self._journeys, self._shop, self._stack = journeys, shop, stack
         self._data = b""
@@ -177,7 +177,7 @@ async def checked_journeys(
         stack.push_async_callback(journeys.close)
         for shop, listener in zip(shops, listeners, strict=True):
             server = await asyncio.get_running_loop().create_server(
-                partial(_Receiver, journeys, shop, stack), sock=listener.dup(), backlog=_BACKLOG
+                partial(_CheckoutReceiver, journeys, shop, stack), sock=listener.dup(), backlog=_BACKLOG
             )
             stack.callback(server.close)
         yield journeys

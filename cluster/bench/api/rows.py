@@ -17,14 +17,14 @@ from cluster.bench.api.senders import HttpLoad
 from cluster.bench.api.servers import Server, another_edge, bare_endpoint
 from cluster.bench.api.shops import Shop, check_requests, open_shop, pay_shops, requests_to_pay
 from cluster.bench.load import Payers, Tally
-from cluster.bench.measured import Bare, Run
+from cluster.bench.measurement import Baseline, Run
 from cluster.bench.meters import Meter, cost
-from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Pace, run_once, warm_up
-from cluster.bench.settings import API_CALLBACKS, API_JOURNEYS, RECEIVERS, Setting
-from cluster.calls import Caller
+from cluster.bench.repeats import ANSWER_S_MAX, CLIENT_DEADLINE_S, Timing, run_once, warm_up
+from cluster.bench.workloads import API_CALLBACKS, API_JOURNEYS, RECEIVERS, Workload
 from cluster.clients import operator_client
-from cluster.layout import EDGE, LOOPBACK, Layout
-from cluster.operations.health import find_leader
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import EDGE, LOOPBACK, Layout
+from kibubu_admin.nodes.health import find_leader
 from kibubu_client import Client
 
 RECEIVER_DELAY_S = 0.05
@@ -36,7 +36,7 @@ _LOOK_S = 0.01
 class ApiRows:
     """Nothing is made or started before the first of them, so that the other rows meet a ledger without businesses."""
 
-    def __init__(self, layout: Layout, caller: Caller, pace: Pace) -> None:
+    def __init__(self, layout: Layout, caller: Caller, pace: Timing) -> None:
         self._layout, self._caller, self._pace = layout, caller, pace
         self._listeners: list[socket.socket] = []
         self._shops: list[Shop] = []
@@ -46,7 +46,7 @@ class ApiRows:
         for listener in self._listeners:
             listener.close()
 
-    async def measure(self, setting: Setting, payers: Payers) -> tuple[list[Run], Bare | None]:
+    async def measure(self, setting: Workload, payers: Payers) -> tuple[list[Run], Baseline | None]:
         """Raises RuntimeError where the figures would mean nothing."""
         for number in range(len(self._shops), RECEIVERS):
             self._listeners.append(socket.create_server((LOOPBACK, 0)))
@@ -62,14 +62,14 @@ class ApiRows:
                 await self._requests(client, setting, payers)
             return await self._requests(client, setting, payers, self._best_per_s * setting.rate_share), None
 
-    async def _journeys(self, client: Client, setting: Setting, payers: Payers) -> list[Run]:
+    async def _journeys(self, client: Client, setting: Workload, payers: Payers) -> list[Run]:
         with another_edge(self._layout) as edge:
             meter, shops = self._meter(edge), self._shops
             async with checked_journeys(edge.address, client, shops, self._listeners, payers, setting.clients) as load:
                 await warm_up(load, self._pace.warm_up_s)
                 return [await run_once(load, meter, self._pace.seconds) for _ in range(self._pace.repeats)]
 
-    async def _requests(self, client: Client, setting: Setting, payers: Payers, per_second: float = 0.0) -> list[Run]:
+    async def _requests(self, client: Client, setting: Workload, payers: Payers, per_second: float = 0.0) -> list[Run]:
         before = await check_requests(client, self._shops)
         async with receiving(self._listeners, RECEIVER_DELAY_S):
             with another_edge(self._layout) as edge:
@@ -80,16 +80,16 @@ class ApiRows:
             self._best_per_s = statistics.median(run.tally.done / run.seconds for run in runs)
         return runs
 
-    async def _bare(self, setting: Setting, payers: Payers) -> Bare:
+    async def _bare(self, setting: Workload, payers: Payers) -> Baseline:
         with bare_endpoint(self._layout) as server:
             runs = await self._repeats(server, setting, payers)
-        return Bare(
+        return Baseline(
             statistics.median(run.tally.done / run.seconds for run in runs),
             statistics.median(run.tally.latencies.quantile_ms(0.5) for run in runs),
             statistics.median(run.cost.cpu_s[EDGE] * 1e6 / max(run.tally.done, 1) for run in runs),
         )
 
-    async def _repeats(self, server: Server, setting: Setting, payers: Payers, per_second: float = 0.0) -> list[Run]:
+    async def _repeats(self, server: Server, setting: Workload, payers: Payers, per_second: float = 0.0) -> list[Run]:
         meter = self._meter(server)
         load = HttpLoad(server.address, requests_to_pay(self._shops, payers), setting.clients, per_second)
         try:

@@ -7,8 +7,8 @@ import asyncio
 from collections.abc import Callable
 from typing import cast
 
+from cluster.bench.arrival_schedule import ArrivalSchedule
 from cluster.bench.load import Tally
-from cluster.bench.timetable import Timetable
 from cluster.bench.ussd import whole_answer
 from kibubu_process.settings import host_and_port
 
@@ -50,18 +50,18 @@ class HttpLoad:
         self._open = [one for one in self._open if not one.transport.is_closing()]
         while len(self._open) < self._connections:
             self._open.append((await loop.create_connection(_Connection, *self._address))[1])
-        tally, timetable = Tally(), Timetable(seconds, self._per_second)
-        await asyncio.gather(*(self._send(one, tally, timetable) for one in self._open))
+        tally, schedule = Tally(), ArrivalSchedule(seconds, self._per_second)
+        await asyncio.gather(*(self._send(one, tally, schedule) for one in self._open))
         return tally
 
     async def close(self) -> None:
         for connection in self._open:
             connection.transport.close()
 
-    async def _send(self, connection: _Connection, tally: Tally, timetable: Timetable) -> None:
-        while (due_s := await timetable.turn()) is not None:
+    async def _send(self, connection: _Connection, tally: Tally, schedule: ArrivalSchedule) -> None:
+        while (due_s := await schedule.turn()) is not None:
             answer = await connection.ask(self._request())
             if not answer.startswith(b"HTTP/1.1 202"):
                 tally.note_failure(answer.partition(b"\r\n")[0].decode(), due_s)
-            elif timetable.counts(tally.note_answer(due_s)):
+            elif schedule.counts(tally.note_answer(due_s)):
                 tally.done += 1

@@ -15,10 +15,10 @@ from kibubu.business.v1.operations_pb2 import STATE_FAILED, ListOperationsReques
 from kibubu.payments.v1 import payments_pb2
 
 from cluster.bench.load import PAID_MINOR, Payers
-from cluster.calls import Caller
 from cluster.operations import api_keys
 from cluster.setup.demo import DEMO_PIN, DemoAccount, create_accounts
-from cluster.vocabulary import AccountKind
+from kibubu_admin.calls import Caller
+from kibubu_admin.vocabulary import AccountKind
 from kibubu_client import Client, id_bytes, new_id
 
 REQUESTS_PER_S = 1_000_000  # a measurement meets the edge, not the key's limit

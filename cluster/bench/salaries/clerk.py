@@ -14,7 +14,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 
-from cluster.layout import HOME_VARIABLE, PORT_BASE_VARIABLE, PROJECT_ROOT, Layout
+from kibubu_admin.layout import HOME_VARIABLE, PORT_BASE_VARIABLE, PROJECT_ROOT, Layout
 
 
 class Clerk:

@@ -7,9 +7,9 @@ import random
 from dataclasses import dataclass
 from pathlib import Path
 
-from cluster.calls import Caller
 from cluster.setup.first_accounts import FirstAccount, create_accounts, look_up
-from cluster.vocabulary import AccountKind
+from kibubu_admin.calls import Caller
+from kibubu_admin.vocabulary import AccountKind
 
 FIRST_PHONE = 254_746_000_000
 FIRST_PAYBILL = 920_001

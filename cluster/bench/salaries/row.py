@@ -11,25 +11,25 @@ import time
 from contextlib import AsyncExitStack
 from dataclasses import replace
 
+from cluster.bench.arrival_schedule import ArrivalSchedule
 from cluster.bench.load import CallLoad, Payers, payment_call
-from cluster.bench.measured import Beside, Run
+from cluster.bench.measurement import BulkImpact, Run
 from cluster.bench.meters import Meter, cost
-from cluster.bench.repeats import CLIENT_DEADLINE_S, Pace, run_once, warm_up
+from cluster.bench.repeats import CLIENT_DEADLINE_S, Timing, run_once, warm_up
 from cluster.bench.salaries.clerk import Clerk, clerk_of
 from cluster.bench.salaries.payroll import Payroll, hire, new_employer, write_payroll
-from cluster.bench.settings import BESIDE_PER_SECOND, Setting
-from cluster.bench.timetable import Timetable
-from cluster.calls import Caller
+from cluster.bench.workloads import BESIDE_PER_SECOND, Workload
 from cluster.clients import operator_client
-from cluster.layout import Layout
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import Layout
 
 WARM_UP_ROWS = 500
 _CHECKER = "bench-checker"
 
 
 async def measure_salaries(
-    layout: Layout, caller: Caller, leader_id: str, setting: Setting, payers: Payers, pace: Pace
-) -> tuple[list[Run], Beside]:
+    layout: Layout, caller: Caller, leader_id: str, setting: Workload, payers: Payers, pace: Timing
+) -> tuple[list[Run], BulkImpact]:
     """Raises RuntimeError where a command fails, or somebody was not paid exactly once."""
     hire(caller, setting.batch)
     few = write_payroll(layout.home / "few-salaries.csv", min(setting.batch, WARM_UP_ROWS))
@@ -49,7 +49,7 @@ async def measure_salaries(
             runs.append(run)
             steps.append(steps_s)
             payroll.check_paid_once(before_minor, before_minor := payroll.balances_minor(caller))
-    return runs, Beside(
+    return runs, BulkImpact(
         calm_p99_ms=statistics.median(run.tally.latencies.quantile_ms(0.99) for run in calm),
         calm_calls=min(run.tally.latencies.total for run in calm),
         calm_cores=statistics.median(sum(run.cost.cpu_s.values()) / run.seconds for run in calm),
@@ -60,12 +60,12 @@ async def measure_salaries(
 async def _beside(
     others: CallLoad, meter: Meter, clerk: Clerk, payroll: Payroll, employer: str
 ) -> tuple[Run, dict[str, float]]:
-    before, timetable = meter.read(), Timetable(math.inf, BESIDE_PER_SECOND)
-    paying = asyncio.create_task(others.follow(timetable))
+    before, schedule = meter.read(), ArrivalSchedule(math.inf, BESIDE_PER_SECOND)
+    paying = asyncio.create_task(others.follow(schedule))
     try:
         steps_s = await _pay(clerk, payroll, employer)
     finally:
-        timetable.end_s = time.perf_counter()
+        schedule.end_s = time.perf_counter()
         spent = cost(before, meter.read())  # what is due within the next moments is no part of it
         tally = await paying
     return Run(

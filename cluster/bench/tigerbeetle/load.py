@@ -13,8 +13,8 @@ from tigerbeetle.bindings import Operation
 from cluster.bench.feed import TransferFeed
 from cluster.bench.load import CallLoad, Tally
 from cluster.bench.peers import PeerError
-from cluster.bench.settings import Setting
 from cluster.bench.tigerbeetle.session import CREATED, EVENTS_MAX, RESULT, TRANSFER, Session
+from cluster.bench.workloads import Workload
 from kibubu_client.records import Records
 
 SESSIONS_MAX = 4  # each has one request on its way; Kibubu's leader has as many entries
@@ -33,7 +33,7 @@ def packed(transfers: Records) -> bytes:
     return made.tobytes()
 
 
-class Joining:
+class RequestBatcher:
     """What callers ask for within one turn of the loop is one packet: the library is called once for all of them."""
 
     def __init__(self, session: Session) -> None:
@@ -77,7 +77,7 @@ class Joining:
 
 
 class TransferLoad:
-    def __init__(self, sessions: Sequence[Session], setting: Setting, feed: TransferFeed) -> None:
+    def __init__(self, sessions: Sequence[Session], setting: Workload, feed: TransferFeed) -> None:
         """`feed`: of `packed` transfers."""
         self._sessions, self._setting, self._feed = sessions, setting, feed
         self._create = self._spread()
@@ -86,7 +86,7 @@ class TransferLoad:
     async def take_quickest_way(self, seconds: float) -> str:
         """One session makes the largest requests, and several keep more of them on their way."""
         ways = {
-            "one session, its calls joined": Joining(self._sessions[0]).create,
+            "one session, its calls joined": RequestBatcher(self._sessions[0]).create,
             f"{len(self._sessions)} sessions, the calls spread over them": self._spread(),
         }
         done = Counter[str]()
@@ -98,7 +98,7 @@ class TransferLoad:
         return quickest
 
     def _spread(self) -> Callable[[bytes], asyncio.Future[bytes]]:
-        turns = itertools.cycle([Joining(one).create for one in self._sessions])
+        turns = itertools.cycle([RequestBatcher(one).create for one in self._sessions])
         return lambda transfers: next(turns)(transfers)
 
     async def run(self, seconds: float) -> Tally:

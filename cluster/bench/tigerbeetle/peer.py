@@ -15,19 +15,19 @@ from tigerbeetle.bindings import AccountFlags, Operation
 from cluster.bench.feed import AMOUNT_MINOR, TransferFeed
 from cluster.bench.meters import FOLLOWERS, LEADER
 from cluster.bench.peers import PeerError
-from cluster.bench.settings import REPLICAS, SYNCED_REPLICAS, Setting
 from cluster.bench.tigerbeetle.load import SESSIONS_MAX, TransferLoad, check_created, packed
 from cluster.bench.tigerbeetle.replicas import CLUSTER_ID, Replicas, running_replicas
 from cluster.bench.tigerbeetle.session import ACCOUNT, EVENTS_MAX, NativeSession, Session
 from cluster.bench.wallets import OPENING_MINOR
-from cluster.packed import IdSource, fresh_batch, template
-from cluster.vocabulary import CODE_ISSUE, LEDGER_KES
+from cluster.bench.workloads import REPLICAS, SYNCED_REPLICAS, Workload
+from cluster.harness.packed_transfers import IdSource, fresh_batch, template
+from kibubu_admin.vocabulary import CODE_ISSUE, LEDGER_KES
 from kibubu_client.records import TRANSFER, Records
 
 ANSWER_WAIT_S = 60.0  # its client would wait for ever
 
 
-class Books:
+class PeerLedger:
     """Of accounts 1 to `accounts`; the next one issues their money. Its methods raise PeerError."""
 
     def __init__(self, connect: Callable[[], Session], accounts: int) -> None:
@@ -46,7 +46,7 @@ class Books:
         money = fresh_batch(form, self._ids, np.full(count, count + 1, np.uint64), np.array(self._numbers, np.uint64))
         check_created(self._ask(Operation.CREATE_TRANSFERS, money, packed))
 
-    def load(self, setting: Setting) -> TransferLoad:
+    def load(self, setting: Workload) -> TransferLoad:
         sessions = [self._connect() for _ in range(min(setting.clients, SESSIONS_MAX))]
         load = TransferLoad(sessions, setting, TransferFeed(self._numbers, setting.batch, ids=self._ids, pack=packed))
         self._loads.append((setting.batch, load))
@@ -88,7 +88,7 @@ class Books:
 
 
 class TigerBeetle:
-    def __init__(self, release: str, replicas: Replicas, books: Books) -> None:
+    def __init__(self, release: str, replicas: Replicas, books: PeerLedger) -> None:
         self._release, self._replicas, self._books = release, replicas, books
 
     def description(self) -> str:
@@ -102,7 +102,7 @@ class TigerBeetle:
         children = enumerate(self._replicas.children)
         return [(FOLLOWERS if number else LEADER, psutil.Process(child.pid)) for number, child in children]
 
-    async def load(self, setting: Setting) -> TransferLoad:
+    async def load(self, setting: Workload) -> TransferLoad:
         return self._books.load(setting)
 
     def check(self, done: int) -> str:
@@ -114,7 +114,7 @@ class TigerBeetle:
 def running(binary: Path, release: str, folder: Path, accounts: int) -> Iterator[TigerBeetle]:
     """Raises PeerError."""
     with running_replicas(binary, folder) as replicas:
-        books = Books(partial(NativeSession, CLUSTER_ID, replicas.addresses), accounts)
+        books = PeerLedger(partial(NativeSession, CLUSTER_ID, replicas.addresses), accounts)
         try:
             books.open()
             yield TigerBeetle(release, replicas, books)

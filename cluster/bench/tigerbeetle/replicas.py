@@ -16,9 +16,9 @@ from pathlib import Path
 import psutil
 
 from cluster.bench.peers import PeerError
-from cluster.bench.settings import REPLICAS
-from cluster.layout import LOOPBACK, free_port_base
-from cluster.operations.processes import log_tail
+from cluster.bench.workloads import REPLICAS
+from kibubu_admin.layout import LOOPBACK, free_port_base
+from kibubu_admin.nodes.processes import log_tail
 
 CLUSTER_ID = 25  # 0 is reserved for tests, and a replica warns of it
 VERSION_WAIT_S = 10.0

@@ -14,10 +14,9 @@ from pathlib import Path
 
 from cluster.bench.load import Tally
 from cluster.home import cache_folder, is_checkout
-from cluster.layout import PROJECT_ROOT, Layout
-from cluster.setup.certificates import tls_paths
-from cluster.setup.config_files import OPERATOR
-from cluster.vocabulary import CODE_BENCH, LEDGER_KES
+from kibubu_admin.access.certificates import tls_paths
+from kibubu_admin.layout import OPERATOR, PROJECT_ROOT, Layout
+from kibubu_admin.vocabulary import CODE_BENCH, LEDGER_KES
 from kibubu_client.channels import NODE, server_name
 
 FOLDER = Path(__file__).resolve().parent

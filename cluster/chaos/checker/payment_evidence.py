@@ -96,7 +96,7 @@ class StopAttempt:
 
 
 @dataclass(frozen=True, slots=True)
-class Seen:
+class PaymentEvent:
     """One event about a payment, as a node tells it. `repeated`: its id had been decided before."""
 
     position: int
@@ -132,7 +132,7 @@ class PaymentEvidence:
     `reserved`: what those have reserved in the end that are looked at for it."""
 
     attempts: Sequence[Attempt]
-    seen: Mapping[str, Sequence[Seen]]  # by node
+    seen: Mapping[str, Sequence[PaymentEvent]]  # by node
     own: Mapping[int, int] = field(default_factory=dict)
     holds: Mapping[int, int] = field(default_factory=dict)
     rows: Sequence[Row] = ()
@@ -153,5 +153,5 @@ class PaymentVerdict:
             self.problems.append(f"{rule}: {text}")
 
 
-def named(one: Seen) -> str:
+def named(one: PaymentEvent) -> str:
     return f"payment {one.payment_id:032x} of kind {one.kind} at position {one.position}"

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
+from cluster.chaos.checker.cancellations import check_questions, check_reserved, check_stops
 from cluster.chaos.checker.payment_evidence import (
     BULK,
     CASH_IN,
@@ -19,15 +20,14 @@ from cluster.chaos.checker.payment_evidence import (
     REVERSAL,
     VOUCHER,
     Attempt,
+    PaymentEvent,
     PaymentEvidence,
     PaymentRule,
     PaymentVerdict,
-    Seen,
     State,
     named,
 )
 from cluster.chaos.checker.records import Outcome
-from cluster.chaos.checker.second_thoughts import check_questions, check_reserved, check_stops
 
 
 def check_payments(evidence: PaymentEvidence) -> PaymentVerdict:
@@ -55,10 +55,12 @@ def check_payments(evidence: PaymentEvidence) -> PaymentVerdict:
     return verdict
 
 
-def _decided(seen: Sequence[Seen], verdict: PaymentVerdict) -> tuple[dict[int, Seen], dict[int, Seen]]:
+def _decided(
+    seen: Sequence[PaymentEvent], verdict: PaymentVerdict
+) -> tuple[dict[int, PaymentEvent], dict[int, PaymentEvent]]:
     """The questions that were asked, and the first decision about each payment: without one, or after its answer."""
-    challenged: dict[int, Seen] = {}
-    decided: dict[int, Seen] = {}
+    challenged: dict[int, PaymentEvent] = {}
+    decided: dict[int, PaymentEvent] = {}
     receipts: dict[str, int] = {}
     for one in seen:
         if one.repeated or one.state in ENDS:
@@ -75,7 +77,10 @@ def _decided(seen: Sequence[Seen], verdict: PaymentVerdict) -> tuple[dict[int, S
 
 
 def _check_attempts(
-    evidence: PaymentEvidence, challenged: Mapping[int, Seen], decided: Mapping[int, Seen], verdict: PaymentVerdict
+    evidence: PaymentEvidence,
+    challenged: Mapping[int, PaymentEvent],
+    decided: Mapping[int, PaymentEvent],
+    verdict: PaymentVerdict,
 ) -> None:
     by_id: dict[int, list[Attempt]] = defaultdict(list)
     for attempt in evidence.attempts:
@@ -93,7 +98,7 @@ def _check_attempts(
             verdict.add(PaymentRule.PHANTOM, named(stored))
 
 
-def _check_same(number: int, attempts: Sequence[Attempt], stored: Seen | None, verdict: PaymentVerdict) -> None:
+def _check_same(number: int, attempts: Sequence[Attempt], stored: PaymentEvent | None, verdict: PaymentVerdict) -> None:
     """All answers about one challenge or payment must agree with each other and with the log."""
     if any(_answer(one) != _answer(attempts[0]) for one in attempts):
         verdict.add(PaymentRule.RETRY_DIFFERS, f"payment {number:032x}: {sorted({one.status for one in attempts})}")
@@ -108,7 +113,7 @@ def _answer(one: Attempt) -> tuple[str, int, int, str]:
     return one.status, one.amount_minor, one.fee_minor, one.receipt
 
 
-def _check_answer(attempt: Attempt, stored: Seen, verdict: PaymentVerdict) -> None:
+def _check_answer(attempt: Attempt, stored: PaymentEvent, verdict: PaymentVerdict) -> None:
     has = (stored.status, stored.amount_minor, stored.fee_minor, stored.receipt)
     if _answer(attempt) != has or attempt.kind != stored.kind:
         verdict.add(PaymentRule.ANSWER_DIFFERS, f"{named(stored)}: told {_answer(attempt)}, has {has}")
@@ -117,7 +122,9 @@ def _check_answer(attempt: Attempt, stored: Seen, verdict: PaymentVerdict) -> No
         verdict.add(PaymentRule.CROSSED_DIFFERS, text)
 
 
-def _check_ends(seen: Sequence[Seen], decided: Mapping[int, Seen], verdict: PaymentVerdict) -> dict[int, State]:
+def _check_ends(
+    seen: Sequence[PaymentEvent], decided: Mapping[int, PaymentEvent], verdict: PaymentVerdict
+) -> dict[int, State]:
     """How what was reserved ended, by payment."""
     ends: dict[int, State] = {}
     for one in seen:
@@ -132,14 +139,14 @@ def _check_ends(seen: Sequence[Seen], decided: Mapping[int, Seen], verdict: Paym
     return ends
 
 
-def _taking(decided: Mapping[int, Seen], ended: set[int], *kinds: int) -> Iterator[Seen]:
+def _taking(decided: Mapping[int, PaymentEvent], ended: set[int], *kinds: int) -> Iterator[PaymentEvent]:
     """What took, or has reserved, of another payment."""
     for one in decided.values():
         if one.kind in kinds and one.state in (State.DONE, State.HELD) and one.payment_id not in ended:
             yield one
 
 
-def _check_reversals(decided: Mapping[int, Seen], ended: set[int], verdict: PaymentVerdict) -> None:
+def _check_reversals(decided: Mapping[int, PaymentEvent], ended: set[int], verdict: PaymentVerdict) -> None:
     taken: Counter[int] = Counter()
     for one in _taking(decided, ended, REVERSAL, REFUND):
         taken[one.original] += one.amount_minor
@@ -150,9 +157,9 @@ def _check_reversals(decided: Mapping[int, Seen], ended: set[int], verdict: Paym
             verdict.add(PaymentRule.REVERSED_TOO_MUCH, f"{minor} of payment {number:032x}, which was {most}")
 
 
-def _check_vouchers(decided: Mapping[int, Seen], moved: set[int], verdict: PaymentVerdict) -> None:
+def _check_vouchers(decided: Mapping[int, PaymentEvent], moved: set[int], verdict: PaymentVerdict) -> None:
     """The sender's money moves exactly when somebody is paid."""
-    paid: dict[int, list[Seen]] = defaultdict(list)
+    paid: dict[int, list[PaymentEvent]] = defaultdict(list)
     for one in decided.values():
         if one.kind == REDEMPTION and one.state is State.DONE:
             paid[one.original].append(one)
@@ -165,7 +172,7 @@ def _check_vouchers(decided: Mapping[int, Seen], moved: set[int], verdict: Payme
 
 
 def _check_requests(
-    evidence: PaymentEvidence, decided: Mapping[int, Seen], ended: set[int], verdict: PaymentVerdict
+    evidence: PaymentEvidence, decided: Mapping[int, PaymentEvent], ended: set[int], verdict: PaymentVerdict
 ) -> None:
     request_of = {one.payment_id: one.request for one in evidence.attempts if one.request}
     paid = Counter(one.original or request_of.get(one.payment_id, 0) for one in _taking(decided, ended, PAY_REQUEST))
@@ -174,7 +181,7 @@ def _check_requests(
             verdict.add(PaymentRule.REQUEST_PAID_TWICE, f"request {number:032x}: {times} times")
 
 
-def _check_batches(evidence: PaymentEvidence, decided: Mapping[int, Seen], verdict: PaymentVerdict) -> None:
+def _check_batches(evidence: PaymentEvidence, decided: Mapping[int, PaymentEvent], verdict: PaymentVerdict) -> None:
     reported = Counter((row.payee, row.amount_minor) for row in evidence.rows if row.paid)
     done = Counter(
         (one.payee, one.amount_minor) for one in decided.values() if one.kind == BULK and one.state is State.DONE
@@ -186,7 +193,10 @@ def _check_batches(evidence: PaymentEvidence, decided: Mapping[int, Seen], verdi
 
 
 def _check_balances(
-    evidence: PaymentEvidence, seen: Sequence[Seen], decided: Mapping[int, Seen], verdict: PaymentVerdict
+    evidence: PaymentEvidence,
+    seen: Sequence[PaymentEvent],
+    decided: Mapping[int, PaymentEvent],
+    verdict: PaymentVerdict,
 ) -> None:
     holds = Counter(dict(evidence.own))
     for event in seen:

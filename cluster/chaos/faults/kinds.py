@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from cluster.chaos.arena import Need
-from cluster.chaos.ground import Ground
+from cluster.chaos.cluster_under_test import ClusterUnderTest
+from cluster.chaos.testbed import Need
 
-Strike = Callable[[Ground], None]
+Strike = Callable[[ClusterUnderTest], None]
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 import time
 
+from cluster.chaos.cluster_under_test import ClusterUnderTest, NotRecoveredError, wait_for
 from cluster.chaos.faults.kinds import fault
-from cluster.chaos.ground import Ground, NotRecoveredError, wait_for
-from cluster.layout import EDGE, FRAUD, NODE_IDS, PROMETHEUS
-from cluster.operations.rolling import restart
-from cluster.operations.services import ClusterError
+from kibubu_admin.layout import EDGE, FRAUD, NODE_IDS, PROMETHEUS
+from kibubu_admin.nodes.rolling_restart import restart
+from kibubu_admin.nodes.services import ClusterError
 from kibubu_client.proxies import open_cluster_url
 
 DEAD_FOR_S = 0.5
@@ -21,166 +21,166 @@ CATCH_UP_WAIT_S = 600.0
 
 
 @fault("calm", in_mix=False)
-def calm(ground: Ground) -> None:
+def calm(cluster: ClusterUnderTest) -> None:
     """nothing at all: whatever changes is the cluster's own doing"""
-    with ground.strike("calm", "nobody"):
-        ground.hold(CALM_S)
+    with cluster.strike("calm", "nobody"):
+        cluster.hold(CALM_S)
 
 
 @fault("rolling", in_mix=False)
-def rolling(ground: Ground) -> None:
+def rolling(cluster: ClusterUnderTest) -> None:
     """every node is restarted, one after the other, the leader last: no client may notice"""
-    for node_id in [*ground.followers(), ground.leader()]:
-        with ground.strike(f"rolling, {node_id}", node_id):
+    for node_id in [*cluster.followers(), cluster.leader()]:
+        with cluster.strike(f"rolling, {node_id}", node_id):
             try:
-                restart(ground.layout, ground.caller, [node_id], ground.say)
+                restart(cluster.layout, cluster.caller, [node_id], cluster.say)
             except ClusterError as error:
                 raise NotRecoveredError(str(error)) from error
 
 
 @fault("leader-killed")
-def leader_killed(ground: Ground) -> None:
+def leader_killed(cluster: ClusterUnderTest) -> None:
     """kill -9 of the leader"""
-    leader = ground.leader()
-    with ground.strike("leader-killed", leader):
-        ground.kill(leader)
-        ground.hold(DEAD_FOR_S)
+    leader = cluster.leader()
+    with cluster.strike("leader-killed", leader):
+        cluster.kill(leader)
+        cluster.hold(DEAD_FOR_S)
 
 
 @fault("follower-killed")
-def follower_killed(ground: Ground) -> None:
+def follower_killed(cluster: ClusterUnderTest) -> None:
     """kill -9 of a follower"""
-    follower = ground.any_follower()
-    with ground.strike("follower-killed", follower):
-        ground.kill(follower)
-        ground.hold(DEAD_FOR_S)
+    follower = cluster.any_follower()
+    with cluster.strike("follower-killed", follower):
+        cluster.kill(follower)
+        cluster.hold(DEAD_FOR_S)
 
 
 @fault("follower-behind", in_mix=False)
-def follower_behind(ground: Ground) -> None:
+def follower_behind(cluster: ClusterUnderTest) -> None:
     """a follower is away while a million transfers are made; how long it takes to catch up, under load"""
-    follower = ground.any_follower()
-    with ground.strike("follower-behind", follower) as event:
-        ground.kill(follower)
-        ground.ballast.store(BEHIND)
-        target = ground.applied(ground.leader())
+    follower = cluster.any_follower()
+    with cluster.strike("follower-behind", follower) as event:
+        cluster.kill(follower)
+        cluster.ballast.store(BEHIND)
+        target = cluster.applied(cluster.leader())
         started_s = time.monotonic()
-        ground.start(follower)
-        if not wait_for(lambda: ground.applied(follower) >= target, CATCH_UP_WAIT_S):
+        cluster.start(follower)
+        if not wait_for(lambda: cluster.applied(follower) >= target, CATCH_UP_WAIT_S):
             raise NotRecoveredError(f"{follower} has not caught up within {CATCH_UP_WAIT_S:g} s")
         event.notes["caught_up_s"] = time.monotonic() - started_s
 
 
 @fault("two-killed")
-def two_killed(ground: Ground) -> None:
+def two_killed(cluster: ClusterUnderTest) -> None:
     """kill -9 of two nodes at once: no majority until they are back"""
-    two = [ground.leader(), ground.any_follower()]
-    with ground.strike("two-killed", "+".join(two)):
+    two = [cluster.leader(), cluster.any_follower()]
+    with cluster.strike("two-killed", "+".join(two)):
         for node_id in two:
-            ground.kill(node_id)
-        ground.hold(DEAD_FOR_S)
+            cluster.kill(node_id)
+        cluster.hold(DEAD_FOR_S)
 
 
 @fault("all-killed")
-def all_killed(ground: Ground) -> None:
+def all_killed(cluster: ClusterUnderTest) -> None:
     """kill -9 of all three nodes at once"""
-    with ground.strike("all-killed", "+".join(NODE_IDS)):
-        for node_id in ground.random.sample(NODE_IDS, len(NODE_IDS)):
-            ground.kill(node_id)
+    with cluster.strike("all-killed", "+".join(NODE_IDS)):
+        for node_id in cluster.random.sample(NODE_IDS, len(NODE_IDS)):
+            cluster.kill(node_id)
 
 
 @fault("killed-in-checkpoint")
-def killed_in_checkpoint(ground: Ground) -> None:
+def killed_in_checkpoint(cluster: ClusterUnderTest) -> None:
     """kill -9 of all nodes as soon as one has finished a checkpoint: the others are in the middle of theirs"""
-    leader = ground.leader()
-    with ground.strike("killed-in-checkpoint", "+".join(NODE_IDS)):
-        _wait_for_checkpoint(ground, leader)
+    leader = cluster.leader()
+    with cluster.strike("killed-in-checkpoint", "+".join(NODE_IDS)):
+        _wait_for_checkpoint(cluster, leader)
         for node_id in NODE_IDS:
-            ground.kill(node_id)
+            cluster.kill(node_id)
 
 
-def _wait_for_checkpoint(ground: Ground, node_id: str) -> None:
-    before = _metric(ground, node_id, "kibubu_raft_durable_position")
-    wait_for(lambda: _metric(ground, node_id, "kibubu_raft_durable_position") > before, _TIMED_WAIT_S)
+def _wait_for_checkpoint(cluster: ClusterUnderTest, node_id: str) -> None:
+    before = _metric(cluster, node_id, "kibubu_raft_durable_position")
+    wait_for(lambda: _metric(cluster, node_id, "kibubu_raft_durable_position") > before, _TIMED_WAIT_S)
 
 
-def _metric(ground: Ground, node_id: str, name: str) -> float:
+def _metric(cluster: ClusterUnderTest, node_id: str, name: str) -> float:
     """Read from /metrics, as Prometheus reads it; 0 when it is not there."""
-    with open_cluster_url(f"http://{ground.layout.metrics_address(node_id)}/metrics", timeout_s=2) as answer:
+    with open_cluster_url(f"http://{cluster.layout.metrics_address(node_id)}/metrics", timeout_s=2) as answer:
         found = re.search(rf"^{name}(?:{{[^}}]*}})? (\S+)$", answer.read().decode(), re.MULTILINE)
     return float(found.group(1)) if found else 0.0
 
 
 @fault("leader-stopped")
-def leader_stopped(ground: Ground) -> None:
+def leader_stopped(cluster: ClusterUnderTest) -> None:
     """SIGSTOP of the leader, SIGCONT seconds later: it wakes up as a leader of the past"""
-    _stop(ground, "leader-stopped", ground.leader())
+    _stop(cluster, "leader-stopped", cluster.leader())
 
 
 @fault("follower-stopped")
-def follower_stopped(ground: Ground) -> None:
+def follower_stopped(cluster: ClusterUnderTest) -> None:
     """SIGSTOP and SIGCONT of a follower"""
-    _stop(ground, "follower-stopped", ground.any_follower())
+    _stop(cluster, "follower-stopped", cluster.any_follower())
 
 
-def _stop(ground: Ground, name: str, node_id: str) -> None:
-    with ground.strike(name, node_id):
-        ground.pause(node_id)
+def _stop(cluster: ClusterUnderTest, name: str, node_id: str) -> None:
+    with cluster.strike(name, node_id):
+        cluster.pause(node_id)
         try:
-            ground.hold(STOPPED_FOR_S)
+            cluster.hold(STOPPED_FOR_S)
         finally:
-            ground.resume(node_id)
+            cluster.resume(node_id)
 
 
 @fault("flapping")
-def flapping(ground: Ground) -> None:
+def flapping(cluster: ClusterUnderTest) -> None:
     """SIGSTOP and SIGCONT of the leader again and again, each time about an election's length"""
-    leader = ground.leader()
-    with ground.strike("flapping", leader):
+    leader = cluster.leader()
+    with cluster.strike("flapping", leader):
         end_s = time.monotonic() + STOPPED_FOR_S
         while time.monotonic() < end_s:
-            ground.pause(leader)
+            cluster.pause(leader)
             try:
-                ground.hold(ground.random.uniform(0.1, 0.6))
+                cluster.hold(cluster.random.uniform(0.1, 0.6))
             finally:
-                ground.resume(leader)
-            ground.hold(ground.random.uniform(0.05, 0.3))
+                cluster.resume(leader)
+            cluster.hold(cluster.random.uniform(0.05, 0.3))
 
 
 @fault("sidecar-killed")
-def sidecar_killed(ground: Ground) -> None:
+def sidecar_killed(cluster: ClusterUnderTest) -> None:
     """the fraud sidecar dies and comes back"""
-    _helper_killed(ground, "sidecar-killed", FRAUD)
+    _helper_killed(cluster, "sidecar-killed", FRAUD)
 
 
 @fault("sidecar-stopped")
-def sidecar_stopped(ground: Ground) -> None:
+def sidecar_stopped(cluster: ClusterUnderTest) -> None:
     """the fraud sidecar hangs: no answer, no refusal"""
-    _stop(ground, "sidecar-stopped", FRAUD)
+    _stop(cluster, "sidecar-stopped", FRAUD)
 
 
 @fault("edge-killed")
-def edge_killed(ground: Ground) -> None:
+def edge_killed(cluster: ClusterUnderTest) -> None:
     """the USSD edge dies and comes back"""
-    _helper_killed(ground, "edge-killed", EDGE)
+    _helper_killed(cluster, "edge-killed", EDGE)
 
 
 @fault("edge-stopped")
-def edge_stopped(ground: Ground) -> None:
+def edge_stopped(cluster: ClusterUnderTest) -> None:
     """the USSD edge hangs"""
-    _stop(ground, "edge-stopped", EDGE)
+    _stop(cluster, "edge-stopped", EDGE)
 
 
 @fault("prometheus-away", needs=("prometheus",))
-def prometheus_away(ground: Ground) -> None:
+def prometheus_away(cluster: ClusterUnderTest) -> None:
     """nobody scrapes any more, and then somebody does again"""
-    _helper_killed(ground, "prometheus-away", PROMETHEUS)
+    _helper_killed(cluster, "prometheus-away", PROMETHEUS)
 
 
-def _helper_killed(ground: Ground, name: str, helper: str) -> None:
-    with ground.strike(name, helper):
-        ground.kill(helper)
+def _helper_killed(cluster: ClusterUnderTest, name: str, helper: str) -> None:
+    with cluster.strike(name, helper):
+        cluster.kill(helper)
         try:
-            ground.hold(STOPPED_FOR_S)
+            cluster.hold(STOPPED_FOR_S)
         finally:
-            ground.start(helper)
+            cluster.start(helper)

@@ -1,5 +1,5 @@
 /* Preloaded into a node: makes its disk slow or failing and its clock wrong, as a control file says, and can write
- * down every write and sync, so that every state of the files after a crash can be built (cluster/chaos/images.py).
+ * down every write and sync, so that every state of the files after a crash can be built (cluster/chaos/crash_images.py).
  *
  * KIBUBU_SHIM_CONTROL  the control file, struct control below, mapped and read at every call
  * KIBUBU_SHIM_ROOT     only files below this folder are touched

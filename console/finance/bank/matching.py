@@ -12,14 +12,14 @@ from datetime import date, timedelta
 from itertools import accumulate
 from typing import NamedTuple
 
-from cluster.money import currency_named, money
-from console.finance.bank.joining import BankAccount, joined
+from console.errors import RefusedError
+from console.finance.bank.merging import BankAccount, joined
 from console.finance.bank.statement import BankLine, Statement
 from console.index.file import IndexFile
+from console.languages import N_
 from console.limits import MATCH_DAYS_MAX
 from console.records import Records
-from console.web.languages import N_
-from console.web.refusals import RefusedError
+from kibubu_admin.money import currency_named, money
 from kibubu_tables.problems import TableError
 
 EPOCH = date(1970, 1, 1)

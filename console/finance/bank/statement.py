@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from datetime import date
 from typing import NamedTuple
 
-from cluster.money import money
 from console.limits import BANK_LINES_MAX
+from kibubu_admin.money import money
 from kibubu_tables.header import folded
 from kibubu_tables.problems import TableError
 

@@ -17,11 +17,11 @@ from node.service.background import repeat
 from node.service.rpc.errors import NotAppliedError
 from node.service.rpc.report_threads import OneAtATime
 from node.storage.archive.catalog import ArchiveError
-from node.storage.archive.mover import DAY_NS, Cutoff, Mover, NotMovedError
-from node.storage.archive.scrub import ArchiveScrubber
+from node.storage.archiver.mover import DAY_NS, Cutoff, Mover, NotMovedError
+from node.storage.archiver.scrub import ArchiveScrubber
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.verify import PROBLEMS_MAX
-from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.storage")
 LOOK_EVERY_S = 600.0

@@ -27,7 +27,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.errors import NotAppliedError, ServiceError, UnknownOutcomeError
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
-from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
 LOOK_S = 0.1

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from node.ledger.records import OFFSET_BITS, Records
-from node.storage.books.batch_codec import OpenBatch, open_batch
+from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore
 
 BATCHES_IN_LOOK_MAX = 1_000  # of the log; the next look goes on

@@ -25,7 +25,7 @@ from node.ledger.statuses import TransferCode
 from node.payments.receipts import POSITIONS, Place
 from node.service.payments.view import LedgerView
 from node.service.rpc.audit_records import MANUAL_CODE, MANUAL_METHODS
-from node.storage.books.batch_codec import OpenBatch, open_batch
+from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredTransfer
 from node.storage.books.replies import stored_transfer
 

@@ -49,7 +49,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.revocations import Watch
-from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
 _INTERNAL = "internal error; ask again with the same id"

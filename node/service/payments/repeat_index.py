@@ -11,7 +11,7 @@ import numpy as np
 from node.ledger.history import AppliedBatch
 from node.ledger.records import reference_of
 from node.ledger.tiers import NS
-from node.storage.books.batch_codec import open_batch
+from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
 
 SLOT_BITS = 21  # 24 MB; at 2,000 payments a second, five minutes fill a quarter

@@ -17,7 +17,7 @@ from node.consensus.contract import Consensus
 from node.service.rpc.errors import NotAppliedError, QueueFullError, ServiceError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.storage.archive.catalog import ArchiveError
-from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
 READY_POLL_S = 0.002

@@ -22,12 +22,12 @@ from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import RateMeter
 from node.service.rpc.report_threads import IsOver, OneAtATime, ReportThreads
 from node.service.servicers.bootstrap import Beginning
-from node.storage.archive.mover import Cutoff
+from node.storage.archiver.mover import Cutoff
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.long_readers import ReaderCancelledError
 from node.storage.books.scrub import Journal, Scrubber
 from node.storage.books.verify import VerifyReport
-from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.damage import STORAGE_FAILURES
 
 CHECKPOINT_S_MAX = 30.0  # what a slow disk has not written by then is left out
 _POLL_S = 0.01

@@ -24,7 +24,7 @@ class ArchiveError(BrokenHistoryError):
     may have removed the same file from every node."""
 
 
-class File(msgspec.Struct, frozen=True, array_like=True):
+class ArchiveFile(msgspec.Struct, frozen=True, array_like=True):
     name: str
     size: int
     digest: bytes  # BLAKE3
@@ -39,7 +39,7 @@ class Segment(msgspec.Struct, frozen=True, array_like=True):
     last_time_ns: int
     chain_hash: bytes  # after the last one
     commands_key: bytes
-    files: tuple[File, ...]  # the first one holds the entries
+    files: tuple[ArchiveFile, ...]  # the first one holds the entries
     group_firsts: tuple[int, ...]  # the first position of each of its row groups
     group_digests: tuple[bytes, ...]
     files_total: int  # of the whole archive up to here
@@ -78,7 +78,7 @@ class Catalog:
         segment = next(self.segments(found))
         return range(segment.first, segment.last if segment.first_time_ns < time_ns else segment.first)
 
-    def files(self) -> list[File]:
+    def files(self) -> list[ArchiveFile]:
         return [file for segment in self.segments() for file in segment.files]
 
     def add(self, segment: Segment) -> None:

@@ -15,9 +15,9 @@ from typing import Any
 import lmdb
 
 from node.storage.archive import files
-from node.storage.archive.catalog import FOLDER, Catalog, File
-from node.storage.books.moment import Moment
+from node.storage.archive.catalog import FOLDER, ArchiveFile, Catalog
 from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.moment import Moment
 
 FILES_KEPT_MAX = 4  # while they are sent: one for each other node
 
@@ -86,12 +86,12 @@ def _link(path: Path, folder: Path) -> bool:
     return False
 
 
-def _starts(pages_bytes: int, listed: list[File]) -> list[int]:
+def _starts(pages_bytes: int, listed: list[ArchiveFile]) -> list[int]:
     """Where each file begins in a snapshot, and where the last one ends."""
     return list(accumulate((file.size for file in listed), initial=pages_bytes))
 
 
-def _contents(copy: Path) -> tuple[int, list[File]]:
+def _contents(copy: Path) -> tuple[int, list[ArchiveFile]]:
     """Of a ledger that nobody has open: the size of its pages, and the files that it names."""
     with closing(lmdb.open(str(copy), readonly=True, lock=False, max_dbs=1)) as env:
         meta = env.open_db(b"meta", create=False)

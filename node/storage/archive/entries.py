@@ -15,7 +15,7 @@ from blake3 import blake3
 from node.storage.archive import arrays, secrecy
 from node.storage.archive.catalog import Segment
 from node.storage.archive.files import unusable
-from node.storage.books.batch_codec import chain_hash_of, with_chain_hash, without_chain_hash
+from node.storage.batch_codec import chain_hash_of, with_chain_hash, without_chain_hash
 
 _CONTENT = ["chain_hash", "batch"]
 _SCHEMA = pa.schema([("position", pa.int64()), *((name, pa.binary()) for name in _CONTENT)])
@@ -51,7 +51,7 @@ class EntriesWriter:
         return bytes(self._sink.getvalue())
 
 
-class Group:
+class RowGroup:
     """One row group, which is known to be what was written. Raises ArchiveError."""
 
     def __init__(self, folder: Path, segment: Segment, number: int) -> None:

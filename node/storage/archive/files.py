@@ -9,7 +9,7 @@ from pathlib import Path
 
 from blake3 import blake3
 
-from node.storage.archive.catalog import ArchiveError, File
+from node.storage.archive.catalog import ArchiveError, ArchiveFile
 from node.storage.disk.files import sync_path
 from node.storage.disk.folder import SystemFolder
 
@@ -30,8 +30,8 @@ def names_in(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.glob("*"))
 
 
-def described(name: str, content: bytes) -> File:
-    return File(name, len(content), blake3(content).digest())
+def described(name: str, content: bytes) -> ArchiveFile:
+    return ArchiveFile(name, len(content), blake3(content).digest())
 
 
 def write(folder: Path, name: str, content: bytes) -> None:
@@ -46,7 +46,7 @@ def write(folder: Path, name: str, content: bytes) -> None:
     files.sync()
 
 
-def read(folder: Path, file: File) -> bytes:
+def read(folder: Path, file: ArchiveFile) -> bytes:
     """Raises ArchiveError unless it is the very file that the catalog names."""
     path = folder / file.name
     try:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from node.storage.archive.catalog import Catalog, Segment
 
 if TYPE_CHECKING:
-    from node.storage.archive.entries import Group
+    from node.storage.archive.entries import RowGroup
 
 GROUPS_KEPT_MAX = 32
 BATCHES_KEPT_MAX = 16  # A retry of thousands of transfers asks for the same few batches once for each.
@@ -46,8 +46,8 @@ class ArchiveReader:
                 group = self.group(segment, number)
                 yield from ((position, group.batch(position)) for position in group.positions if position >= first)
 
-    def group(self, segment: Segment, number: int) -> Group:
+    def group(self, segment: Segment, number: int) -> RowGroup:
         """Always read from the file."""
-        from node.storage.archive.entries import Group  # Only a node with an archive loads pyarrow.
+        from node.storage.archive.entries import RowGroup  # Only a node with an archive loads pyarrow.
 
-        return Group(self.folder, segment, number)
+        return RowGroup(self.folder, segment, number)

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from blake3 import blake3
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from node.storage.books.batch_codec import chain_hash_of, commands_span
+from node.storage.batch_codec import chain_hash_of, commands_span
 
 _CONTEXT = "kibubu archive 1: key of a segment's commands"
 

@@ -14,7 +14,7 @@ from node.ledger.history import FirstSeen
 from node.ledger.records import OUTCOME, PAYMENT, TRANSFER, OutcomeFlag, Records, TransferFlag, asked_id
 from node.ledger.statuses import FraudDecision, PaymentKind, PaymentStatus, Status, TransferCode
 from node.storage.archive import arrays
-from node.storage.books.batch_codec import OpenBatch, decode_batch, open_batch
+from node.storage.batch_codec import OpenBatch, decode_batch, open_batch
 
 _LEFT_TO_PENDING = ("debit_account", "credit_account", "amount_minor", "ledger")
 _OF_PAYMENT = ("payer_account", "payee_account", "amount_minor", "fee_minor", "excise_minor", "ledger")

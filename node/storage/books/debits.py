@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from node.ledger.layout import O_CREDIT_PREVIOUS, O_DEBIT_PREVIOUS
 from node.ledger.records import OFFSET_BITS, reference_of
-from node.storage.books.batch_codec import OpenBatch
+from node.storage.batch_codec import OpenBatch
 
 
 class Step(NamedTuple):

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
-from node.storage.books.batch_codec import OpenBatch
+from node.storage.batch_codec import OpenBatch
 
 
 @dataclass(frozen=True, slots=True)

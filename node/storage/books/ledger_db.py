@@ -47,17 +47,17 @@ from node.ledger.layout import PENDING_FIELDS
 from node.storage.archive.catalog import FOLDER, Catalog, Segment
 from node.storage.archive.copies import MomentWithArchive
 from node.storage.archive.reader import ArchiveReader
+from node.storage.batch_codec import OpenBatch, decode_batch, encode_batch, open_batch, timestamp_of
 from node.storage.books import closings, documents, id_runs, row_chunks
-from node.storage.books.batch_codec import OpenBatch, decode_batch, encode_batch, open_batch, timestamp_of
 from node.storage.books.copies import check_copy
 from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in, reservation_in
 from node.storage.books.gaps import Gaps
 from node.storage.books.long_readers import copy_compacted, oldest_reader_lag
 from node.storage.books.memtable import Memtable, id_words, payment_ids
-from node.storage.books.moment import Moment
 from node.storage.books.row_shelf import ChunkShelf
 from node.storage.disk.checked import SEAL_BYTES, seal, unseal
 from node.storage.disk.host import SYSTEM_HOST, Host
+from node.storage.disk.moment import Moment
 
 FORMAT = b"kibubu-ledger-6"
 LATER_RULES = b"kibubu-ledger-7"

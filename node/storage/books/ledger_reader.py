@@ -24,8 +24,8 @@ from node.ledger.statuses import PaymentStatus
 from node.payments import keyed_receipts
 from node.payments.keyed_receipts import Receipts
 from node.payments.receipts import POSITIONS, Place
+from node.storage.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
 from node.storage.books import closings
-from node.storage.books.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
 from node.storage.books.debits import Step, steps_in
 from node.storage.books.held_chains import HeldChain, held_chain_in
 from node.storage.books.ledger_db import LedgerDb

@@ -11,7 +11,7 @@ from node.ledger.history import AppliedBatch, FirstSeen, Int64s
 from node.ledger.layout import AMOUNT, CREDIT, DEBIT, O_CREDIT_BALANCE, O_DEBIT_BALANCE, O_ORIGINAL, O_STATUS
 from node.ledger.records import OFFSET_BITS, TRANSFER_WORDS, TransferFlag
 from node.ledger.row_reader import AnyRows
-from node.storage.books.batch_codec import open_batch
+from node.storage.batch_codec import open_batch
 from node.storage.books.replies import NOT_APPLIED
 from node.storage.books.row_sums import (
     MOVE_ACCOUNT,

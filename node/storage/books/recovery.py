@@ -21,7 +21,7 @@ from node.storage.books.row_bound import RowBound
 from node.storage.books.row_redo import load_state
 from node.storage.books.row_shelf import REBUILD_MARK
 from node.storage.books.verify import state_from_history
-from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.damage import STORAGE_FAILURES
 from node.storage.disk.files import sync_path
 
 CHUNKS_PER_TRANSACTION = 512  # 32 MiB: later transactions reuse the pages that earlier ones freed

@@ -23,7 +23,7 @@ from node.ledger.layout import ID_HI
 from node.ledger.records import OFFSET_BITS
 from node.ledger.state import LedgerState
 from node.ledger.tables import IdTable
-from node.storage.books.batch_codec import decode_batch, first_seen_in, open_batch
+from node.storage.batch_codec import decode_batch, first_seen_in, open_batch
 from node.storage.books.facts import fact_items, handle_key, number_key, profile_in, remembered_in
 from node.storage.books.ledger_db import Snapshot
 from node.storage.books.memtable import Memtable, payment_ids

@@ -12,7 +12,7 @@ from node.ledger.history import AppliedBatch, Int64s
 from node.ledger.layout import DUPLICATE, HELD, O_CREDIT_AVAILABLE, O_DEBIT_BALANCE, O_ORIGINAL, O_STATUS
 from node.ledger.records import OFFSET_BITS, OUTCOME, PAYMENT, REPLY, REPLY_WORDS, TRANSFER, Records
 from node.ledger.statuses import Status
-from node.storage.books.batch_codec import OpenBatch
+from node.storage.batch_codec import OpenBatch
 
 NOT_APPLIED = 0xFFFF | DUPLICATE  # bits of an outcome's first word: refused with a status, or a duplicate
 # Words of a REPLY. The first holds status and flags as the outcome does, and the offset above them.

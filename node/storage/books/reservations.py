@@ -7,7 +7,7 @@ import numpy as np
 from node.ledger.history import Int64s
 from node.ledger.records import OutcomeFlag, TransferFlag
 from node.ledger.statuses import PaymentStatus
-from node.storage.books.batch_codec import OpenBatch
+from node.storage.batch_codec import OpenBatch
 
 NOBODY = -1  # of the platform: a client's own reservation, or no reservation at all
 _HELD_FOR_REVIEW = int(PaymentStatus.HELD_FOR_REVIEW)

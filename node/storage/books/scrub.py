@@ -16,8 +16,8 @@ from node.ledger.generation import may_follow
 from node.ledger.history import AppliedBatch
 from node.ledger.state import CHAIN_START, chain_hash
 from node.storage.archive.catalog import Catalog
+from node.storage.batch_codec import decode_batch
 from node.storage.books import id_runs
-from node.storage.books.batch_codec import decode_batch
 from node.storage.disk.checked import DamagedDataError, unseal
 
 IDS = ("ids", "payment_ids")  # which id_runs seals

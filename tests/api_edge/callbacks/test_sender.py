@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from api_edge.callbacks.addresses import NOT_PUBLIC, AddressRules
+from api_edge.callback_addresses import NOT_PUBLIC, AddressRules
 from api_edge.callbacks.connection import ANSWER_BYTES_MAX, BROKEN, RECEIVED_BYTES_MAX, Answer
 from api_edge.callbacks.sender import Sender
-from tests.api_edge.callbacks.test_addresses import DEVELOPMENT, NOT_PUBLIC_IPS, PRODUCTION
+from tests.api_edge.test_callback_addresses import DEVELOPMENT, NOT_PUBLIC_IPS, PRODUCTION
 from tests.consensus.certs import Authority
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nSet-Cookie: a=b\r\nConnection: close\r\n\r\nok"

@@ -9,11 +9,11 @@ import pytest
 
 from cluster.bench.histogram import Histogram
 from cluster.bench.load import Tally
-from cluster.bench.measured import Measured, Run, summary
+from cluster.bench.measurement import Measurement, Run, summary
 from cluster.bench.meters import ROLES, Cost
-from cluster.bench.settings import P99_CALLS_MIN, Setting
+from cluster.bench.workloads import P99_CALLS_MIN, Workload
 
-Make = Callable[..., Measured]
+Make = Callable[..., Measurement]
 
 
 def a_run(
@@ -31,7 +31,7 @@ def a_run(
 def measured() -> Make:
     """A setting measured three times, each repeat of two seconds and 15 ms of CPU."""
 
-    def make(setting: Setting, *done: int, latency_ms: float = 2.0, foreign_cores: float = 0.0) -> Measured:
+    def make(setting: Workload, *done: int, latency_ms: float = 2.0, foreign_cores: float = 0.0) -> Measurement:
         runs = [a_run(count, latency_ms=latency_ms, foreign_cores=foreign_cores) for count in done or (200, 600, 400)]
         return summary(setting, runs, 1_000.0, 0.25)
 

@@ -12,10 +12,10 @@ import pytest
 from rich.console import Console
 
 from cluster.bench import compare, report
-from cluster.bench.settings import Setting
+from cluster.bench.workloads import Workload
 from tests.cluster.bench.conftest import Make
 
-FEW, MANY = Setting("transfers", 1, 64), Setting("transfers", 1_000, 4)
+FEW, MANY = Workload("transfers", 1, 64), Workload("transfers", 1_000, 4)
 
 
 def run_of(*rows: Any) -> dict[str, Any]:

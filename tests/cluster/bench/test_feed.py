@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from cluster.bench.feed import BLOCK_TRANSFERS, TransferFeed
-from cluster.packed import IdSource
-from cluster.vocabulary import CODE_BENCH, LEDGER_KES
+from cluster.harness.packed_transfers import IdSource
+from kibubu_admin.vocabulary import CODE_BENCH, LEDGER_KES
 from kibubu_client.records import TRANSFER
 
 ACCOUNTS = [5, 9, 12, 40]

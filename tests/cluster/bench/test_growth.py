@@ -9,10 +9,10 @@ import pytest
 
 from cluster.bench.growth import ACCOUNTS_MIN, BROKEN, HOLDS, UNDECIDED, Axis, axes, curve_of
 from cluster.bench.growth_plot import write_growth_plot
-from cluster.bench.settings import Setting
+from cluster.bench.workloads import Workload
 from tests.cluster.bench.conftest import Make
 
-CALLERS = Axis("clients", (Setting("transfers", 5, 2), Setting("transfers", 5, 20)))
+CALLERS = Axis("clients", (Workload("transfers", 5, 2), Workload("transfers", 5, 20)))
 
 
 @pytest.mark.parametrize("accounts", [ACCOUNTS_MIN, 123_456])

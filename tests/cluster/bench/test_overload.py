@@ -9,30 +9,30 @@ import pytest
 from cluster.bench.memory import Footprint, NodeMemory, Peak, account_line, footprint, largest
 from cluster.bench.overload import CALLERS_MAX, TRANSFERS_IN_FLIGHT_MAX, overloads, steps, with_overload
 from cluster.bench.report import size_lines
-from cluster.bench.settings import TABLE, Setting, Target
-from cluster.layout import Layout
+from cluster.bench.workloads import TABLE, Target, Workload
+from kibubu_admin.layout import Layout
 from tests.cluster.bench.conftest import Make
 
-SINGLES = Setting("transfers", 1, 64, target=Target(per_second=1))
+SINGLES = Workload("transfers", 1, 64, target=Target(per_second=1))
 
 
 def test_ten_and_a_hundred_times_the_callers_within_what_the_load_can_hold() -> None:
     assert [step.clients for step in steps(SINGLES)] == [64, 640, 6_400]
-    assert [step.clients for step in steps(Setting("transfers", 8_000, 4))] == [4, 40]
-    assert [step.clients for step in steps(Setting("payments", 1, 256))] == [256, 2_560]
+    assert [step.clients for step in steps(Workload("transfers", 8_000, 4))] == [4, 40]
+    assert [step.clients for step in steps(Workload("payments", 1, 256))] == [256, 2_560]
     assert [step.target for step in steps(SINGLES)] == [SINGLES.target, Target(), Target()]
     for step in with_overload(list(TABLE)):
         assert step.clients <= CALLERS_MAX
         assert step.clients * step.batch <= TRANSFERS_IN_FLIGHT_MAX
 
 
-@pytest.mark.parametrize("setting", [Setting("transfers", 1, 1), Setting("ussd", 1, 64), Setting("unary", 1, 64)])
-def test_one_caller_and_other_programs_are_not_overloaded(setting: Setting) -> None:
+@pytest.mark.parametrize("setting", [Workload("transfers", 1, 1), Workload("ussd", 1, 64), Workload("unary", 1, 64)])
+def test_one_caller_and_other_programs_are_not_overloaded(setting: Workload) -> None:
     assert steps(setting) == []
 
 
 def test_goodput_at_the_most_callers_is_held_against_the_best_at_any_number(measured: Make) -> None:
-    wanted = [SINGLES, Setting("transfers", 1, 1), Setting("transfers", 8_000, 4)]
+    wanted = [SINGLES, Workload("transfers", 1, 1), Workload("transfers", 8_000, 4)]
     done = {64: 200, 640: 1_000, 6_400: 800, 4: 500, 40: 500}
     rows = [measured(step, *[done[step.clients]] * 3) for step in with_overload(wanted)]
     peaks = [1_000_000, 2_000_000, 3_000_000, 4_000_000, 5_000_000]
@@ -46,7 +46,7 @@ def test_goodput_at_the_most_callers_is_held_against_the_best_at_any_number(meas
 
 def test_a_larger_ledger_is_held_against_the_smallest(measured: Make) -> None:
     rows = [
-        measured(Setting("transfers", 1, 8, stored=stored), *[done] * 3) for stored, done in ((0, 100), (5_000, 70))
+        measured(Workload("transfers", 1, 8, stored=stored), *[done] * 3) for stored, done in ((0, 100), (5_000, 70))
     ]
     assert size_lines(rows) == [
         "size, transfers batch 1 clients 8: with 5,000 transfers stored, 0.70 of the smallest ledger's speed "

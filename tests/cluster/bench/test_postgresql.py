@@ -16,9 +16,9 @@ from cluster.bench import postgresql
 from cluster.bench.feed import TransferFeed
 from cluster.bench.meters import CLIENT, FOLLOWERS, LEADER, Meter
 from cluster.bench.peer_run import POSTGRESQL, ratios
-from cluster.bench.postgresql_load import PeerLoad, arguments
+from cluster.bench.postgresql_load import PostgreSqlLoad, arguments
 from cluster.bench.repeats import run_once
-from cluster.bench.settings import Setting
+from cluster.bench.workloads import Workload
 from cluster.packages import ensure_packages
 from kibubu_client.records import TRANSFER
 from tests.cluster.bench.conftest import Make
@@ -84,7 +84,7 @@ def test_the_rules_are_the_ledgers(peer: postgresql.Peer, function: str) -> None
 
 
 async def test_the_load_is_measured_and_the_books_agree_with_what_was_told(peer: postgresql.Peer) -> None:
-    load = await PeerLoad.connect(peer, Setting("transfers", 10, 3), ACCOUNTS)
+    load = await PostgreSqlLoad.connect(peer, Workload("transfers", 10, 3), ACCOUNTS)
     try:
         await load.take_quickest_way(0.05)
         run = await run_once(load, Meter(peer.watched()), 0.3)
@@ -124,8 +124,8 @@ def test_the_peer_gets_the_same_transfers(peer: postgresql.Peer) -> None:
 
 
 def test_ratios_are_ours_by_theirs(measured: Make) -> None:
-    setting = Setting("transfers", 1, 64)
-    rows = [measured(setting, 400, 400, 400, latency_ms=1.0), measured(Setting(POSTGRESQL, 1, 64), 200, 200, 200)]
+    setting = Workload("transfers", 1, 64)
+    rows = [measured(setting, 400, 400, 400, latency_ms=1.0), measured(Workload(POSTGRESQL, 1, 64), 200, 200, 200)]
     (ratio,) = ratios(rows, 1)
     assert (ratio.per_second, ratio.cpu_us_each) == pytest.approx((2.0, 0.5))
     assert ratio.p50_ms == pytest.approx(0.5, rel=0.01)

@@ -11,20 +11,20 @@ import pytest
 from rich.console import Console
 
 from cluster.bench import report
-from cluster.bench.measured import Measured, spread, summary, target_ratios
+from cluster.bench.disk_baseline import synced_records_per_second
+from cluster.bench.measurement import Measurement, spread, summary, target_ratios
 from cluster.bench.meters import ROLES
 from cluster.bench.plots import curves
-from cluster.bench.reference import synced_records_per_second
 from cluster.bench.run import line_of
-from cluster.bench.settings import GRID, P99_CALLS_MIN, QUICK, TABLE, Setting, Target, named
+from cluster.bench.workloads import GRID, P99_CALLS_MIN, QUICK, TABLE, Target, Workload, named
 from tests.cluster.bench.conftest import Make, a_run
 
-TRANSFERS = Setting("transfers", 1_000, 8, target=Target(per_second=400, cpu_us_each=4.5))
-PAYMENTS = Setting("payments", 1, 256, fraud_in_path=True, target=Target(p99_ms=100))
+TRANSFERS = Workload("transfers", 1_000, 8, target=Target(per_second=400, cpu_us_each=4.5))
+PAYMENTS = Workload("payments", 1, 256, fraud_in_path=True, target=Target(p99_ms=100))
 
 
-def rows(measured: Make) -> list[Measured]:
-    return [measured(TRANSFERS), measured(PAYMENTS), measured(Setting("transfers", 1, 8))]
+def rows(measured: Make) -> list[Measurement]:
+    return [measured(TRANSFERS), measured(PAYMENTS), measured(Workload("transfers", 1, 8))]
 
 
 def test_the_table_has_a_target_in_each_row_and_the_grid_every_pair() -> None:

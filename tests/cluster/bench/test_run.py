@@ -13,39 +13,40 @@ from pathlib import Path
 import pytest
 
 from cluster.bench import peer_run, unary
+from cluster.bench.accounts import Size
 from cluster.bench.fraud_cost import ROWS, measure_fraud_cost
 from cluster.bench.growth import axes, measure_growth
-from cluster.bench.measured import Measured
+from cluster.bench.measurement import Measurement
 from cluster.bench.meters import CLIENT, FOLLOWERS, LEADER
-from cluster.bench.people import Size
-from cluster.bench.repeats import Pace
+from cluster.bench.repeats import Timing
 from cluster.bench.run import Results, WrongBooksError, check_books, measure
-from cluster.bench.settings import Setting
-from cluster.bench.tigerbeetle.peer import Books, TigerBeetle
+from cluster.bench.tigerbeetle.peer import PeerLedger, TigerBeetle
 from cluster.bench.tigerbeetle.replicas import Replicas
-from cluster.calls import operator_caller
-from cluster.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
-from cluster.operations import lifecycle, processes
-from cluster.operations.health import find_leader, node_status
-from cluster.operations.services import start_service
+from cluster.bench.workloads import Workload
+from cluster.operations import lifecycle
 from cluster.setup import config_files
 from cluster.setup.first_accounts import look_up
+from kibubu_admin.calls import operator_caller
+from kibubu_admin.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader, node_status
+from kibubu_admin.nodes.services import start_service
 from tests.cluster.bench.stand_in import StandIn
 from tests.cluster.phone import wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(240)]
 STORED = 8_000
 WANTED = [
-    Setting("transfers", 1, 8),
-    Setting("transfers", 1, 1),
-    Setting("transfers", 1_000, 2),
-    Setting("transfers", 100, 2, fraud_in_path=True),
-    Setting("payments", 1, 8, fraud_in_path=True),
-    Setting("payments", 1, 8, fraud_in_path=True, rate_share=0.7),
-    Setting("unary", 1, 8),
+    Workload("transfers", 1, 8),
+    Workload("transfers", 1, 1),
+    Workload("transfers", 1_000, 2),
+    Workload("transfers", 100, 2, fraud_in_path=True),
+    Workload("payments", 1, 8, fraud_in_path=True),
+    Workload("payments", 1, 8, fraud_in_path=True, rate_share=0.7),
+    Workload("unary", 1, 8),
 ]
-SHORT = Pace(0.3, 1, warm_up_s=0.3)
-PHONES = Setting("ussd", 1, 4, fraud_in_path=True)
+SHORT = Timing(0.3, 1, warm_up_s=0.3)
+PHONES = Workload("ussd", 1, 4, fraud_in_path=True)
 
 
 @pytest.fixture(scope="module")
@@ -62,7 +63,7 @@ def layout(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Layout]:
 
 def test_every_kind_of_load_is_measured_with_a_filled_ledger_and_after_a_kill(layout: Layout) -> None:
     said: list[str] = []
-    pace = Pace(0.3, 1, warm_up_s=0.3)
+    pace = Timing(0.3, 1, warm_up_s=0.3)
     found: Results = measure(layout, WANTED, pace, said.append, size=Size(200, (STORED,), customers=60), restart=True)
     names = [row.setting.name for row in found.rows]
     expected = [one for one in WANTED if one.what != "unary" or not unary.ready()]
@@ -83,14 +84,14 @@ def test_every_kind_of_load_is_measured_with_a_filled_ledger_and_after_a_kill(la
 
 def test_phones_are_measured_over_whole_journeys(layout: Layout) -> None:
     """The fifth screen is the first that pays: a stretch as short as the other loads' may end before it."""
-    found = measure(layout, [PHONES], Pace(3, 1, warm_up_s=0.3), lambda _: None, size=Size(200, (0,), customers=60))
+    found = measure(layout, [PHONES], Timing(3, 1, warm_up_s=0.3), lambda _: None, size=Size(200, (0,), customers=60))
     (row,) = found.rows
     _check(row)
 
 
 def test_salaries_and_the_town_are_measured(layout: Layout) -> None:
     town = [replace(one, of_town=True) for one in WANTED[3:5]]
-    found = measure(layout, [Setting("bulk", 300, 8), *town], SHORT, lambda _: None, size=Size(200, customers=60))
+    found = measure(layout, [Workload("bulk", 300, 8), *town], SHORT, lambda _: None, size=Size(200, customers=60))
     salaries, *scored = found.rows
     assert salaries.beside is not None
     assert list(salaries.beside.steps_s) == ["submitting", "approving", "paying"]
@@ -110,7 +111,7 @@ def test_growth_is_measured_on_a_ledger_that_grows(layout: Layout) -> None:
 
 def test_a_peer_is_measured_in_turn_and_both_books_are_checked(layout: Layout) -> None:
     ledger, said = StandIn(), list[str]()
-    books = Books(lambda: ledger, 20)
+    books = PeerLedger(lambda: ledger, 20)
     books.open()
     peer = TigerBeetle("stand-in", Replicas(layout.home, range(0)), books)
     rows = peer_run.measure(layout, "stand-in", peer, WANTED[:1], replace(SHORT, warm_up_s=0.05), 20, said.append)
@@ -123,7 +124,7 @@ def test_the_cost_of_the_fraud_check_is_measured_with_it_and_without(layout: Lay
     monkeypatch.setattr("cluster.bench.fraud_cost.CALLS_MAX", 20)
     before = {node_id: layout.config_file(node_id).read_text(encoding="utf-8") for node_id in layout.node_ids}
     said: list[str] = []
-    pace = Pace(1.5, 1, warm_up_s=0.3)  # 256 callers are answered in step: a busy machine needs 0.3 s for a round
+    pace = Timing(1.5, 1, warm_up_s=0.3)  # 256 callers are answered in step: a busy machine needs 0.3 s for a round
     calls, turns = measure_fraud_cost(layout, pace, Size(200, customers=60), said.append)
     assert [one.rows for one in calls] == [*ROWS, 1]
     assert all(0 < one.p50_ms <= one.p99_ms for one in calls)
@@ -134,11 +135,11 @@ def test_the_cost_of_the_fraud_check_is_measured_with_it_and_without(layout: Lay
     assert before == {node_id: layout.config_file(node_id).read_text(encoding="utf-8") for node_id in layout.node_ids}
 
 
-def _transfers(row: Measured, pace: Pace) -> float:
+def _transfers(row: Measurement, pace: Timing) -> float:
     return row.per_second.median * pace.seconds if row.setting.what in ("transfers", "unary") else 0
 
 
-def _check(row: Measured) -> None:
+def _check(row: Measurement) -> None:
     assert row.per_second.median > 0
     assert 0 < row.p50_ms.median <= row.p99_ms.median
     assert min(row.silence_ms, row.calls) > 0

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from cluster.bench.measured import Beside
+from cluster.bench.measurement import BulkImpact
 from cluster.bench.run import line_of
 from cluster.bench.salaries.payroll import write_payroll
-from cluster.bench.settings import BULK, P99_CALLS_MIN, SALARIES, Setting, Target
-from cluster.tables.salaries import read_salaries
-from cluster.vocabulary import BATCH_ROWS_MAX
+from cluster.bench.workloads import BULK, P99_CALLS_MIN, SALARIES, Target, Workload
+from kibubu_admin.tables.salaries import read_salaries
+from kibubu_admin.vocabulary import BATCH_ROWS_MAX
 from tests.cluster.bench.conftest import Make
 
 
@@ -33,8 +33,8 @@ def test_who_is_paid_twice_or_never_fails_the_run(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("calm_calls", "ratio"), [(P99_CALLS_MIN, 0.5), (P99_CALLS_MIN - 1, 0.0)])
 def test_the_others_p99_is_held_against_their_own(measured: Make, calm_calls: int, ratio: float) -> None:
-    row = measured(Setting(BULK, 100, 8, target=Target(p99_times=2)), latency_ms=8.0)
-    row = replace(row, beside=Beside(2.0, calm_calls, 1.0, {"paying": 0.5}))
+    row = measured(Workload(BULK, 100, 8, target=Target(p99_times=2)), latency_ms=8.0)
+    row = replace(row, beside=BulkImpact(2.0, calm_calls, 1.0, {"paying": 0.5}))
     assert row.as_json()["ratios_to_target"] == pytest.approx({"p99_times": ratio}, rel=0.01)
     assert "paying 200/s" in line_of(row)
     assert ("p99 2.0 ms: x4.0" in line_of(row)) == bool(ratio)

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from cluster.bench.texts_check import Verdict, judged, most_within
-from cluster.bench.texts_gateway import HTTP, SMPP, mock_gateway
+from cluster.bench.sms_check import DeliveryCheck, judged, most_within
+from cluster.bench.sms_gateway import HTTP, SMPP, mock_gateway
 from ussd_edge.smpp.link import Login
 from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
@@ -19,15 +19,15 @@ OWED = {(b"1", b"A"): 5, (b"1", b"B"): 6, (b"2", b"A"): 5}
 @pytest.mark.parametrize(
     ("came", "verdict", "problems"),
     [
-        ("1A 1B 2A", Verdict(0, 0, 0, 0), 0),
-        ("1A 1B", Verdict(1, 0, 0, 0), 1),
-        ("1A 1B 1A 2A", Verdict(0, 1, 0, 0), 0),
-        ("1A 1B 1A 1B 2A", Verdict(0, 2, 0, 0), 1),
-        ("1B 1A 2A", Verdict(0, 0, 1, 0), 1),
-        ("1A 1B 2A 2B", Verdict(0, 0, 0, 1), 1),
+        ("1A 1B 2A", DeliveryCheck(0, 0, 0, 0), 0),
+        ("1A 1B", DeliveryCheck(1, 0, 0, 0), 1),
+        ("1A 1B 1A 2A", DeliveryCheck(0, 1, 0, 0), 0),
+        ("1A 1B 1A 1B 2A", DeliveryCheck(0, 2, 0, 0), 1),
+        ("1B 1A 2A", DeliveryCheck(0, 0, 1, 0), 1),
+        ("1A 1B 2A 2B", DeliveryCheck(0, 0, 0, 1), 1),
     ],
 )
-def test_what_is_wrong_is_found(came: str, verdict: Verdict, problems: int) -> None:
+def test_what_is_wrong_is_found(came: str, verdict: DeliveryCheck, problems: int) -> None:
     arrivals = [(one[:1], one[1:], float(at)) for at, one in enumerate(came.encode().split())]
     assert judged(OWED, arrivals) == verdict
     assert len(verdict.problems(twice_max=1)) == problems

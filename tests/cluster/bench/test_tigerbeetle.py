@@ -19,15 +19,15 @@ from tigerbeetle import bindings as tb
 from cluster.bench.feed import TransferFeed
 from cluster.bench.peer_run import SETTINGS, TIGERBEETLE, ratios
 from cluster.bench.peers import PeerError
-from cluster.bench.settings import Setting
 from cluster.bench.tigerbeetle import peer, replicas
-from cluster.bench.tigerbeetle.load import SESSIONS_MAX, Joining, packed
+from cluster.bench.tigerbeetle.load import SESSIONS_MAX, RequestBatcher, packed
 from cluster.bench.tigerbeetle.session import EVENTS_MAX, NativeSession
+from cluster.bench.workloads import Workload
 from cluster.cli import main
 from kibubu_client.records import TRANSFER
 from tests.cluster.bench.conftest import Make
 from tests.cluster.bench.stand_in import StandIn, events_in
-from tests.cluster.bench.test_bench_command import bench
+from tests.cluster.bench.test_command import bench
 
 CLIENT = metadata.version("tigerbeetle")
 REAL = os.environ.get("KIBUBU_TIGERBEETLE", "")
@@ -92,7 +92,7 @@ def test_a_binary_that_is_missing_no_program_or_mute(tmp_path: Path, monkeypatch
 def test_three_replicas_are_formatted_started_watched_and_stopped(tmp_path: Path) -> None:
     folder = tmp_path / "peer"
     with replicas.running_replicas(binary(tmp_path), folder) as started:
-        running = peer.TigerBeetle(CLIENT, started, peer.Books(StandIn, 2))
+        running = peer.TigerBeetle(CLIENT, started, peer.PeerLedger(StandIn, 2))
         watched = running.watched()
         assert [role for role, _ in watched] == ["leader", "followers", "followers"]
         assert os.getsid(0) not in [os.getsid(process.pid) for _, process in watched]
@@ -154,9 +154,9 @@ def test_the_peer_gets_the_same_transfers() -> None:
     ]
 
 
-def opened(accounts: int = 5) -> tuple[StandIn, peer.Books]:
+def opened(accounts: int = 5) -> tuple[StandIn, peer.PeerLedger]:
     ledger = StandIn()
-    books = peer.Books(lambda: ledger, accounts)
+    books = peer.PeerLedger(lambda: ledger, accounts)
     books.open()
     return ledger, books
 
@@ -166,7 +166,7 @@ def test_calls_of_one_turn_are_joined_as_far_as_a_request_holds_them() -> None:
     half, one = (TransferFeed([1, 2], count, pack=packed).take for count in (EVENTS_MAX // 2, 1))
 
     async def create(*calls: bytes) -> list[bytes]:
-        return await asyncio.gather(*map(Joining(ledger).create, calls))
+        return await asyncio.gather(*map(RequestBatcher(ledger).create, calls))
 
     assert [len(one) // 16 for one in asyncio.run(create(half(), half(), one()))] == [EVENTS_MAX // 2] * 2 + [1]
     answers = asyncio.run(create(same := one(), same, one()))
@@ -178,8 +178,8 @@ def test_calls_of_one_turn_are_joined_as_far_as_a_request_holds_them() -> None:
     assert ledger.requests[1:] == [EVENTS_MAX, 1, 3]
 
 
-async def _work(books: peer.Books, batch: int, clients: int) -> int:
-    load = books.load(Setting("transfers", batch, clients))
+async def _work(books: peer.PeerLedger, batch: int, clients: int) -> int:
+    load = books.load(Workload("transfers", batch, clients))
     assert "session" in await load.take_quickest_way(0.005)
     return (await load.run(0.02)).done
 
@@ -206,7 +206,7 @@ def test_a_refusal_is_never_counted_as_done(batch: int) -> None:
     for account in ledger.accounts.values():
         account.credits_posted = 0
     with pytest.raises(PeerError, match=f"refused {batch} of {batch}"):
-        asyncio.run(books.load(Setting("transfers", batch, 1)).run(60))
+        asyncio.run(books.load(Workload("transfers", batch, 1)).run(60))
 
 
 @pytest.mark.parametrize(
@@ -214,13 +214,13 @@ def test_a_refusal_is_never_counted_as_done(batch: int) -> None:
 )
 def test_sessions(clients: int, sessions: int) -> None:
     made: list[None] = []
-    peer.Books(partial(made.append, None), 2).load(Setting("transfers", 1, clients))
+    peer.PeerLedger(partial(made.append, None), 2).load(Workload("transfers", 1, clients))
     assert len(made) == sessions
 
 
 def test_each_batch_has_a_ratio_and_its_target(measured: Make) -> None:
     assert {one.batch for one in SETTINGS[TIGERBEETLE]} == {1, 10, 100, 1_000, 8_000}
-    (ratio,) = ratios([measured(Setting("transfers", 10, 2), 400), measured(Setting(TIGERBEETLE, 10, 2), 200)], 1)
+    (ratio,) = ratios([measured(Workload("transfers", 10, 2), 400), measured(Workload(TIGERBEETLE, 10, 2), 200)], 1)
     assert "kibubu / tigerbeetle, transfers batch 10 clients 2: 2.00 of its speed (target: 3)" in ratio.line()
 
 

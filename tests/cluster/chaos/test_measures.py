@@ -8,8 +8,8 @@ import pytest
 from cluster.chaos.checker import NEVER_NS, OPERATION, Outcome
 from cluster.chaos.events import Event
 from cluster.chaos.measures import (
+    Distribution,
     MemoryFigures,
-    Spread,
     acknowledgement_times,
     failed,
     figures_by_fault,
@@ -67,12 +67,12 @@ def test_figures_are_of_all_strikes_of_a_fault_that_recovered() -> None:
     assert (figure.fault, figure.strikes, figure.silence_s.most, figure.leader_changes_max) == ("cut", 2, 3.0, 2)
     assert figure.recovery_max_s == 2.0
     assert figure.failed == 0
-    assert figure.notes == {"packets": Spread(6.0, pytest.approx(8.94), 9)}
+    assert figure.notes == {"packets": Distribution(6.0, pytest.approx(8.94), 9)}
 
 
 def test_a_spread_is_of_counts_and_of_yes_and_no_as_well() -> None:
-    assert Spread.of([True, True, False]) == Spread(1.0, 1.0, 1.0)
-    assert Spread.of([1, 3]) == Spread(2.0, 2.98, 3.0)
+    assert Distribution.of([True, True, False]) == Distribution(1.0, 1.0, 1.0)
+    assert Distribution.of([1, 3]) == Distribution(2.0, 2.98, 3.0)
 
 
 def test_what_was_begun_in_a_window_and_not_acknowledged_has_failed() -> None:

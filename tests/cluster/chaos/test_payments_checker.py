@@ -15,10 +15,10 @@ from cluster.chaos.checker.payment_evidence import (
     CHALLENGED,
     MAY_BE_STOPPED,
     Attempt,
+    PaymentEvent,
     PaymentEvidence,
     PaymentRule,
     Row,
-    Seen,
     State,
     StopAttempt,
 )
@@ -30,14 +30,14 @@ SEND, TILL = int(PaymentKind.SEND_MONEY), int(PaymentKind.PAY_TILL)
 _OPENING = {WANJIKU: 100_000, OTIENO: 100_000, AGENT: 500_000, SHOP: 50_000, NAKATO: 0}
 
 
-def seen(number: int, kind: int, payer: int, payee: int, minor: int, **changes: object) -> Seen:
-    plain = Seen(
+def seen(number: int, kind: int, payer: int, payee: int, minor: int, **changes: object) -> PaymentEvent:
+    plain = PaymentEvent(
         number * 10, 0, number, kind, State.DONE, "ok", minor, 0, 0, 0, 0, f"RECEIPT{number:03}", 0, payer, payee
     )
     return replace(plain, **changes)  # type: ignore[arg-type]
 
 
-def end(one: Seen, position: int, state: State) -> Seen:
+def end(one: PaymentEvent, position: int, state: State) -> PaymentEvent:
     return replace(one, position=position, offset=3, state=state)
 
 
@@ -50,7 +50,7 @@ _STOPPED = seen(15, SEND, WANJIKU, OTIENO, 800, fee_minor=8, state=State.HELD, s
 _NOT_STOPPED = seen(16, SEND, WANJIKU, OTIENO, 700, fee_minor=7, state=State.HELD, status=MAY_BE_STOPPED)
 
 
-def question(number: int) -> Seen:
+def question(number: int) -> PaymentEvent:
     return seen(number, SEND, WANJIKU, OTIENO, 600, fee_minor=6, state=State.CHALLENGED, status=CHALLENGED, receipt="")
 
 
@@ -96,7 +96,7 @@ HOLDS = {
 }
 
 
-def told(one: Seen, answer: str = "") -> Attempt:
+def told(one: PaymentEvent, answer: str = "") -> Attempt:
     return Attempt(
         one.payment_id, one.kind, Outcome.ACKNOWLEDGED, one.status, one.amount_minor, one.fee_minor, one.receipt,
         one.arrived_minor, answer=answer,
@@ -122,7 +122,7 @@ def right() -> PaymentEvidence:
     return PaymentEvidence(answers, nodes, dict(_OPENING), dict(HOLDS), rows, list(STOPS), {WANJIKU: 606})
 
 
-def with_events(*more: Seen, without: int = 0, **changed: Seen) -> PaymentEvidence:
+def with_events(*more: PaymentEvent, without: int = 0, **changed: PaymentEvent) -> PaymentEvidence:
     """Every node tells the same wrong thing."""
     events = [changed.get(f"p{one.payment_id}", one) for one in EVENTS if one.payment_id != without]
     return replace(right(), seen={node: [*events, *more] for node in ("n1", "n2")})

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from cluster.chaos import needs, scenarios
+from cluster.chaos import requirements, scenarios
+from cluster.chaos.cluster_under_test import NotRecoveredError
 from cluster.chaos.faults.kinds import FAULTS, Fault
-from cluster.chaos.ground import NotRecoveredError
-from cluster.chaos.scenarios import TOUR, Plan, carry_out, chosen
+from cluster.chaos.scenarios import TOUR, FaultPlan, carry_out, chosen
 
 
-def ground(seed: int = 1) -> Any:
+def cluster(seed: int = 1) -> Any:
     return SimpleNamespace(random=random.Random(seed), hold=lambda seconds: None, stopping=threading.Event())
 
 
@@ -32,7 +32,7 @@ def test_every_fault_says_what_it_does_and_the_mix_has_no_canary() -> None:
 
 
 def test_the_tour_has_every_need() -> None:
-    assert {need for name in TOUR for need in FAULTS[name].needs} == set(needs._PROBES)
+    assert {need for name in TOUR for need in FAULTS[name].needs} == set(requirements._PROBES)
 
 
 def test_what_the_machine_forbids_is_skipped_with_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,17 +50,17 @@ def test_an_unknown_name_is_an_error() -> None:
 
 def test_strikes_are_as_many_as_were_asked_for() -> None:
     struck: list[str] = []
-    assert carry_out(Plan((counting("a", struck), counting("b", struck)), 0.01, 5), ground()) == []
+    assert carry_out(FaultPlan((counting("a", struck), counting("b", struck)), 0.01, 5), cluster()) == []
     assert struck == ["a", "b", "a", "b", "a"]
 
 
 def test_without_time_every_fault_comes_once_in_the_seeds_order() -> None:
     struck: list[str] = []
     faults = tuple(counting(str(n), struck) for n in range(9))
-    assert carry_out(Plan(faults, 0.0), ground(1)) == []
+    assert carry_out(FaultPlan(faults, 0.0), cluster(1)) == []
     first = list(struck)
     struck.clear()
-    assert carry_out(Plan(faults, 0.0), ground(1)) == []
+    assert carry_out(FaultPlan(faults, 0.0), cluster(1)) == []
     assert sorted(first) == [str(n) for n in range(9)]
     assert struck == first
 
@@ -73,5 +73,5 @@ def test_a_fault_that_fails_ends_the_ordeal_with_a_problem(error: Exception, sai
     def strike(_: Any) -> None:
         raise error
 
-    (problem,) = carry_out(Plan((Fault("bad", "bad", (), strike, True, False),), 0.0), ground())
+    (problem,) = carry_out(FaultPlan((Fault("bad", "bad", (), strike, True, False),), 0.0), cluster())
     assert said in problem

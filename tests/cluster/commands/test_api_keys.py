@@ -14,8 +14,8 @@ from kibubu.business.v1.operations_pb2 import Submission
 from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 
 from api_edge import limits
-from cluster.layout import Layout
-from cluster.setup.certificates import TlsPaths
+from kibubu_admin.access.certificates import TlsPaths
+from kibubu_admin.layout import Layout
 from node.ledger.columns import AccountKind
 from tests.api_edge.own.test_approvals import large_pay_out
 from tests.api_edge.running import Api, running_api
@@ -33,8 +33,10 @@ async def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
 
     async with running_api(tmp_path) as api:
         monkeypatch.setattr(Layout, "api_addresses", (api.node_address,))
-        monkeypatch.setattr("cluster.commands.person.existing_layout", partial(Layout, tmp_path / "home", 20_000))
-        monkeypatch.setattr("cluster.calls.tls_paths", tls_paths)
+        monkeypatch.setattr(
+            "cluster.commands.shared_options.existing_layout", partial(Layout, tmp_path / "home", 20_000)
+        )
+        monkeypatch.setattr("kibubu_admin.calls.tls_paths", tls_paths)
         monkeypatch.setattr(limits, "KEY_STALE_S", 0.0)
         yield api
 

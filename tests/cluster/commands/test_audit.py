@@ -14,9 +14,9 @@ import pytest
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 import kibubu_client
-from cluster.calls import operator_caller
 from cluster.clients import operator_client
-from cluster.layout import Layout
+from kibubu_admin.calls import operator_caller
+from kibubu_admin.layout import Layout
 from kibubu_client.records import TRANSFER
 from node.warm_up import warm_up
 from tests.cluster.command import kibubu

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.layout import NODE_IDS, SMS, Layout
 from cluster.setup.config_files import prepare
+from kibubu_admin.layout import NODE_IDS, SMS, Layout
 from tests.cluster.command import kibubu
 
 GENERATION = "20261220T140533Z-0123456789abcdef"

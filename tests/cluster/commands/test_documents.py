@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from cluster.calls import Caller
-from cluster.layout import Layout
-from cluster.operations import processes
-from cluster.operations.health import find_leader
-from cluster.operations.services import start_service
 from cluster.setup.demo import DEMO_PIN, TIERS_FILE
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import find_leader
+from kibubu_admin.nodes.services import start_service
 from node.payments.tariffs import SAMPLE_FOLDER
 from tests.cluster.phone import dial, wait_for
 

@@ -6,8 +6,8 @@ import json
 import re
 from collections import Counter
 
-from cluster.layout import PROJECT_ROOT
 from cluster.setup.grafana import DASHBOARD
+from kibubu_admin.layout import PROJECT_ROOT
 from tests.cluster.grafana.dashboard import as_json, rules
 
 

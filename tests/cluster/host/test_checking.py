@@ -15,11 +15,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cluster.host import machine, program
+from cluster.host import machine, releases
 from cluster.host.bundle import Manifest
 from cluster.host.findings import OK, PROBLEM, WARNING
 from cluster.host.services import NODE
-from cluster.layout import free_port_base
+from kibubu_admin.layout import free_port_base
 from tests.cluster.host.plans import PLAN, install, made, run
 
 MANIFEST = Manifest(1, "kibubu-ug", "", "a", {"a": "a.example.org"}, {"b": "b.example.org:7113"}, [], {})
@@ -87,7 +87,7 @@ def test_names(monkeypatch: pytest.MonkeyPatch, address: str, level: str) -> Non
 
 def test_the_link_moves_only_to_a_release_that_can_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(made(tmp_path / "plan"), "b", tmp_path)
-    monkeypatch.setattr(program, "metrics_at", lambda address: ("kibubu_rules_version 3.0\n", ""))
+    monkeypatch.setattr(releases, "metrics_at", lambda address: ("kibubu_rules_version 3.0\n", ""))
     for version, answer in {"good": [{}, 3], "old": [{}, 2], "strict": [{"node": "log: unknown"}, 3]}.items():
         release(tmp_path, version, f"echo '{json.dumps(answer)}'")
     run("host", "use", "good", "--root", tmp_path)

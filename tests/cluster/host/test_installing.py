@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from cluster.host.bundle import Bundle, digests_of, pack, unpack
 from cluster.host.models import offer
 from cluster.host.services import under
-from cluster.layout import PROJECT_ROOT
+from kibubu_admin.layout import PROJECT_ROOT
 from tests.cluster.host.plans import PLAN, install, made, run, state_of, written
 
 

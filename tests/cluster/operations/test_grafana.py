@@ -11,9 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.layout import GRAFANA, PROMETHEUS, Layout, free_port_base
-from cluster.operations import grafana, lifecycle, processes
+from cluster.operations import grafana, lifecycle
 from cluster.setup.grafana import DASHBOARD
+from kibubu_admin.layout import GRAFANA, PROMETHEUS, Layout, free_port_base
+from kibubu_admin.nodes import processes
 from kibubu_process.settings import host_and_port
 
 SERVER = """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kibubu.admin.v1 import admin_pb2
 
-from cluster.operations.inspection import Verdict, hash_problems, with_history
+from cluster.operations.inspection import Verification, hash_problems, with_history
 
 
 def test_equal_hashes_are_no_problem() -> None:
@@ -16,12 +16,16 @@ def test_equal_hashes_are_no_problem() -> None:
 def test_different_ones_name_the_position_and_the_nodes() -> None:
     (problem,) = hash_problems(7, {"n1": b"\1" * 32, "n3": b"\2" * 32, "n2": b"\1" * 32})
     assert problem == ("the hash chains differ at position 7: n1 010101010101, n2 010101010101, n3 020202020202")
-    assert Verdict().ok
-    assert not Verdict(problems=[problem]).ok
+    assert Verification().ok
+    assert not Verification(problems=[problem]).ok
 
 
 def test_of_a_node_that_has_applied_nothing_yet_nothing_is_proven() -> None:
-    full, empty, verdict = admin_pb2.VerifyResponse(ok=True, position=26), admin_pb2.VerifyResponse(ok=True), Verdict()
+    full, empty, verdict = (
+        admin_pb2.VerifyResponse(ok=True, position=26),
+        admin_pb2.VerifyResponse(ok=True),
+        Verification(),
+    )
     assert with_history({"n1": full, "n2": empty, "n3": full}, verdict) == {"n1": full, "n3": full}
     assert verdict.problems == ["n2: has applied nothing yet, so nothing of it is proven"]
     assert with_history({"n1": empty, "n2": empty}, verdict) == {}

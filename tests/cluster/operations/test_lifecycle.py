@@ -11,10 +11,11 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster.layout import API, EDGE, FRAUD, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout, free_port_base
-from cluster.operations import lifecycle, processes, services
+from cluster.harness.temporary_cluster import temporary_cluster
+from cluster.operations import lifecycle
 from cluster.setup.config_files import prepare
-from cluster.temporary import temporary_cluster
+from kibubu_admin.layout import API, EDGE, FRAUD, NODE_IDS, PROMETHEUS, REVIEW, SMS, Layout, free_port_base
+from kibubu_admin.nodes import processes, services
 from tests.cluster.phone import wait_for
 
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import fraud.config
 import node.service.config
 import ussd_edge.config
-from cluster.layout import EDGE, FRAUD, NODE_IDS, Layout
 from cluster.setup.config_files import prepare
+from kibubu_admin.layout import EDGE, FRAUD, NODE_IDS, Layout
 
 
 def files(folder: Path) -> dict[str, tuple[int, bytes]]:

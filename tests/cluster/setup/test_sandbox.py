@@ -11,12 +11,12 @@ import pytest
 from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
 
 from api_edge.config import load_config
-from cluster.calls import Caller
-from cluster.layout import API, Layout
 from cluster.operations.lifecycle import begin_ledger, begin_sandbox
 from cluster.setup import api_edge, config_files, sandbox
 from cluster.setup.first_accounts import FirstAccount, create_accounts
-from cluster.vocabulary import AccountKind
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import API, Layout
+from kibubu_admin.vocabulary import AccountKind
 from kibubu_process.config import ConfigError
 from node.service.api_keys.keys import Keys
 from node.service.rpc.admission import Admission

@@ -3,8 +3,8 @@ from __future__ import annotations
 import httpx
 import pytest
 
-from cluster.layout import Layout
 from cluster.setup import sandbox
+from kibubu_admin.layout import Layout
 
 
 @pytest.mark.cluster

@@ -10,14 +10,14 @@ import pytest
 from kibubu.config.v1 import config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.calls import Caller
 from cluster.operations import fraud_mode
 from cluster.operations.accounts import find_account
 from cluster.operations.lifecycle import begin_ledger
 from cluster.setup import demo, system_accounts
-from cluster.setup.certificates import TlsPaths
 from cluster.setup.first_accounts import FirstAccount, create_accounts
-from cluster.vocabulary import AccountKind
+from kibubu_admin.access.certificates import TlsPaths
+from kibubu_admin.calls import Caller
+from kibubu_admin.vocabulary import AccountKind
 from node.payments.tariffs import load_tariffs
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks

@@ -4,7 +4,7 @@ import re
 
 import pyotp
 
-from cluster.setup import people
+from kibubu_admin.access import console_users
 
 PASSWORD = "maji ya chai moto"
 WRONG_PASSWORD = "The name or the password is wrong"
@@ -16,15 +16,15 @@ def is_inside(client):
 
 def actions(served):
     """Oldest first."""
-    return [entry["action"] for entry in reversed(served.parts.trail.newest())]
+    return [entry["action"] for entry in reversed(served.parts.audit_log.newest())]
 
 
 class Invited:
-    def __init__(self, served, certificates, name="amina", role=people.CARE, *, is_demo=False, url=None):
-        self.served, self.name, self.token, self.secret = served, name, people.new_token(), ""
+    def __init__(self, served, certificates, name="amina", role=console_users.CARE, *, is_demo=False, url=None):
+        self.served, self.name, self.token, self.secret = served, name, console_users.new_token(), ""
         self.file, self._url = served.parts.config.file.people_file, [url] if url else []
-        person = people.Person(role, people.hash_of(self.token), is_demo=is_demo)
-        people.add(self.file, certificates, name, person, self.token)
+        person = console_users.ConsoleUser(role, console_users.hash_of(self.token), is_demo=is_demo)
+        console_users.add(self.file, certificates, name, person, self.token)
         self.client = self.browser()
 
     def browser(self):

@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from cluster.setup.people import CARE, Person
 from console.access import logins as module
 from console.access.factors import Secrets
 from console.access.logins import Login, Logins
 from console.access.roster import Member
 from console.limits import IDLE_S, LOGIN_S, PERSON_LOGINS_MAX, UNFINISHED_LOGIN_S
+from kibubu_admin.access.console_users import CARE, ConsoleUser
 
 
 class Clocked(Logins):
@@ -18,7 +18,7 @@ class Clocked(Logins):
         self.now_s = 0.0
 
     def of(self, name="amina", *, is_finished=True):
-        member = Member(name, Person(CARE, "hash"), Path())
+        member = Member(name, ConsoleUser(CARE, "hash"), Path())
         return self.begin(Login(member, connect=None, unfinished=None if is_finished else Secrets("token")))
 
     def has_at(self, now_s, session, **how):

@@ -1,5 +1,5 @@
-from cluster.calls import Caller, NotAppliedError
 from console.care.accounts import TEMPORARY_PINS
+from kibubu_admin.calls import Caller, NotAppliedError
 from kibubu_client.reasons import METADATA, REASON_KEY
 from node.payments.pin import problem_with
 

@@ -10,14 +10,14 @@ from selenium.webdriver import Chrome, ChromeOptions
 from selenium.webdriver.chrome.service import Service
 
 from cluster.bench.unary import ready
-from cluster.calls import operator_caller
-from cluster.ids import new_id
-from cluster.layout import Layout, free_port_base
-from cluster.operations import fraud_mode, lifecycle, people
+from cluster.operations import console_users, fraud_mode, lifecycle
 from cluster.operations.accounts import find_account
 from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
 from cluster.setup import demo
-from cluster.vocabulary import AccountKind
+from kibubu_admin.calls import operator_caller
+from kibubu_admin.ids import new_id
+from kibubu_admin.layout import Layout, free_port_base
+from kibubu_admin.vocabulary import AccountKind
 from tests.cluster.command import kibubu
 from tests.console.client import Client
 from tests.console.days.desk import AXE, Desk
@@ -113,7 +113,7 @@ def at_desk(town):
 
     def log_in(name):
         opened.append(client := Client(httpx.Client(base_url=town.layout.console_url, timeout=60, verify=False)))
-        client.post("/login", name=name, password=people.demo_logins(town.layout)[1])
+        client.post("/login", name=name, password=console_users.demo_logins(town.layout)[1])
         return client
 
     yield log_in

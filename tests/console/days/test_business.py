@@ -15,8 +15,8 @@ from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 from selenium.webdriver.common.virtual_authenticator import VirtualAuthenticatorOptions
 
 from cluster.operations.api_keys import all_keys, new_secret, put_key
-from console.app import DOORS
-from console.web.navigation import EVERYBODY
+from console.app import ROUTES
+from console.navigation import EVERYBODY
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
 PASSWORD = "sukuma wiki na ugali"
@@ -149,12 +149,16 @@ def test_a_business_sees_nothing_of_another(town, at_desk):
 @pytest.mark.parametrize("role", EVERYBODY)
 def test_each_role_has_its_own_pages_and_no_rubbish_breaks_them(town, at_desk, role):
     client, fields = at_desk(role), FIELDS.split()
-    for door in (one for one in DOORS if one.roles is not None and one.method != "*" and one.path != "/logout"):
-        for word in ("7", "9" * 25, "\x00<é>\u202e'\"{0}%s", "00" * 16) if role in door.roles else ("7",):
-            path, typed = re.sub(r"\{\w+\}", quote(word, safe=""), door.path), dict.fromkeys(fields, word)
-            client.get(path, **typed) if door.method == "GET" else client.post(path, **typed)
+    for page_route in (one for one in ROUTES if one.roles is not None and one.method != "*" and one.path != "/logout"):
+        for word in ("7", "9" * 25, "\x00<é>\u202e'\"{0}%s", "00" * 16) if role in page_route.roles else ("7",):
+            path, typed = re.sub(r"\{\w+\}", quote(word, safe=""), page_route.path), dict.fromkeys(fields, word)
+            client.get(path, **typed) if page_route.method == "GET" else client.post(path, **typed)
             status = client.last.status_code
-            assert status in ((200, 400, 404) if role in door.roles else (403,)), (door.path, word, client.last.text)
+            assert status in ((200, 400, 404) if role in page_route.roles else (403,)), (
+                page_route.path,
+                word,
+                client.last.text,
+            )
 
 
 def test_a_batch_that_awaits_approval_shows_its_payer_and_start(town, at_desk):

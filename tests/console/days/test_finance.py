@@ -10,11 +10,11 @@ import pytest
 from pypdf import PdfReader
 
 from cluster.chaos.faults.machine import FAKETIME
-from cluster.layout import NODE_IDS, REVIEW, Launch
-from cluster.operations import processes
-from cluster.operations.health import answers_http
-from cluster.operations.services import start_service
 from cluster.setup import demo
+from kibubu_admin.layout import NODE_IDS, REVIEW, Launch
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import answers_http
+from kibubu_admin.nodes.services import start_service
 from kibubu_process.country_clock import HOME
 from node.payments.tariffs import SAMPLE_FOLDER
 from tests.cluster.phone import wait_for

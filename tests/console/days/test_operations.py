@@ -4,9 +4,10 @@ import re
 
 import pytest
 
-from cluster.operations import lifecycle, processes
-from cluster.operations.health import find_leader
-from cluster.operations.wellness import wait_well
+from cluster.operations import lifecycle
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
+from kibubu_admin.nodes.health import find_leader
 from tests.cluster.phone import dial
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -32,7 +33,7 @@ def test_nodes_live_restart_and_hand_over(desk, town):
         assert f"{other} does not run" in desk.see("operations-nodes-unwell")
     finally:
         lifecycle.start_node(layout, town.caller, other)
-    assert wait_well(layout, town.caller, 60) == []
+    assert wait_for_healthy_nodes(layout, town.caller, 60) == []
 
     pid = processes.find_process(layout.pid_file(leader)).pid
     desk.send("#restart", node=leader)

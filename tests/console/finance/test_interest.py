@@ -9,12 +9,12 @@ from fractions import Fraction
 import numpy as np
 import pytest
 
+from console.errors import RefusedError
 from console.finance import interest
 from console.finance.bank.matching import EPOCH
 from console.finance.interest import Shares, Terms, shared, shares_of
 from console.index.file import TABLES
 from console.limits import INTEREST_PAGE_ROWS, INTEREST_PAGES_MAX
-from console.web.refusals import RefusedError
 from node.ledger.currencies import CURRENCIES
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.records import BATCH_TRANSFERS_MAX

@@ -5,8 +5,8 @@ import re
 import pytest
 from kibubu.review.v1 import review_pb2
 
-from cluster.setup.analysts import new_token
-from console.web.visit import Visit
+from console.web.context import RequestContext
+from kibubu_admin.access.analyst_tokens import new_token
 from tests.console.client import text_of
 
 PAYMENT = "/payments/" + "01" * 16
@@ -43,7 +43,7 @@ def page(served, answer, monkeypatch):
         (client.post if form else client.get)(path, **form)
         return client.last.text.replace("\N{NO-BREAK SPACE}", " ")
 
-    monkeypatch.setattr(Visit, "ask", ask)
+    monkeypatch.setattr(RequestContext, "ask", ask)
     client = served.client()
     client.post("/login", token=new_token(served.parts.config.file.analysts_file, "amina"))
     return shown

@@ -3,8 +3,8 @@ from contextlib import closing
 
 import pytest
 
+from console.errors import RefusedError
 from console.index.file import FORMAT, IndexFile, place_of, position_and_offset
-from console.web.refusals import RefusedError
 from node.ledger.generation import Generation
 
 

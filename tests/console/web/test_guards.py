@@ -3,9 +3,9 @@
 import pytest
 from starlette.requests import Request
 
+from console.errors import RefusedError
 from console.limits import FIELDS_MAX, FORM_BYTES_MAX, UPLOAD_BYTES_MAX
 from console.web.guards import Upload, read_form
-from console.web.refusals import RefusedError
 
 FILE = b'--cut\r\nContent-Disposition: form-data; name="file"; filename="pay.csv"\r\n\r\n%b\r\n'
 FIELD = b'--cut\r\nContent-Disposition: form-data; name="note"\r\n\r\n%b\r\n'

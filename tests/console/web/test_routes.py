@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 from kibubu.ledger.v1 import ledger_pb2
 
-from cluster.calls import NotAppliedError, UnknownOutcomeError
-from cluster.setup import people
 from console.access import roster
-from console.web.visit import Visit
+from console.web.context import RequestContext
+from kibubu_admin.access import console_users
+from kibubu_admin.calls import NotAppliedError, UnknownOutcomeError
 from tests.console.access.invited import Invited
 
 OUTLET = {"id": "07" * 16, "kind": "till", "number": "123456", "name": 'Duka "la" <Mama>'}
@@ -28,8 +28,8 @@ def test_the_same_form_is_sent_again_with_the_same_id(served, invite, monkeypatc
             sent.extend(request.accounts)
         raise error("no answer")
 
-    amina, baraka = (invite(served, name, people.OPERATIONS).begin().client for name in ("amina", "baraka"))
-    monkeypatch.setattr(Visit, "ask", ask)
+    amina, baraka = (invite(served, name, console_users.OPERATIONS).begin().client for name in ("amina", "baraka"))
+    monkeypatch.setattr(RequestContext, "ask", ask)
     assert said in amina.post("/outlets", **OUTLET)
     assert amina.last.status_code == 503
     assert "Send it again" in amina.confirm()
@@ -44,7 +44,7 @@ def test_a_node_that_takes_no_connection_is_given_up(serve, config_file, authori
     monkeypatch.setattr(roster, "LEDGER_DEADLINE_S", 0.05)
     text = config_file.read_text(encoding="utf-8")
     config_file.write_text(text.replace('"127.0.0.1:1"', f'"{deaf_address}"'), encoding="utf-8")
-    demo = Invited(serve(), authority_folder, "amina", people.OPERATIONS, is_demo=True)
+    demo = Invited(serve(), authority_folder, "amina", console_users.OPERATIONS, is_demo=True)
     demo.client.http.post("/login", data={"name": "amina", "password": demo.token})
     demo.client.get("/me")
     assert "The ledger does not answer. Nothing was changed." in demo.client.post("/outlets", **OUTLET)
@@ -57,15 +57,15 @@ def test_what_may_have_been_done_stays_so_when_the_next_try_surely_fails(served,
     def ask(*_):
         raise errors.pop()("no answer")
 
-    amina = invite(served, "amina", people.OPERATIONS).begin().client
-    monkeypatch.setattr(Visit, "ask", ask)
+    amina = invite(served, "amina", console_users.OPERATIONS).begin().client
+    monkeypatch.setattr(RequestContext, "ask", ask)
     assert "may or may not" in amina.post("/outlets", **OUTLET)
     assert "may or may not" in amina.confirm()
     assert errors == []
 
 
 def test_a_fault_is_a_page_and_a_line_in_the_log(served, invite, monkeypatch, caplog):
-    amina = invite(served, "amina", people.OPERATIONS).begin().client
-    monkeypatch.setattr(Visit, "ask", lambda *_: 1 / 0)
+    amina = invite(served, "amina", console_users.OPERATIONS).begin().client
+    monkeypatch.setattr(RequestContext, "ask", lambda *_: 1 / 0)
     assert "Check before you try again" in amina.post("/outlets", **OUTLET)
     assert (amina.last.status_code, "a page has failed: POST /outlets" in caplog.text) == (500, True)

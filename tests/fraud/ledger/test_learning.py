@@ -13,7 +13,7 @@ from fraud.ledger.contest import contest
 from fraud.ledger.impact import impact_of
 from fraud.ledger.learning import split_with_enough_frauds
 from fraud.paysim.errors import DataError
-from fraud.simulate import History
+from fraud.simulate import SimulatedHistory
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.thresholds import Thresholds
 from node.warm_up import warm_up
@@ -62,13 +62,13 @@ def test_the_operator_sees_whom_it_met_and_would_have_met(folder: store.HistoryF
     assert impact.newest[1:] == [[f"{40:032x}", "KES 15.00", "0.040", "would refuse", ""]]
 
 
-def with_frauds(training: int, calibration: int, newest: int) -> History:
+def with_frauds(training: int, calibration: int, newest: int) -> SimulatedHistory:
     """Feature 0 gives fraud away in the newest quarter, feature 1 before it."""
     times, fraud = np.arange(1, 1_001), np.zeros(1_000, np.int8)
     for first, count in ((200, training), (700, calibration), (800, newest)):
         fraud[first : first + count] = 1
     rows = np.column_stack([fraud * (times > 750), fraud * (times <= 750)]).astype(np.float32)
-    return History(rows, fraud, times, times, times, times, fraud, fraud.astype(np.int32))
+    return SimulatedHistory(rows, fraud, times, times, times, times, fraud, fraud.astype(np.int32))
 
 
 @pytest.mark.parametrize("counts", [(3, 1, 1), (99, 20, 60), (200, 9, 60), (200, 20, 49), (200, 0, 60)])

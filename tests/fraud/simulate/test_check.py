@@ -11,12 +11,12 @@ import numpy as np
 import pytest
 
 from fraud.model import SHIPPED, load_model
-from fraud.simulate import DAY_NS, START_NS, History, Typology, crimes, honest
+from fraud.simulate import DAY_NS, START_NS, SimulatedHistory, Typology, crimes, honest
 from fraud.simulate.books import Sieve
 from fraud.simulate.check import ASSUMED, FraudCheck, as_a_node
 from fraud.simulate.incident import RETRIES_MAX, Hand, Result
 from fraud.simulate.proofs import Proof, Proofs
-from fraud.simulate.replay import Replay, joined
+from fraud.simulate.replay import TownRun, joined
 from fraud.simulate.town import HOUR_NS, SEND, Town, found
 from node.ledger import doubts
 from node.ledger import features as f
@@ -92,7 +92,7 @@ def test_the_sieve_keeps_no_payment_from_its_decision(town: Town) -> None:
     for changes in ({}, {"odds_min": 0.0, "stake_min_minor": 0.0}):
         check = FraudCheck(Proofs(town, events), model, replace(model.costs, fraud_share=0.05), ASSUMED, START_NS)
         check.sieve = check.sieve._replace(**changes)
-        stops.append(np.array(check.stops(joined(list(Replay(town, events, [], check).parts())))))
+        stops.append(np.array(check.stops(joined(list(TownRun(town, events, [], check).parts())))))
     assert stops[0].sum() > 10
     assert np.array_equal(*stops)
 
@@ -107,11 +107,11 @@ class Stopping:
         return self.result if hand is self.hand else Result.PAID
 
 
-def theft(town: Town, check: Stopping | None) -> tuple[History, int, int]:
+def theft(town: Town, check: Stopping | None) -> tuple[SimulatedHistory, int, int]:
     """Its payments, what left the victim, and what stuck with mules."""
     victim, mule = np.flatnonzero(town.joined_ns < START_NS)[1:3].tolist()
     plot = crimes.Plot(START_NS + DAY_NS, Typology.TAKE_OVER, victim, mule, seed=1)
-    replay = Replay(town, town.events()[:0], [plot], check)
+    replay = TownRun(town, town.events()[:0], [plot], check)
     replay.fund(victim, 5_000_000)
     return joined(list(replay.parts())), replay.incidents[0].taken_minor, replay.incidents[0].stuck_minor
 

@@ -9,16 +9,16 @@ import pyarrow.parquet as pq
 import pytest
 
 from fraud.paysim.errors import DataError
-from fraud.simulate import History
+from fraud.simulate import SimulatedHistory
 from fraud.simulate.files import read_history, write_simulated
 from tests.fraud.test_train import silent
 
 
-def test_a_history_goes_through_a_file(history: History, tmp_path: Path) -> None:
+def test_a_history_goes_through_a_file(history: SimulatedHistory, tmp_path: Path) -> None:
     path = tmp_path / "h.parquet"
     assert write_simulated(path, 2_500, 30, 3, silent) == len(history.typology)
     read = read_history(path)
-    for name in History.__slots__:
+    for name in SimulatedHistory.__slots__:
         assert np.array_equal(getattr(read, name), getattr(history, name)), name
 
 

@@ -12,7 +12,7 @@ from fraud.evaluate import (
     average_precision,
 )
 from fraud.leaks import leaky_features
-from fraud.simulate import History, Typology, simulate
+from fraud.simulate import SimulatedHistory, Typology, simulate
 from fraud.simulate.town import AIRTIME
 from node.ledger import features
 
@@ -24,7 +24,7 @@ def test_a_history_is_its_seeds() -> None:
     assert len(first.typology) != len(other.typology)
 
 
-def test_a_history_holds_every_kind_of_fraud_and_no_single_tell(history: History) -> None:
+def test_a_history_holds_every_kind_of_fraud_and_no_single_tell(history: SimulatedHistory) -> None:
     assert np.isfinite(history.features).all()
     assert (np.diff(history.times_ns) >= 0).all()
     assert set(Typology) - {Typology.FOUND} == set(history.typology.tolist())
@@ -43,7 +43,7 @@ def test_a_town_can_be_too_small(customers: int, days: int) -> None:
         simulate(customers, days, 1)
 
 
-def give_aways(history: History) -> set[tuple[float, ...]]:
+def give_aways(history: SimulatedHistory) -> set[tuple[float, ...]]:
     """What crimes do five times or more and honest people never: by kind, with an amount, a size, or the parties."""
     kinds = history.kinds.tolist()
     parties = feature(history, "payer_kind") * 100 + feature(history, "payee_kind")
@@ -54,7 +54,7 @@ def give_aways(history: History) -> set[tuple[float, ...]]:
     return alone
 
 
-def test_whatever_criminals_do_honest_people_do_too(history: History) -> None:
+def test_whatever_criminals_do_honest_people_do_too(history: SimulatedHistory) -> None:
     assert give_aways(history) == set()
     is_dear_airtime = (history.kinds == AIRTIME) & (history.amounts_minor > 25_000)
     assert give_aways(history.only(~is_dear_airtime | (history.fraud == 1)))

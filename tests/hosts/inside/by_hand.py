@@ -6,11 +6,11 @@ import shutil
 import sys
 from pathlib import Path
 
+from cluster.calls import Caller
+from cluster.layout import PROJECT_ROOT
 from customers import open_accounts
 
 from cluster import certificates, demo
-from cluster.calls import Caller
-from cluster.layout import PROJECT_ROOT
 
 FOLDER, SECRETS = Path.home() / "by-hand", Path.home() / "kibubu" / "secrets"
 HOSTS = ("host1", "host2", "host3")

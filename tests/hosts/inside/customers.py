@@ -102,10 +102,10 @@ async def audit(client):
 
 
 async def main(action, *nodes):
-    from cluster.calls import operator_caller
     from cluster.clients import operator_client
     from cluster.environment import existing_layout
     from cluster.setup import demo
+    from kibubu_admin.calls import operator_caller
 
     if action == "open":
         with operator_caller(existing_layout()) as caller:

@@ -13,9 +13,9 @@ import pytest
 from click.testing import CliRunner
 from kibubu.admin.v1 import admin_pb2
 
-from cluster.calls import Caller
 from cluster.cli import main
 from cluster.operations.archive import Archives
+from kibubu_admin.calls import Caller
 from node.service.jobs import archiving
 from node.service.jobs.archiving import Archiver
 from tests.service.served import running

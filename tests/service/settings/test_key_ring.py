@@ -11,7 +11,7 @@ from kibubu.ledger.v1.ledger_pb2 import AccountUpdate, UpdateAccountsRequest
 from kibubu.payments.v1.payments_pb2 import ChangePinRequest
 from kibubu.raft.v1 import raft_pb2
 
-from cluster.setup.certificates import write_secret
+from kibubu_admin.access.certificates import write_secret
 from kibubu_process.pin_key_file import content_of, fingerprint_of
 from node.ledger.tiers import NS
 from node.payments import pin as pin_rules

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import grpc
 import pytest
 
-from cluster import vocabulary
+from kibubu_admin import vocabulary
 from node.service.products.treasury import interest
 from node.service.rpc import roles
 from node.service.rpc.auth import STREAMED, RoleChecks

@@ -7,8 +7,8 @@ import random
 import pytest
 from kibubu.ledger.v1.ledger_pb2 import StatementLine
 
-from cluster.calls import CallError
-from cluster.operations.customer_statement.reading import Totals
+from kibubu_admin.calls import CallError
+from kibubu_admin.reports.customer_statement.reading import Totals
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
 from tests.service.every_kind.all_ways import WAYS

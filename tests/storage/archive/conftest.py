@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.storage.archive import mover
+from node.storage.archiver import mover
 from tests.service.one_node import OneNode
 from tests.storage.archive.moved import three_days
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from node.storage.archive.mover import DAY_NS, Cutoff, Mover
-from node.storage.books.batch_codec import encode_batch
+from node.storage.archiver.mover import DAY_NS, Cutoff, Mover
+from node.storage.batch_codec import encode_batch
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.scrub import Scrubber
 from tests.ledger.building import START_NS, transfer, transfers_entry

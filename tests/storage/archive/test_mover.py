@@ -12,10 +12,11 @@ from typing import Any
 
 import pytest
 
-from node.storage.archive import entries, files, mover
+from node.storage.archive import entries, files
 from node.storage.archive.catalog import ArchiveError
-from node.storage.archive.mover import DAY_NS, Cutoff, Mover, NotMovedError
-from node.storage.archive.scrub import ArchiveScrubber
+from node.storage.archiver import mover
+from node.storage.archiver.mover import DAY_NS, Cutoff, Mover, NotMovedError
+from node.storage.archiver.scrub import ArchiveScrubber
 from node.storage.books import scrub
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.disk.folder import SystemFile, SystemFolder

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from node.storage.archive.catalog import ArchiveError
-from node.storage.archive.mover import DAY_NS
-from node.storage.archive.scrub import ArchiveScrubber
-from node.storage.disk.damage import STORAGE_FAILURES
+from node.storage.archiver.mover import DAY_NS
+from node.storage.archiver.scrub import ArchiveScrubber
+from node.storage.damage import STORAGE_FAILURES
 from tests.ledger.building import START_NS, transfer, transfers_entry
 from tests.service.one_node import OneNode
 from tests.storage.archive.moved import assert_proven, flipped, history, move, oldest_file, three_days

@@ -18,9 +18,9 @@ from node.service.jobs.scrubbing import ScrubThread
 from node.storage.books.ledger_db import DATABASES, LedgerDb
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.books.scrub import Scrubber
+from node.storage.damage import MARK, SET_ASIDE, DamagedFolderError, damage_of, mark_damaged, set_aside
 from node.storage.data_folder import NEW_CLUSTER, open_data_folder
 from node.storage.disk.checked import DamagedDataError, seal, unseal
-from node.storage.disk.damage import MARK, SET_ASIDE, DamagedFolderError, damage_of, mark_damaged, set_aside
 from node.storage.journal.groups import MAGIC
 from node.storage.journal.identity import IDENTITY, NOTE
 from node.storage.journal.raft_log import RaftLog, RaftLogCorruptError

@@ -8,7 +8,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger import layout
 from node.service.payments.history import reference_text
-from node.storage.books.batch_codec import open_batch
+from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import StoredPayment
 from tests.service.one_node import PIN, raw
 from tests.ussd_edge.people import errands

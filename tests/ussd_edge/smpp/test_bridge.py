@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from cluster.setup.certificates import tls_paths
+from kibubu_admin.access.certificates import tls_paths
 from kibubu_client import Client, TlsFiles
 from kibubu_process.config import ConfigError
 from tests.ussd_edge.edge import KEY, PIN, Node, running_node
@@ -25,7 +25,7 @@ from ussd_edge.guard import Access
 from ussd_edge.http_server import HttpServer
 from ussd_edge.smpp.bridge import Bridge, BridgeMetrics
 from ussd_edge.smpp.config import load_config
-from ussd_edge.smpp.ussd import Answer, Delivered, LinkSettings, encoded
+from ussd_edge.smpp.ussd import Delivered, LinkSettings, UssdReply, encoded
 from ussd_edge.store import EmbeddedStore
 
 BEGIN, INPUT, ABORT = 1, 18, 0x81
@@ -185,7 +185,7 @@ async def test_a_screen_waits_for_room_in_the_window(world: World, window: int, 
         while not world.count("answered"):
             await asyncio.sleep(0.01)
         world.centre.statuses = [SILENT]
-        answer = Answer(Delivered("254712000001", "384", INPUT, 7, ""), "a screen", ends=False)
+        answer = UssdReply(Delivered("254712000001", "384", INPUT, 7, ""), "a screen", ends=False)
         showing = [asyncio.ensure_future(bridge._show(answer)) for _ in range(2)]
         while world.centre.statuses:
             await asyncio.sleep(0.01)

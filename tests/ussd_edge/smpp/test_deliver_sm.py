@@ -11,7 +11,7 @@ from smpplib import gsm
 from ussd_edge import septets
 from ussd_edge.smpp.alphabets import ALPHABETS, GSM, GSM_OCTETS, decode, encode
 from ussd_edge.smpp.deliver_sm import parse_deliver_sm
-from ussd_edge.smpp.ussd import Answer, Delivered, LinkSettings, delivered, submitted
+from ussd_edge.smpp.ussd import Delivered, LinkSettings, UssdReply, delivered, submitted
 
 SETTINGS = LinkSettings("centre", 2775, "kibubu", "secret")
 STEP = Delivered("254712000001", "384", 18, 77, "1", service_type="USSD")
@@ -57,7 +57,7 @@ def test_gsm_alphabet_round_trips_and_agrees_with_smpplib() -> None:
 def test_default_alphabet_applies_in_both_directions() -> None:
     settings = replace(SETTINGS, alphabet="latin1")
     step = delivered(parse_deliver_sm(body(b"Ren\xe9_")), settings)
-    answer = submitted(Answer(step, step.text, ends=True), settings)
+    answer = submitted(UssdReply(step, step.text, ends=True), settings)
     assert (step.text, answer["short_message"], answer["data_coding"]) == ("René_", b"Ren\xe9_", 0)
 
 
@@ -81,5 +81,6 @@ def test_body_that_ends_within_a_field_is_refused() -> None:
 @pytest.mark.parametrize(("configured", "sent"), [(None, "USSD"), ("", ""), ("CMT", "CMT")])
 def test_answer_has_the_service_type_of_the_request_or_the_setting(configured: str | None, sent: str) -> None:
     assert (
-        submitted(Answer(STEP, "Done", ends=True), replace(SETTINGS, service_type=configured))["service_type"] == sent
+        submitted(UssdReply(STEP, "Done", ends=True), replace(SETTINGS, service_type=configured))["service_type"]
+        == sent
     )

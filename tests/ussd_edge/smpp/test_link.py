@@ -9,7 +9,7 @@ import pytest
 
 from tests.ussd_edge.message_centre import DELIVER, ENQUIRE, HEADER, RESPONSE, SUBMIT, UNBIND
 from tests.ussd_edge.smpp.by_hand import ByHand, by_hand, deliver_sm
-from ussd_edge.smpp.connection import _SEQUENCE_MAX, ENQUIRIES_UNANSWERED_MAX, PDU_BYTES_MAX, LinkError, Response
+from ussd_edge.smpp.connection import _SEQUENCE_MAX, ENQUIRIES_UNANSWERED_MAX, PDU_BYTES_MAX, LinkError, SmppResponse
 from ussd_edge.smpp.link import SmppLink
 
 Ends = tuple[ByHand, SmppLink]
@@ -64,7 +64,7 @@ async def test_answers_find_their_requests_in_any_order(ends: Ends) -> None:
     line.write(SUBMIT | RESPONSE, third, b"twice\0")
     line.write(RESPONSE, second)  # generic_nack, without a reason
     line.write(SUBMIT | RESPONSE, first, status=0x58)
-    assert await asked == [Response(0x58, ""), Response(0xFF, ""), Response(0, "c")]
+    assert await asked == [SmppResponse(0x58, ""), SmppResponse(0xFF, ""), SmppResponse(0, "c")]
 
 
 async def test_what_cannot_be_read_is_refused_and_the_connection_lives(ends: Ends) -> None:

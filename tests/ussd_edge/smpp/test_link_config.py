@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.setup.certificates import ensure_certificates, tls_paths
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_process.config import ConfigError
 from tests.ussd_edge.message_centre import DELIVER, HEADER, RESPONSE, SUBMIT
 from tests.ussd_edge.smpp.by_hand import by_hand, deliver_sm
@@ -18,7 +18,7 @@ from tests.ussd_edge.sms.gateways.sample import SMS
 from ussd_edge.smpp.config import load_config
 from ussd_edge.smpp.deliver_sm import DeliverSm
 from ussd_edge.smpp.link import NotBoundError, SmppLink
-from ussd_edge.smpp.ussd import Answer, LinkSettings, submitted
+from ussd_edge.smpp.ussd import LinkSettings, UssdReply, submitted
 from ussd_edge.sms import config as outbox_config
 from ussd_edge.sms.gateways.parts import parts_of
 
@@ -38,7 +38,7 @@ async def test_separate_binds_send_on_one_connection_and_receive_on_the_other(tm
     async with by_hand() as centre, asyncio.timeout(30):
         settings = bridge_settings(tmp_path, centre.port, 'bind = "separate"\nsource_ton = 0\nsource_npi = 1')
         link = SmppLink(settings, received.append)
-        submitting = asyncio.create_task(link.submit(**submitted(Answer(STEP, "Done", ends=True), settings)))
+        submitting = asyncio.create_task(link.submit(**submitted(UssdReply(STEP, "Done", ends=True), settings)))
         transmitter, receiver = await centre.bound(TRANSMITTER), await centre.bound(RECEIVER)
         size, command, _, sequence = HEADER.unpack(await transmitter.reader.readexactly(HEADER.size))
         assert (command, (await transmitter.reader.readexactly(size - HEADER.size))[:11]) == (

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.layout import Layout
 from cluster.setup.config_files import sms_config
+from kibubu_admin.layout import Layout
 from kibubu_process.config import ConfigError
 from kibubu_process.country_clock import Clock
 from ussd_edge.sms.config import load_config

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
-from ussd_edge.sms.queue import Queue, Waiting
+from ussd_edge.sms.queue import Queue, QueuedSms
 from ussd_edge.sms.seam import Sms
 
 
-def text(number: int, msisdn: str = "254712000001") -> Waiting:
-    return Waiting(Sms(str(number), msisdn, "x", number))
+def text(number: int, msisdn: str = "254712000001") -> QueuedSms:
+    return QueuedSms(Sms(str(number), msisdn, "x", number))
 
 
 def next_id(queue: Queue, now_s: float = 0.0) -> str:

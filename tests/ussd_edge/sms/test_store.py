@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ussd_edge.sms.queue import Waiting
+from ussd_edge.sms.queue import QueuedSms
 from ussd_edge.sms.seam import Sms
 from ussd_edge.sms.store import OutboxStore
 
@@ -29,7 +29,7 @@ def test_a_file_of_the_first_release_goes_on_and_can_go_back(tmp_path: Path) -> 
         released.executescript(RELEASED)
     with closing(OutboxStore(path)) as store:
         assert store.cursor == (8, 0)
-        assert store.all_waiting() == [(Waiting(Sms("7.0.payer", "254712000001", "hello", 5), 2), 99)]
+        assert store.all_waiting() == [(QueuedSms(Sms("7.0.payer", "254712000001", "hello", 5), 2), 99)]
         store.settle([], [], parts_taken=[("7.0.payer", 1)])
     with closing(sqlite3.connect(path)) as released:
         assert released.execute("PRAGMA user_version").fetchone() == (2,)

@@ -9,7 +9,7 @@ from kibubu.customers.v1.customers_pb2 import Identity
 
 from api_edge.amounts import amount_text
 from api_edge.dialects.gsma.call import Call
-from api_edge.dialects.gsma.context import Context, context_of, echo_of
+from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
 from api_edge.dialects.gsma.errors import FIELDS, absent, malformed, refused, unknown
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import named_reader
@@ -48,7 +48,7 @@ async def create_account(call: Call) -> Response:
     """Register a customer, with an agent's key"""
     kyc = call.body["identity"][0]["identityKyc"]
     msisdn = value_of(call.body.get("accountIdentifiers", ()), "msisdn") or kyc.get("contactPhone", "")
-    context = Context(resource="account", echo=echo_of(call.body), reference=f"msisdn@{msisdn}")
+    context = GsmaContext(resource="account", echo=echo_of(call.body), reference=f"msisdn@{msisdn}")
     return await call.accept(context, lambda: _registration(call.body, msisdn))
 
 
@@ -124,7 +124,7 @@ async def _change(call: Call, changes: Json) -> Response:
         tier=changes.get("kycLevel"),
         holder_note=changes.get("identityStatus"),
     )
-    context = Context(resource="account", reference=call.account_id, is_patch=True)
+    context = GsmaContext(resource="account", reference=call.account_id, is_patch=True)
     return await call.accept(context, lambda: Order(change_account=change))
 
 

@@ -10,7 +10,7 @@ from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation, Order
 
 from api_edge.dialects.gsma.call import Call, list_response
-from api_edge.dialects.gsma.context import Context, context_of
+from api_edge.dialects.gsma.context import GsmaContext, context_of
 from api_edge.dialects.gsma.errors import TEXT_CHARACTERS_MAX, error_object, malformed, refused
 from api_edge.dialects.gsma.interface import Json
 from api_edge.dialects.gsma.readers import reader
@@ -35,7 +35,7 @@ async def create_batch(call: Call) -> Response:
     if len(call.body["transactions"]) > ROWS_MAX:
         raise malformed("transactions", f"must have at most {ROWS_MAX} items", "lengthError")
     echo = {name: value for name, value in call.body.items() if name != "transactions"}
-    return await call.accept(Context(resource="batch", echo=echo), lambda: asyncio.to_thread(_order, call.body))
+    return await call.accept(GsmaContext(resource="batch", echo=echo), lambda: asyncio.to_thread(_order, call.body))
 
 
 async def update_batch(call: Call) -> Response:
@@ -43,7 +43,7 @@ async def update_batch(call: Call) -> Response:
     batch_id = call.parameters["batchId"]
     decision = pb.DecideBatch(batch_id=batch_id, approve=call.changes(_CHANGES)["batchStatus"] == "approved")
     return await call.accept(
-        Context(resource="batch", reference=batch_id, is_patch=True), lambda: Order(decide_batch=decision)
+        GsmaContext(resource="batch", reference=batch_id, is_patch=True), lambda: Order(decide_batch=decision)
     )
 
 

@@ -9,7 +9,7 @@ from kibubu.business.v1.operations_pb2 import PURPOSE_MERCHANT_PAYMENT, Operatio
 
 from api_edge.amounts import amount_text
 from api_edge.dialects.gsma.call import Call, list_response
-from api_edge.dialects.gsma.context import Context, context_of
+from api_edge.dialects.gsma.context import GsmaContext, context_of
 from api_edge.dialects.gsma.errors import absent, pairs, refused, unknown
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.resources.statements import LINE_STATUSES, operations_of
@@ -57,7 +57,7 @@ async def create_bill_payment(call: Call) -> Response:
     """Pay a bill; a customer is asked on the phone"""
     if call.identifiers:
         await call.require_account(_parties(call)[0])
-    return await call.accept(Context(resource="bill_payment", echo=call.body), lambda: _order(call))
+    return await call.accept(GsmaContext(resource="bill_payment", echo=call.body), lambda: _order(call))
 
 
 def _parties(call: Call) -> list[Party]:

@@ -11,7 +11,7 @@ from kibubu.business.v1.operations_pb2 import Order
 from kibubu.consents.v1 import consents_pb2 as consents
 
 from api_edge.dialects.gsma.call import Call
-from api_edge.dialects.gsma.context import Context, Resource, context_of
+from api_edge.dialects.gsma.context import GsmaContext, Resource, context_of
 from api_edge.dialects.gsma.errors import pairs, unknown
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.readers import reader
@@ -41,7 +41,7 @@ class Instrument(NamedTuple):
             return Order(ask_consent=ask)
 
         await call.require_account()
-        return await call.accept(Context(resource=self.resource, echo=call.body, account=call.account_id), order)
+        return await call.accept(GsmaContext(resource=self.resource, echo=call.body, account=call.account_id), order)
 
     async def read(self, call: Call) -> pb.Consent:
         """One that was refused before any phone was asked has no state, and only the caller's own terms."""
@@ -77,7 +77,7 @@ class Instrument(NamedTuple):
             terms=consents.Terms(**terms),
             changed_terms=terms,
         )
-        context = Context(
+        context = GsmaContext(
             resource=self.resource, account=call.account_id, reference=consent_reference(consent), is_patch=True
         )
         return await call.accept(context, lambda: Order(change_consent=change))

@@ -11,7 +11,7 @@ from kibubu.business.v1.operations_pb2 import Operation, Order, Pay
 
 from api_edge.amounts import amount_text
 from api_edge.dialects.gsma.call import Call
-from api_edge.dialects.gsma.context import Context, context_of, echo_of
+from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
 from api_edge.dialects.gsma.errors import TEXT_CHARACTERS_MAX, refused
 from api_edge.dialects.gsma.interface import SCHEMAS, Json
 from api_edge.dialects.gsma.resources.transactions import PURPOSES, currency_abroad, fees_of
@@ -26,7 +26,7 @@ _DELIVERY = "directtoaccount"
 
 async def create_quotation(call: Call) -> Response:
     """Ask for the fee of a payment, and for the rate of one that goes abroad"""
-    return await call.accept(Context(resource="quotation", echo=echo_of(call.body)), lambda: _order(call.body))
+    return await call.accept(GsmaContext(resource="quotation", echo=echo_of(call.body)), lambda: _order(call.body))
 
 
 async def get_quotation(call: Call) -> Response:

@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2 as payments
 
 from api_edge.amounts import amount_text
 from api_edge.dialects.gsma.call import Call
-from api_edge.dialects.gsma.context import Context, context_of, echo_of
+from api_edge.dialects.gsma.context import GsmaContext, context_of, echo_of
 from api_edge.dialects.gsma.errors import FIELDS, absent, malformed, refused, unknown
 from api_edge.dialects.gsma.interface import NAME, Json
 from api_edge.dialects.gsma.readers import reader
@@ -72,7 +72,7 @@ _NO_CURRENCY = "XXX"  # ISO 4217
 async def create_transaction(call: Call) -> Response:
     """Pay, or ask for a payment"""
     body = call.body | present(type=call.parameters.get("transactionType"))
-    return await call.accept(Context(echo=echo_of(body)), lambda: _order(body), _refunding_account(call, body))
+    return await call.accept(GsmaContext(echo=echo_of(body)), lambda: _order(body), _refunding_account(call, body))
 
 
 def _refunding_account(call: Call, body: Json) -> str:
@@ -86,7 +86,7 @@ def _refunding_account(call: Call, body: Json) -> str:
 async def create_reversal(call: Call) -> Response:
     """Reverse or refund a transaction, wholly or in part"""
     body = call.body | {"originalTransactionReference": call.parameters["transactionReference"]}
-    return await call.accept(Context(echo=echo_of(body)), lambda: _order(body))
+    return await call.accept(GsmaContext(echo=echo_of(body)), lambda: _order(body))
 
 
 async def update_transaction(call: Call) -> Response:

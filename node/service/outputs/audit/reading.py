@@ -21,7 +21,7 @@ from node.service.rpc.auth import is_same_person
 from node.service.rpc.codec import reply_status, status_name
 from node.service.rpc.report_threads import IsOver
 from node.service.settings import kinds
-from node.storage.books.batch_codec import OpenBatch, open_batch
+from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.replies import stored_payment, stored_transfer
 

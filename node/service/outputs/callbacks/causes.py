@@ -20,7 +20,7 @@ from node.service.outputs.callbacks.registrations import RETURNS, Registrations,
 from node.service.payments.history import receipt_text
 from node.service.payments.long_references import whole_reference
 from node.service.payments.view import LedgerView
-from node.storage.books.batch_codec import OpenBatch
+from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import StoredPayment
 from node.storage.books.replies import is_applied, stored_payment
 

@@ -13,7 +13,7 @@ from node.service.outputs.callbacks.records import MARK, MARK_KEY
 from node.service.outputs.callbacks.schedule import Schedule
 from node.service.outputs.callbacks.writer import Writer
 from node.service.records.pages import pages_of
-from node.storage.books.batch_codec import open_batch
+from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
 
 

@@ -29,7 +29,7 @@ from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.service.products.reversals.orders import decide_by_ns
 from node.service.rpc.codec import stored_message
-from node.storage.books.batch_codec import OpenBatch, open_batch
+from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 from node.storage.books.replies import stored_payment, stored_transfer
 

@@ -20,7 +20,7 @@ from node.service.payments.view import LedgerView
 from node.service.products.mandates.notices import CONSENT, consent_notice
 from node.service.products.pay_requests.requests import REQUEST, PayRequests, request_of
 from node.service.products.reversals import disputes
-from node.storage.books.batch_codec import OpenBatch
+from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 TEXT_COPY = "text_copy"  # a document without a body, whose key is the text's id: position.offset.party

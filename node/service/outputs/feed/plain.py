@@ -18,7 +18,7 @@ from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS
 from node.service.limits import FEED_EVENTS_IN_PAGE_MAX
 from node.service.payments.long_references import CUT_BYTES_MIN
-from node.storage.books.batch_codec import OpenBatch
+from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore
 
 _RESERVES_OR_ENDS = int(TransferFlag.PENDING | TransferFlag.POST | TransferFlag.VOID)

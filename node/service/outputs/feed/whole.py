@@ -19,7 +19,7 @@ from node.payments.pin_tries import PIN_TRIES_MAX
 from node.service.outputs.feed.plain import payment_rows
 from node.service.payments.stages.outcome import model_name
 from node.service.payments.view import LedgerView
-from node.storage.books.batch_codec import OpenBatch
+from node.storage.batch_codec import OpenBatch
 
 Row = tuple[Any, ...]  # the fields of PlainPayments, in their order
 _Leg = tuple[int, int, int, int, int, int, int, int]  # _LEG_FIELDS, then balance and available of debit and of credit

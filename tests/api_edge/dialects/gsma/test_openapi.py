@@ -15,7 +15,7 @@ import hypothesis
 import pytest
 from hypothesis import strategies as st
 
-from api_edge.callbacks.addresses import AddressRules
+from api_edge.callback_addresses import AddressRules
 from api_edge.dialects.gsma.interface import ENDPOINTS
 from api_edge.settings import EdgeSettings
 from tests.api_edge.dialects.gsma.caller import BASE, Caller, ids, validator

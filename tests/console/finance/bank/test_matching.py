@@ -7,12 +7,12 @@ from itertools import accumulate
 
 import pytest
 
+from console.errors import RefusedError
 from console.finance.bank.matching import BANK_ACCOUNTS_MAX, EPOCH, Item, Reconciliation, matches
 from console.finance.bank.statement import BankLine, Statement
 from console.index.file import IndexFile
 from console.limits import MATCH_DAYS_MAX
 from console.records import Records
-from console.web.refusals import RefusedError
 from kibubu_process.country_clock import clock_of
 from kibubu_tables.problems import TableError
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
-from cluster.host.beginning import SECOND_APPROVER
-from cluster.vocabulary import CODE_OPERATOR
+from cluster.host.bootstrap import SECOND_APPROVER
+from kibubu_admin.vocabulary import CODE_OPERATOR
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import TransferCode

@@ -15,7 +15,7 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu.review.v1 import review_pb2, review_pb2_grpc
 from prometheus_client import CollectorRegistry
 
-from cluster.setup.certificates import ensure_certificates, tls_paths
+from kibubu_admin.access.certificates import ensure_certificates, tls_paths
 from node.ledger.columns import Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import leg_id

@@ -19,7 +19,7 @@ from node.service.outputs.feed.notices import notices_in
 from node.service.payments.stored import StoredPayments
 from node.service.products.vouchers.orders import SECRET_TRIES_MAX, VOUCHER_S, secret_of, waiting
 from node.service.rpc.errors import QueueFullError
-from node.storage.books.batch_codec import open_batch
+from node.storage.batch_codec import open_batch
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import PIN, PIN_KEY, OneNode, raw
 

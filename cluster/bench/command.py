@@ -1,0 +1,246 @@
+"""`kibubu bench`. Its parts are imported when it runs: `kibubu status` stays quick."""
+
+from __future__ import annotations
+
+import json
+import signal
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import click
+
+from cluster import output
+from cluster.environment import layout_from_environment
+from cluster.output import Report
+from kibubu_admin.vocabulary import BATCH_ROWS_MAX
+
+ACCOUNTS_MAX = 20_000_000
+STORED_MAX = 1_000_000_000
+_WIDTH = 240
+_MODES = ("compare", "peer", "restart", "overload", "fraud_cost", "growth")
+GROWTH_ACCOUNTS = 100_000
+
+
+class _Peer(click.ParamType[tuple[str, Path | None]]):
+    """A command gets its name, and its binary."""
+
+    name = "peer"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> tuple[str, Path | None]:
+        name, _, binary = value.partition("=")
+        if value != "postgresql" and not (name == "tigerbeetle" and binary):
+            self.fail(f"{value!r} is not 'postgresql' or 'tigerbeetle=PATH', the path of its binary", param, ctx)
+        return name, Path(binary).expanduser().absolute() if binary else None
+
+
+@click.command()
+@click.option("--table", is_flag=True, help="Every row that has a target (the default).")
+@click.option("--quick", is_flag=True, help="A few of them, in about a minute.")
+@click.option("--grid", is_flag=True, help="Each batch size with each number of clients, and payments, instead.")
+@click.option(
+    "--only", multiple=True, help="Only settings whose name contains this, such as 'payments'; may be given again."
+)
+@click.option("--seconds", type=click.FloatRange(0.2, 600), default=3.0, show_default=True, help="Of one repeat.")
+@click.option("--repeats", type=click.IntRange(1, 50), default=3, show_default=True)
+@click.option("--accounts", type=click.IntRange(2, ACCOUNTS_MAX), default=10_000, show_default=True)
+@click.option(
+    "--stored",
+    type=click.IntRange(0, STORED_MAX),
+    multiple=True,
+    help="Transfers that the ledger holds before; given again, everything is measured at each size.",
+)
+@click.option(
+    "--salaries", type=click.IntRange(1, BATCH_ROWS_MAX), default=BATCH_ROWS_MAX, show_default=True,
+    help="In the batch of the row bulk.",
+)  # fmt: skip
+@click.option("--restart", is_flag=True, help="Also the time from kill -9 of all nodes to the first transfer.")
+@click.option("--overload", is_flag=True, help="Each setting again with 10 and 100 times the callers.")
+@click.option("--fraud-cost", is_flag=True, help="Payments with the fraud check and without it, and its call alone.")
+@click.option(
+    "--growth", is_flag=True,
+    help=f"Whether ten times the accounts (up to {GROWTH_ACCOUNTS:,}, or --accounts), the batch or the callers take at "
+    "most ten times as long.",
+)  # fmt: skip
+@click.option(
+    "--peer",
+    type=_Peer(),
+    metavar="postgresql|tigerbeetle=PATH",
+    help="The same work on another database, side by side.",
+)
+@click.option(
+    "--peer-acks", type=click.IntRange(1, 2), default=1, show_default=True,
+    help="PostgreSQL's standbys that must have it; Kibubu waits for one follower.",
+)  # fmt: skip
+@click.option("--compare", nargs=2, help="No run: two JSON files, or 'previous' and 'last'.", metavar="BEFORE AFTER")
+@click.option("--output", type=click.Path(path_type=Path), default=Path("bench-results"), show_default=True)
+def bench(
+    *,
+    table: bool,
+    quick: bool,
+    grid: bool,
+    only: tuple[str, ...],
+    compare: tuple[str, str] | None,
+    peer: tuple[str, Path | None] | None,
+    **options: Any,
+) -> None:
+    """Measure throughput on a temporary cluster.
+
+    Transfers, payments, calls and screens a second on a temporary cluster: a table, a JSON file and plots."""
+    from cluster.bench.workloads import BULK, GRID, QUICK, TABLE
+
+    options |= {"compare": compare, "peer": peer}
+    if table + quick + grid > 1:
+        raise click.UsageError("--table, --quick and --grid: choose one of them")
+    modes = [f"--{name.replace('_', '-')}" for name in _MODES if options[name]]
+    if len(modes) > 1:
+        raise click.UsageError(f"{' and '.join(modes)}: choose one of them")
+    if compare is not None:
+        _compare(*compare, options["output"])
+        return
+    if peer:
+        _beside_peer(*peer, only, options)
+        return
+    if options["growth"]:
+        _growth(only, options)
+        return
+    if options["fraud_cost"]:
+        _fraud_cost(options)
+        return
+    rows = GRID if grid else QUICK if quick else TABLE
+    _measure(
+        _named([replace(one, batch=options["salaries"]) if one.what == BULK else one for one in rows], only), options
+    )
+
+
+def _named(table: Sequence[Any], only: tuple[str, ...]) -> list[Any]:
+    from cluster.bench.workloads import named
+
+    try:
+        return named(table, only)
+    except ValueError as error:
+        raise click.ClickException(str(error)) from error
+
+
+def _measure(wanted: list[Any], options: dict[str, Any]) -> None:
+    from cluster.bench import report
+    from cluster.bench.accounts import Size
+    from cluster.bench.overload import overloads, with_overload
+    from cluster.bench.repeats import Timing
+    from cluster.bench.run import WrongBooksError, measure
+    from cluster.harness.temporary_cluster import temporary_cluster
+
+    chosen = wanted
+    if options["overload"]:
+        wanted = with_overload(chosen)
+        if not wanted:
+            raise click.ClickException("--overload: none of the chosen settings can be overloaded")
+    size = Size(options["accounts"], tuple(sorted(set(options["stored"]))) or (0,))
+    pace = Timing(options["seconds"], options["repeats"])
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that what was started is stopped then, too
+    try:
+        with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
+            found = measure(layout, wanted, pace, click.echo, size=size, restart=options["restart"])
+    except (WrongBooksError, ValueError, RuntimeError) as error:
+        raise click.ClickException(str(error)) from error
+    output.wide_result(Report(report.table(found.rows)), _WIDTH)
+    more = overloads(chosen, found.rows, found.peaks) if options["overload"] else []
+    for line in [*(one.line() for one in more), *report.size_lines(found.rows)]:
+        click.echo(line)
+    paths = report.write(
+        found.rows,
+        options["output"],
+        memory=[one.as_json() for one in found.memory],
+        restarts=[one.as_json() for one in found.restarts],
+        overload=[one.as_json() for one in more],
+    )
+    _report_files(paths)
+
+
+def _compare(before_name: str, after_name: str, folder: Path) -> None:
+    from cluster.bench import compare
+
+    try:
+        before, after = compare.read(before_name, folder), compare.read(after_name, folder)
+        found = compare.changes(before, after)
+    except compare.ComparisonError as error:
+        raise click.ClickException(str(error)) from error
+    output.wide_result(Report(compare.table(before, after, found)), _WIDTH)
+    marked = [one for one in found if one.verdict in {"better", "worse"}]
+    output.result(f"{len(marked)} of {len(found)} figures changed beyond the noise", changes=found)
+
+
+def _fraud_cost(options: dict[str, Any]) -> None:
+    from cluster.bench import report
+    from cluster.bench.accounts import Size
+    from cluster.bench.fraud_cost import measure_fraud_cost
+    from cluster.bench.repeats import Timing
+    from cluster.bench.run import WrongBooksError
+    from cluster.harness.temporary_cluster import temporary_cluster
+    from kibubu_admin.nodes.services import ClusterError
+    from kibubu_process.small_calls import read_calls_where_they_are_taken
+
+    read_calls_where_they_are_taken()  # as the nodes, whose calls to the sidecar are measured
+    pace = Timing(options["seconds"], options["repeats"])
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that what was started is stopped then, too
+    try:
+        with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
+            calls, turns = measure_fraud_cost(layout, pace, Size(), click.echo)
+    except (WrongBooksError, ClusterError, ValueError, RuntimeError) as error:
+        raise click.ClickException(str(error)) from error
+    more = {"calls": [one.as_json() for one in calls], "fraud_cost": turns.as_json()}
+    _report_files(report.write([], options["output"], **more))
+
+
+def _growth(only: tuple[str, ...], options: dict[str, Any]) -> None:
+    from cluster.bench import growth, report
+    from cluster.bench.growth_plot import write_growth_plot
+    from cluster.bench.repeats import Timing
+    from cluster.harness.temporary_cluster import temporary_cluster
+
+    is_given = click.get_current_context().get_parameter_source("accounts") is not click.core.ParameterSource.DEFAULT
+    accounts = options["accounts"] if is_given else GROWTH_ACCOUNTS
+    if accounts < growth.ACCOUNTS_MIN:
+        raise click.UsageError(f"--growth: --accounts must be at least {growth.ACCOUNTS_MIN}, is {accounts}")
+    wanted, pace = _named(growth.axes(accounts), only), Timing(options["seconds"], options["repeats"])
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that what was started is stopped then, too
+    try:
+        with temporary_cluster(layout_from_environment(), "bench", click.echo) as layout:
+            rows, curves = growth.measure_growth(layout, wanted, pace, click.echo)
+    except (ValueError, RuntimeError) as error:
+        raise click.ClickException(str(error)) from error
+    click.echo("\n".join(line for curve in curves for line in curve.lines()))
+    paths = report.write(rows, options["output"], growth=[curve.as_json() for curve in curves])
+    _report_files([*paths, write_growth_plot(curves, paths[0].with_name(f"{paths[0].stem}-growth.png"))])
+
+
+def _beside_peer(name: str, binary: Path | None, only: tuple[str, ...], options: dict[str, Any]) -> None:
+    from cluster.bench import peer_run, report
+    from cluster.bench.peers import PeerError
+    from cluster.bench.repeats import Timing
+    from cluster.harness.temporary_cluster import temporary_cluster
+
+    wanted, accounts, acks = _named(peer_run.SETTINGS[name], only), options["accounts"], options["peer_acks"]
+    if binary is not None and acks != 1:
+        raise click.UsageError("--peer-acks: only for postgresql; TigerBeetle waits for two of its three replicas")
+    pace = Timing(options["seconds"], options["repeats"])
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that what was started is stopped then, too
+    try:
+        start = peer_run.postgresql_peer(acks, click.echo) if binary is None else peer_run.tigerbeetle_peer(binary)
+        with (
+            temporary_cluster(layout_from_environment(), "bench", click.echo) as layout,
+            start(layout.home / "peer", accounts) as peer,
+        ):
+            rows = peer_run.measure(layout, name, peer, wanted, pace, accounts, click.echo)
+    except (PeerError, ValueError, RuntimeError) as error:
+        raise click.ClickException(str(error)) from error
+    output.wide_result(Report(report.table(rows)), _WIDTH)
+    ratios = peer_run.ratios(rows, acks)
+    for one in ratios:
+        click.echo(one.line())
+    _report_files(report.write(rows, options["output"], peer=[one.as_json() for one in ratios]))
+
+
+def _report_files(paths: list[Path]) -> None:
+    output.result("\n".join(f"written {path}" for path in paths), files=paths, **json.loads(paths[0].read_bytes()))

@@ -1,0 +1,102 @@
+"""What the honest people of the simulated town send each other: who, to whom and how much, in their order.
+
+The other scored rows send little, which never alarms the model. These send real amounts, though a month of them within
+seconds, from accounts that are minutes old and rich, and without thieves: the share that is stopped is not that of
+life. The town has accounts of its own, since what is held or learned of them must not meet other rows.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from dataclasses import dataclass
+
+import numpy as np
+import numpy.typing as npt
+from kibubu.payments.v1 import payments_pb2
+
+from cluster.bench.feed import TransferFeed
+from cluster.bench.load import Call
+from cluster.harness.packed_transfers import fresh_batch
+from cluster.setup.demo import DEMO_PIN
+from cluster.setup.first_accounts import FirstAccount, create_accounts
+from kibubu_admin.calls import Caller
+from kibubu_admin.vocabulary import AccountKind
+from kibubu_client import Client, id_bytes, new_id
+from kibubu_client.records import Records
+
+DAYS, SEED = 30, 11
+FIRST_PHONE = 254_748_000_000
+OPENING_MINOR = 10**11  # their deposits and wages are left out
+_IN_CALL = 500
+_DONE = frozenset({"ok", "held_for_review"})
+Ints = npt.NDArray[np.int64]
+
+
+@dataclass(frozen=True, slots=True)
+class Population:
+    accounts: list[int]
+    sends: Ints  # (n, 3): payer and payee as places among the accounts, and the amount
+
+
+def sends_of(customers: int) -> Ints:
+    """Raises ValueError for a town that is too small."""
+    from fraud.simulate import honest, town
+
+    founded = town.found(customers, DAYS, SEED)
+    honest.live(founded)
+    events = founded.events()
+    is_send = (events[:, town.KIND] == town.SEND) & (events[:, town.MODE] == town.EXACT)
+    sends = events[is_send][:, [town.PAYER, town.PAYEE, town.AMOUNT]]
+    between_customers: Ints = sends[sends[:, :2].max(axis=1) <= customers] - (1, 1, 0)
+    return between_customers
+
+
+def create_population(caller: Caller, customers: int) -> Population:
+    sends, accounts = sends_of(customers), list[int]()
+    for first in range(0, customers, _IN_CALL):
+        phones = [str(FIRST_PHONE + number) for number in range(first, min(first + _IN_CALL, customers))]
+        people = [
+            FirstAccount(
+                f"Citizen {one[-6:]}", "msisdn", one, AccountKind.CUSTOMER, pin=DEMO_PIN, opening_minor=OPENING_MINOR
+            )
+            for one in phones
+        ]
+        accounts += map(create_accounts(caller, people).__getitem__, phones)
+    return Population(accounts, sends)
+
+
+class PopulationFeed(TransferFeed):
+    """The town's sends as raw transfers, over and over."""
+
+    def __init__(self, town: Population, batch: int) -> None:
+        super().__init__(town.accounts, batch, scored=True)
+        self._sends, self._sent = town.sends, 0
+
+    def _next_block(self) -> Records:
+        first, self._sent = self._sent, self._sent + len(self._form)
+        payers, payees, amounts_minor = self._sends[np.arange(first, self._sent) % len(self._sends)].T
+        block = fresh_batch(self._form, self._ids, self._accounts[payers], self._accounts[payees])
+        block["amount_minor"] = amounts_minor
+        return block
+
+
+def population_payment_call(client: Client, town: Population) -> Call:
+    """The same as payments. As there, only what a model has seen counts, and what it holds is done."""
+    sends = itertools.cycle(
+        [(str(FIRST_PHONE + a), str(FIRST_PHONE + b), minor) for a, b, minor in town.sends.tolist()]
+    )
+
+    async def call(others: Counter[str]) -> int:
+        payer, payee, amount_minor = next(sends)
+        payment = payments_pb2.Payment(
+            payment_id=id_bytes(new_id()), kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=payer, payee=payee,
+            amount_minor=amount_minor, currency="KES",
+        )  # fmt: skip
+        outcome = await client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=DEMO_PIN))
+        name, is_done = outcome.status_name, bool(outcome.model_version) and outcome.status_name in _DONE
+        if name != "ok" or not is_done:
+            others[f"{name} (done)" if is_done else name if outcome.model_version else f"{name} unscored"] += 1
+        return int(is_done)
+
+    return call

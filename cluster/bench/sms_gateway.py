@@ -1,0 +1,156 @@
+"""A gateway for SMS on loopback, in a process of its own: it speaks SMPP or Africa's Talking's HTTP, answers each text
+after a delay, and remembers what came in which order. It reads no more than it must, for it shares the cores."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import multiprocessing
+import resource
+import struct
+import time
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from multiprocessing.connection import Connection
+from typing import cast
+
+import psutil
+import uvloop
+
+from kibubu_admin.layout import LOOPBACK
+
+SMPP, HTTP = "smpp", "http"
+ANSWER_S, SLOW_ANSWER_S, SLOW_ONE_IN = 0.2, 3.0, 100
+_TICK_S = 0.005  # answers that fall due within it leave together
+_BACKLOG = 4_096
+_RECEIPT_LENGTH = 10
+_HEADER = struct.Struct(">IIII")  # length, command, status, sequence
+_SUBMIT_SM, _RESPONSE = 0x04, 0x8000_0000
+_BEFORE_THE_MESSAGE = 10  # octets between the destination and the text, where no time is given
+_IS_A_PART, _PART_HEADER_OCTETS = 0x40, 6  # a bit of esm_class; the header ends with the part's number
+_TAKEN = b'{"SMSMessageData":{"Message":"Sent to 1/1","Recipients":[{"statusCode":101,"messageId":"ATPid_1"}]}}'
+_CREATED = b"HTTP/1.1 201 Created\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n" % len(_TAKEN)
+
+Arrival = tuple[bytes, bytes, float]  # phone, receipt, and when it came by the machine's monotonic clock
+
+
+class _Desk:
+    def __init__(self, *, is_slow: bool) -> None:
+        self.arrivals: list[Arrival] = []
+        self.distinct: set[tuple[bytes, bytes]] = set()
+        self._is_slow, self._answers = is_slow, itertools.count(1)
+        self._usual: deque[tuple[float, asyncio.Transport, bytes]] = deque()
+        self._slow: deque[tuple[float, asyncio.Transport, bytes]] = deque()
+
+    def take(self, phone: bytes, text: bytes, transport: asyncio.Transport, answer: bytes) -> None:
+        """`text` is empty for the later parts of a long one."""
+        now_s, receipt = time.monotonic(), text[:_RECEIPT_LENGTH]
+        if text:
+            self.arrivals.append((phone, receipt, now_s))
+            self.distinct.add((phone, receipt))
+        if self._is_slow and next(self._answers) % SLOW_ONE_IN == 0:
+            self._slow.append((now_s + SLOW_ANSWER_S, transport, answer))
+        else:
+            self._usual.append((now_s + ANSWER_S, transport, answer))
+
+    def answer_what_is_due(self) -> None:
+        now_s, answers = time.monotonic(), dict[asyncio.Transport, list[bytes]]()
+        for line in (self._usual, self._slow):
+            while line and line[0][0] <= now_s:
+                _, transport, answer = line.popleft()
+                answers.setdefault(transport, []).append(answer)
+        for transport, own in answers.items():
+            if not transport.is_closing():
+                transport.write(b"".join(own))
+
+
+class _Wire(asyncio.Protocol):
+    def __init__(self, desk: _Desk) -> None:
+        self._desk, self._unread = desk, b""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+
+
+class _Smpp(_Wire):
+    def data_received(self, data: bytes) -> None:
+        data, at = self._unread + data, 0
+        while len(data) - at >= _HEADER.size:
+            size, command, _, sequence = _HEADER.unpack_from(data, at)
+            if len(data) - at < size:
+                break
+            answer = _HEADER.pack(_HEADER.size + 2, command | _RESPONSE, 0, sequence) + b"1\0"
+            if command == _SUBMIT_SM:
+                begin = data.index(0, at + _HEADER.size + 3) + 3  # behind the service, the sender and the numbering
+                end = data.index(0, begin)
+                text = data[end + 1 + _BEFORE_THE_MESSAGE : at + size]
+                if data[end + 1] & _IS_A_PART:
+                    text = text[_PART_HEADER_OCTETS:] if text[_PART_HEADER_OCTETS - 1] == 1 else b""
+                self._desk.take(data[begin:end], text, self._transport, answer)
+            elif not command & _RESPONSE:
+                self._transport.write(answer)
+            at += size
+        self._unread = data[at:]
+
+
+class _Http(_Wire):
+    """A client sends its next request only after the answer."""
+
+    def data_received(self, data: bytes) -> None:
+        self._unread += data
+        head, is_whole, body = self._unread.partition(b"\r\n\r\n")
+        if is_whole and len(body) >= int(head.lower().partition(b"content-length:")[2].partition(b"\r")[0]):
+            self._unread = b""
+            phone = body.partition(b"to=%2B")[2].partition(b"&")[0]
+            self._desk.take(phone, body.partition(b"message=")[2], self._transport, _CREATED + _TAKEN)
+
+
+async def _serve(kind: str, pipe: Connection, *, is_slow: bool) -> None:
+    desk, wire = _Desk(is_slow=is_slow), _Smpp if kind == SMPP else _Http
+    server = await asyncio.get_running_loop().create_server(lambda: wire(desk), LOOPBACK, 0, backlog=_BACKLOG)
+    pipe.send(server.sockets[0].getsockname()[1])
+    while True:
+        await asyncio.sleep(_TICK_S)
+        desk.answer_what_is_due()
+        if pipe.poll():  # also when the measurement has died: then reading raises, and ends this process
+            pipe.send(desk.arrivals if pipe.recv() == "arrivals" else len(desk.distinct))
+
+
+def _main(kind: str, pipe: Connection, is_slow: bool) -> None:
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    uvloop.run(_serve(kind, pipe, is_slow=is_slow))
+
+
+@dataclass(frozen=True, slots=True)
+class Gateway:
+    kind: str
+    port: int
+    process: psutil.Process
+    pipe: Connection
+
+    def distinct(self) -> int:
+        """How many different texts have come."""
+        self.pipe.send("distinct")
+        return int(self.pipe.recv())
+
+    def arrivals(self) -> list[Arrival]:
+        self.pipe.send("arrivals")
+        return list(self.pipe.recv())
+
+
+@contextmanager
+def mock_gateway(kind: str, *, is_slow: bool) -> Iterator[Gateway]:
+    context = multiprocessing.get_context("spawn")
+    ours, theirs = context.Pipe()
+    process = context.Process(target=_main, args=(kind, theirs, is_slow), daemon=True)
+    process.start()
+    theirs.close()
+    try:
+        yield Gateway(kind, ours.recv(), psutil.Process(process.pid), ours)
+    finally:
+        process.kill()
+        process.join()
+        ours.close()

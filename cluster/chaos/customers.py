@@ -1,0 +1,223 @@
+"""People with phones during an ordeal: payments over the API and over USSD, each of an amount that nobody else pays.
+
+They need what transfers do not: the sidecar, the edge, the PIN. A gateway repeats a request that was not answered, as
+real ones do. Afterwards every payment that was confirmed must have moved its money exactly once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import time
+import urllib.error
+import urllib.parse
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.payments.v1 import payments_pb2
+
+from cluster.chaos.checker import Outcome
+from cluster.chaos.checker.payment_evidence import CHALLENGED
+from cluster.chaos.trader import answer_to
+from cluster.setup import demo
+from cluster.setup.config_files import SERVICE_CODE
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import new_id
+from kibubu_admin.layout import Layout
+from kibubu_admin.vocabulary import CODE_PRINCIPAL, STATUS_OK, AccountKind
+from kibubu_client import Client, InvalidRequestError, KibubuError, NotAppliedError
+from kibubu_client.proxies import open_cluster_url
+
+PEOPLE = 60
+OPENING_MINOR = 50_000_000
+THINK_S = 8.0  # one who pays every moment is rightly stopped by the fraud check
+AGAIN_S = 0.25
+USSD_TRIES_MAX = 8
+_USSD_TIMEOUT_S = 4.0
+_PAGE = 1_000
+_PENDING = 2
+_UNKNOWN, _BUSY = "We do not know yet", "The service is busy"  # of the edge's screens: dial again
+_QUESTION = "0 Do not pay"
+_DIGITS_OF_PAYEE, _DIGITS_OF_ANOTHER = "number that you pay?", "number you paid long ago"
+Moved = tuple[str, str, int]  # payer, payee, amount in minor units
+
+
+@dataclass(slots=True)
+class CustomerPayment:
+    payer: str
+    payee: str
+    amount_minor: int
+    way: str
+    outcome: Outcome = Outcome.UNKNOWN
+    moved: bool = False  # what the person was told
+    waited_s: float = 0.0  # until an answer, all repeats of the gateway included
+
+    def ended(self) -> str:
+        if self.outcome is Outcome.ACKNOWLEDGED:
+            return "moved" if self.moved else "refused"
+        return self.outcome.name.lower().replace("_", " ")
+
+    @property
+    def key(self) -> Moved:
+        return self.payer, self.payee, self.amount_minor
+
+
+def customers(caller: Caller) -> dict[str, int]:
+    """Account numbers by MSISDN, made once."""
+    accounts = [
+        demo.DemoAccount(
+            f"Phone {n}",
+            "msisdn",
+            f"25473{n:07d}",
+            AccountKind.CUSTOMER,
+            pin=demo.DEMO_PIN,
+            opening_minor=OPENING_MINOR,
+        )
+        for n in range(1, PEOPLE + 1)
+    ]
+    return demo.create_accounts(caller, accounts)
+
+
+def never_challenged() -> list[str]:
+    """The first half of the people. The fraud check challenges only payments in which neither party is one of them."""
+    return [f"25473{n:07d}" for n in range(1, PEOPLE // 2 + 1)]
+
+
+class CustomerTraffic:
+    def __init__(self, layout: Layout, client: Client, numbers: dict[str, int]) -> None:
+        self._layout = layout
+        self._client = client
+        self._msisdns = list(numbers)
+        self._amounts = itertools.count(10)  # shillings
+        self._last: dict[str, str] = {}  # by payer, whom it paid last
+        self._stopping = asyncio.Event()
+        self.paid: list[CustomerPayment] = []
+
+    def stop(self) -> None:
+        self._stopping.set()
+
+    async def run(self) -> None:
+        await asyncio.gather(*(self._live(number) for number in range(PEOPLE)))
+
+    async def _live(self, number: int) -> None:
+        """Half of them dial, half use an app; each pays its neighbours in turn."""
+        payer, way = self._msisdns[number], "ussd" if number % 2 else "api"
+        await self._think(THINK_S * number / PEOPLE)
+        while not self._stopping.is_set():
+            amount_minor = (10 + next(self._amounts) % 290) * 100
+            payee = self._msisdns[(number + 1 + len(self.paid) % (PEOPLE - 1)) % PEOPLE]
+            paid = CustomerPayment(payer, payee, amount_minor, way)
+            self.paid.append(paid)
+            started_s = time.monotonic()
+            await (self._dial(paid) if way == "ussd" else self._pay(paid))
+            paid.waited_s = time.monotonic() - started_s
+            if paid.moved:
+                self._last[payer] = payee
+            await self._think(THINK_S)
+
+    async def _think(self, seconds: float) -> None:
+        """Ends at once when everything ends."""
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._stopping.wait(), seconds)
+
+    async def _pay(self, paid: CustomerPayment) -> None:
+        payment = payments_pb2.Payment(
+            payment_id=new_id(), kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payer_msisdn=paid.payer, payee=paid.payee,
+            amount_minor=paid.amount_minor, currency="KES",
+        )  # fmt: skip
+        try:
+            answer = await self._client.pay(payments_pb2.MakePaymentRequest(payment=payment, pin=demo.DEMO_PIN))
+            if answer.status_name == CHALLENGED and not self._gives_up(paid):
+                last = self._last.get(paid.payer, "")
+                typed, _ = answer_to(answer.question, "right", paid.payee, last)
+                answer = await self._client.pay(payments_pb2.MakePaymentRequest(payment=payment, answer=typed))
+        except (NotAppliedError, InvalidRequestError):
+            paid.outcome = Outcome.NOT_APPLIED
+        except KibubuError:
+            paid.outcome = Outcome.UNKNOWN
+        else:
+            paid.outcome, paid.moved = Outcome.ACKNOWLEDGED, answer.status == STATUS_OK
+
+    async def _dial(self, paid: CustomerPayment) -> None:
+        """The same session and text again and again until there is an answer; a question's answer comes behind it."""
+        session = new_id().hex()
+        text = f"1*{paid.payee}*{paid.amount_minor // 100}*{demo.DEMO_PIN}"
+        for _ in range(USSD_TRIES_MAX):
+            screen = await asyncio.to_thread(_post, self._layout.edge_address, paid.payer, session, text)
+            if screen.startswith("END") and _UNKNOWN not in screen and _BUSY not in screen:
+                paid.outcome, paid.moved = Outcome.ACKNOWLEDGED, screen.startswith("END Sent")
+                return
+            if screen.startswith("CON") and _QUESTION in screen and text.endswith(demo.DEMO_PIN):
+                if self._gives_up(paid):
+                    paid.outcome = Outcome.ACKNOWLEDGED  # nothing moved, and nothing will
+                    return
+                text = f"{text}*{self._typed(screen, paid)}"
+                continue
+            await asyncio.sleep(AGAIN_S)
+
+    def _gives_up(self, paid: CustomerPayment) -> bool:
+        """One in four that is asked does not answer."""
+        return paid.amount_minor // 100 % 4 == 0
+
+    def _typed(self, screen: str, paid: CustomerPayment) -> str:
+        if _DIGITS_OF_PAYEE in screen:
+            return paid.payee[-3:]
+        last = self._last.get(paid.payer, "")
+        return (last[-3:] or "9") if _DIGITS_OF_ANOTHER in screen else "2"
+
+
+def _post(edge: str, msisdn: str, session: str, text: str) -> str:
+    """The screen; empty when there was none."""
+    form = {
+        "sessionId": session, "serviceCode": SERVICE_CODE, "phoneNumber": f"+{msisdn}", "networkCode": "63902",
+        "text": text,
+    }  # fmt: skip
+    data = urllib.parse.urlencode(form).encode()
+    url = f"http://{edge}/ussd/africastalking"
+    try:
+        with open_cluster_url(url, data, timeout_s=_USSD_TIMEOUT_S) as answer:
+            return str(answer.read().decode())
+    except (urllib.error.URLError, OSError):
+        return ""
+
+
+def moved_money(caller: Caller, numbers: dict[str, int]) -> Counter[Moved]:
+    """What the ledger has moved between these people, from the payers' statements."""
+    names = {number: msisdn for msisdn, number in numbers.items()}
+    moved: Counter[Moved] = Counter()
+    for msisdn, number in numbers.items():
+        token = ""
+        while True:
+            request = ledger_pb2.GetStatementRequest(account_number=number, page_size=_PAGE, page_token=token)
+            page = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetStatement, request)
+            for stored in page.transfers:
+                one = stored.transfer
+                is_principal = one.code == CODE_PRINCIPAL and not one.flags & _PENDING
+                if is_principal and one.debit_account == number and stored.result.status == STATUS_OK:
+                    moved[msisdn, names.get(one.credit_account, "?"), one.amount_minor] += 1
+            token = page.next_page_token
+            if not token:
+                break
+    return moved
+
+
+def judge_people(paid: Iterable[CustomerPayment], moved: Counter[Moved]) -> list[str]:
+    """Every rule about payments that was broken. Pure."""
+    most: Counter[Moved] = Counter()
+    least: Counter[Moved] = Counter()
+    for one in paid:
+        is_answered = one.outcome is Outcome.ACKNOWLEDGED
+        least[one.key] += is_answered and one.moved
+        most[one.key] += one.moved if is_answered else one.outcome is Outcome.UNKNOWN
+    problems = []
+    for key in sorted({*most, *moved}):
+        payer, payee, amount_minor = key
+        if not least[key] <= moved[key] <= most[key]:
+            wanted = f"{least[key]} to {most[key]}" if least[key] != most[key] else str(least[key])
+            problems.append(
+                f"payment of {amount_minor} from {payer} to {payee}: moved {moved[key]} times, must be {wanted}"
+            )
+    return problems

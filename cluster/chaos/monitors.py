@@ -1,0 +1,89 @@
+"""What is looked at all the time while a cluster is struck: who leads it, and how much memory each process takes."""
+
+from __future__ import annotations
+
+import bisect
+import contextlib
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections import defaultdict
+
+import psutil
+
+from kibubu_admin.calls import operator_caller
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes import processes
+from kibubu_admin.nodes.health import node_status
+
+_LEADER_EVERY_S = 0.1
+_MEMORY_EVERY_S = 0.5
+Samples = list[tuple[int, int]]  # (monotonic ns, bytes)
+
+
+class Monitor(threading.Thread, ABC):
+    """Looks again and again until it is stopped."""
+
+    def __init__(self, name: str, every_s: float) -> None:
+        super().__init__(name=name, daemon=True)
+        self._every_s = every_s
+        self._stopping = threading.Event()
+
+    def run(self) -> None:
+        while not self._stopping.wait(self._every_s):
+            self._look()
+
+    @abstractmethod
+    def _look(self) -> None: ...
+
+    def stop(self) -> None:
+        self._stopping.set()
+        self.join()
+
+
+class LeaderMonitor(Monitor):
+    """Notes every change of the leader that any node reports."""
+
+    def __init__(self, layout: Layout) -> None:
+        super().__init__("leader-watch", _LEADER_EVERY_S)
+        self._layout = layout
+        self.changes_ns: list[int] = []
+        self._term = 0
+
+    def run(self) -> None:
+        with operator_caller(self._layout) as self._caller:
+            super().run()
+
+    def _look(self) -> None:
+        for node_id in self._layout.node_ids:
+            status = node_status(self._caller, self._layout.api_address(node_id), timeout_s=_LEADER_EVERY_S)
+            if status is not None and status.role == "leader" and status.term > self._term:
+                self._term = status.term
+                self.changes_ns.append(time.monotonic_ns())
+
+    def changes(self, started_ns: int, ended_ns: int) -> int:
+        return bisect.bisect(self.changes_ns, ended_ns) - bisect.bisect(self.changes_ns, started_ns)
+
+
+class MemoryMonitor(Monitor):
+    """Samples every process of the cluster that runs."""
+
+    def __init__(self, layout: Layout) -> None:
+        super().__init__("memory-watch", _MEMORY_EVERY_S)
+        self._layout = layout
+        self.samples: dict[str, Samples] = defaultdict(list)
+
+    def _look(self) -> None:
+        for path in sorted((self._layout.home / "run").glob("*.json")):
+            with contextlib.suppress(psutil.NoSuchProcess):
+                if size := memory_bytes(self._layout, path.stem):
+                    self.samples[path.stem].append((time.monotonic_ns(), size))
+
+
+def memory_bytes(layout: Layout, name: str) -> int:
+    """Of a process's own: pages of files are counted where they were read first. 0 = it does not run."""
+    process = processes.find_process(layout.pid_file(name))
+    if process is None:
+        return 0
+    memory = process.memory_info()
+    return int(memory.rss - memory.shared)

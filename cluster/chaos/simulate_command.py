@@ -1,0 +1,49 @@
+"""The command that simulates whole clusters. A wheel has the simulator in cluster/simulator."""
+
+from __future__ import annotations
+
+import json
+import signal
+import sys
+from pathlib import Path
+
+import click
+
+from cluster import output
+
+
+@click.command()
+@click.option("--seeds", type=click.IntRange(1, 10_000_000), default=200, show_default=True, help="How many.")
+@click.option("--start", type=click.IntRange(0), default=1, show_default=True, help="The first seed.")
+@click.option("--jobs", type=click.IntRange(1, 256), default=2, show_default=True, help="Processes.")
+def simulate(*, seeds: int, start: int, jobs: int) -> None:
+    """Run simulated clusters with faults in virtual time.
+
+    Whole clusters in virtual time, with faults; a failing seed is shrunk and can be replayed."""
+    import tempfile
+
+    from cluster import home
+    from kibubu_admin import extras
+
+    if advice := extras.lacking("node"):
+        raise click.ClickException(advice)
+    root = home.PROGRAM_FOLDER if home.is_checkout() else home.PROGRAM_FOLDER / "cluster" / "simulator"
+    arguments = ["--seeds", str(seeds), "--start", str(start), "--jobs", str(jobs)]
+    with tempfile.NamedTemporaryFile() as summary:
+        code = _relayed([sys.executable, "-u", "-m", "tests.simulation", *arguments, "--summary", summary.name], root)
+        output.result(ok=not code, **json.loads(summary.read() or "{}"))
+    sys.exit(code)
+
+
+def _relayed(command: list[str], folder: Path) -> int:
+    import subprocess
+
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as simulator:
+        before = signal.signal(signal.SIGTERM, lambda *_: simulator.terminate())
+        try:
+            for line in simulator.stdout or ():
+                click.echo(line, nl=False)
+            return simulator.wait()
+        finally:
+            simulator.terminate()
+            signal.signal(signal.SIGTERM, before)

@@ -1,0 +1,106 @@
+"""What commands share that ask a cluster: as whom (the name in an operator's certificate, made when it is missing), in
+which currency, what an amount and an id look like, and that an expected error is one line."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from cluster.environment import existing_layout, home_currency
+from cluster.errors import expected
+from kibubu_admin.layout import CURRENCY, OPERATOR, LayoutError
+from kibubu_admin.money import AmountError, parse_amount_minor
+from node.ledger.currencies import CURRENCIES
+
+if TYPE_CHECKING:
+    from kibubu_admin.calls import Caller
+
+_NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)
+AS = click.option(
+    "--as",
+    "person",
+    default=OPERATOR,
+    show_default=True,
+    help="Whose operator certificate calls; a local cluster makes it.",
+)
+AUTHOR = click.option("--author", default="", help="Older nodes write it down; newer ones the name of --as.")
+
+
+class _Amount(click.ParamType[int]):
+    """Whole units of the command's IN_CURRENCY; it gets its amount_minor. Refused before anything is asked or sent."""
+
+    name = "amount"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        assert ctx is not None
+        try:
+            return parse_amount_minor(value, CURRENCIES[ctx.params["currency"]])
+        except AmountError as error:
+            self.fail(str(error), param, ctx)
+
+
+class _Id(click.ParamType[bytes]):
+    """32 hexadecimal digits; a command gets the 16 bytes."""
+
+    name = "id"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
+        from kibubu_admin.ids import id_of
+
+        try:
+            return id_of(value)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+def _home_currency() -> str:
+    try:
+        return home_currency()
+    except LayoutError as error:
+        raise click.ClickException(str(error)) from error
+
+
+AMOUNT, ID = _Amount(), _Id()
+IN_CURRENCY = click.option(
+    "--currency", type=click.Choice(list(CURRENCIES)), default=_home_currency,
+    show_default=f"the cluster's; {CURRENCY} in a local one",
+    is_eager=True,  # an amount is read in it
+)  # fmt: skip
+
+
+def cluster_errors(*more: type[Exception]) -> contextlib.AbstractContextManager[None]:
+    from cluster.operations.accounts import AccountNameError
+    from kibubu_admin.access.certificate_authority import CertificateError
+    from kibubu_admin.calls import CallError
+
+    return expected(AccountNameError, AmountError, CallError, CertificateError, LayoutError, OSError, *more)
+
+
+@contextlib.contextmanager
+def caller_as(person: str, *more: type[Exception]) -> Iterator[Caller]:
+    """An expected error, or one of `more`, is one line and not a traceback."""
+    if not _NAME.fullmatch(person):
+        raise click.ClickException(f"--as: 1 to 20 small letters, digits and -, is {person!r}")
+    with cluster_errors(*more), _connect(person) as caller:
+        yield caller
+
+
+@contextlib.contextmanager
+def usual_caller(*more: type[Exception]) -> Iterator[Caller]:
+    """With the operator's certificate as it is, so it needs neither the authority's key nor a writable home."""
+    with cluster_errors(*more), _connect(None) as caller:
+        yield caller
+
+
+def _connect(person: str | None) -> Caller:
+    from kibubu_admin.access.certificates import ensure_certificates
+    from kibubu_admin.calls import operator_caller
+
+    layout = existing_layout()
+    if person and layout.is_local:
+        ensure_certificates(layout.certificates, [(OPERATOR, person)])
+    return operator_caller(layout, person or OPERATOR)

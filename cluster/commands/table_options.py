@@ -1,0 +1,71 @@
+"""What commands share that are brought a table: how it was saved, and what happens to its wrong lines."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from cluster import output
+
+if TYPE_CHECKING:
+    from kibubu_tables.header import Column
+    from kibubu_tables.table import Line, Table
+
+FILE = click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+ERRORS = click.option(
+    "--errors", type=click.Path(dir_okay=False, path_type=Path),
+    help="Go on with the good lines, and write the others to this new CSV, to be mended and sent by themselves.",
+)  # fmt: skip
+_MARKS = {"point": ".", "comma": ","}
+
+
+def as_saved(command: Callable[..., None]) -> Callable[..., None]:
+    """Three options, which the command gets as `saved`."""
+
+    @click.option("--sheet", default="", help="Of a workbook in which several have the columns.")
+    @click.option("--decimal-mark", type=click.Choice(list(_MARKS)), help="Where the file does not show it.")
+    @click.option("--encoding", default="", help="Of a file that is neither Unicode nor Windows-1252.")
+    @functools.wraps(command)
+    def with_saved(*, sheet: str, decimal_mark: str | None, encoding: str, **others: Any) -> None:
+        from kibubu_tables.table import Saved
+
+        command(saved=Saved(encoding, _MARKS.get(decimal_mark or "", ""), sheet), **others)
+
+    return with_saved
+
+
+def check_lines(table: Table, file: Path, errors: Path | None) -> None:
+    """Before anything is changed. Without --errors, one wrong line stops all. Raises TableError."""
+    from kibubu_tables.problems import TableError, quoted
+
+    if errors is not None and errors.exists() and errors.samefile(file):
+        raise TableError("--errors: must be another file than the one that is read")
+    if unread := [quoted(title) for title in table.unread().values() if title]:
+        click.echo(f"columns that are not read: {', '.join(unread)}", err=True)
+    output.result(wrong_lines=sorted(table.refused()))
+    if table.problems and errors is None:
+        raise TableError(
+            f"{table.error()}\nnothing was changed: mend these {len(table.refused()):,} lines, or go on without them"
+            " and get a copy of them with --errors FILE.csv"
+        )
+
+
+def hand_back(table: Table, errors: Path | None, added: Mapping[Column, Callable[[Line], str]]) -> None:
+    """The wrong lines, if there are any. Raises TableError where there is no file for them."""
+    from kibubu_admin.atomic_file import whole_file
+
+    output.result(wrong_lines=sorted(table.refused()))
+    if errors is None or not table.problems:
+        table.check()
+        return
+    click.echo(table.error(), err=True)
+    # Excel takes a file for UTF-8 only where it has the mark.
+    with whole_file(errors) as partial, partial.open("w", encoding="utf-8-sig", newline="") as file:
+        table.write_errors(file, added)
+    output.result(
+        f"{len(table.refused()):,} lines are left out: mend them in {errors}, and send that file", errors_file=errors
+    )

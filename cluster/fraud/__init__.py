@@ -1,0 +1,1 @@
+"""What the `kibubu fraud` commands do with a running cluster: models, thresholds and reviews."""

@@ -1,0 +1,111 @@
+"""The sidecar's models, over its own service: which are loaded, another into use or the shadow, the last one back."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import Any
+
+import grpc
+import numpy as np
+import numpy.typing as npt
+from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
+
+from cluster.host.models import offer
+from cluster.host.plan_state import CARRY, require_plan_folder
+from cluster.json_fields import fields_of
+from cluster.output import Report
+from cluster.setup.config_files import write_fraud_config
+from kibubu_admin.calls import DEADLINE_S, Caller, CallError
+from kibubu_admin.layout import Layout
+from kibubu_client.channels import COMMAND_TO_SIDECAR
+
+TRIAL_ROWS = 512  # in a call, so that no payment waits long behind it
+LOAD_TIMEOUT_S = 60.0  # a model is read, checked and measured first
+
+
+def _ask(caller: Caller, address: str, method: str, request: Any, timeout_s: float = DEADLINE_S) -> Any:
+    def of(channel: grpc.Channel) -> Any:
+        return getattr(fraud_pb2_grpc.FraudServiceStub(channel), method)
+
+    return caller.one(address, of, request, timeout_s=timeout_s, callee=COMMAND_TO_SIDECAR)
+
+
+def load(caller: Caller, layout: Layout, folder: Path, *, as_challenger: bool) -> None:
+    """Into every sidecar. Raises CallError at the first that lacks the model, or whose checks it does not pass."""
+    require_plan_folder(layout)
+    place = folder.resolve() if layout.is_local else offer(layout.home, folder)
+    request = fraud_pb2.LoadModelRequest(model_dir=str(place), as_challenger=as_challenger)
+    for done, address in enumerate(layout.fraud_addresses):
+        try:
+            _ask(caller, address, "LoadModel", request, LOAD_TIMEOUT_S)
+        except CallError as error:
+            if layout.is_local:
+                raise
+            raise CallError(
+                f"{address}: {error}\n  {done} of {len(layout.fraud_addresses)} sidecars took the model. If a host "
+                f"lacks its files, {CARRY}; then give this command again"
+            ) from error
+
+
+def roll_back(caller: Caller, layout: Layout) -> None:
+    """Raises CallError when there is no model to go back to."""
+    require_plan_folder(layout)
+    for address in layout.fraud_addresses:
+        _ask(caller, address, "RollBackModel", fraud_pb2.RollBackModelRequest())
+
+
+def champion(caller: Caller, address: str) -> str:
+    return str(_ask(caller, address, "GetModel", fraud_pb2.GetModelRequest()).model_sha256)
+
+
+def card_costs(caller: Caller, address: str) -> dict[str, float]:
+    """Of the model in use; a sidecar of release 0.1.0 names none. Raises CallError."""
+    model = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest())
+    names = model.costs.DESCRIPTOR.fields_by_name if model.HasField("costs") else ()
+    return {name: getattr(model.costs, name) for name in names}
+
+
+def probabilities(caller: Caller, address: str, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float32]:
+    """By the sidecar itself: the folder of its model may have been overwritten since."""
+    model, packed = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest()), bytearray()
+    for first in range(0, len(rows), TRIAL_ROWS):
+        part = rows[first : first + TRIAL_ROWS, : len(model.feature_names)]
+        request = fraud_pb2.ScoreRequest(
+            feature_schema=model.feature_schema, rows=len(part), features=part.tobytes(), is_trial=True
+        )
+        packed += _ask(caller, address, "Score", request).probabilities
+    return np.frombuffer(packed, "<f4")
+
+
+def keep(layout: Layout, folder: Path, sha256: str) -> None:
+    """A copy in the cluster's home, which the next training does not overwrite."""
+    copy = layout.own_fraud_model.with_name(sha256)
+    copy.mkdir(parents=True, exist_ok=True)
+    for name in ("model.cbm", "card.json") if not copy.samefile(folder) else ():
+        shutil.copyfile(folder / name, copy / name)
+
+
+def start_with_champion(caller: Caller, layout: Layout) -> None:
+    """The sidecar's next start takes the model in use if it was kept, else the configured one."""
+    link, sha256 = layout.own_fraud_model, champion(caller, layout.fraud_address)
+    if link.parent.exists():
+        link.unlink(missing_ok=True)
+        if link.with_name(sha256).exists():
+            link.symlink_to(sha256)
+        if layout.is_local:
+            write_fraud_config(layout)
+
+
+def describe(caller: Caller, address: str) -> Report:
+    """One line a model."""
+    answer = _ask(caller, address, "GetModel", fraud_pb2.GetModelRequest())
+    lines = [
+        f"champion {answer.model_sha256[:8]}, {len(answer.feature_names)} features; a payment of 1,000 is held from a "
+        f"probability of {answer.hold_threshold:.3f}"
+    ]
+    if answer.challenger_sha256:
+        lines.append(f"challenger {answer.challenger_sha256[:8]}, in the shadow")
+    if answer.previous_sha256:
+        lines.append(f"previous {answer.previous_sha256[:8]}, for a roll-back")
+    return Report("\n".join(lines), address=address, **fields_of(answer))

@@ -1,0 +1,67 @@
+"""What `kibubu fraud model --use` does: a model is compared with the one in use before it takes its place."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+from cluster.fraud import models
+from cluster.fraud.history import ClusterLog
+from cluster.operations import fraud_mode
+from fraud.commands import read_ledger
+from fraud.ledger.contest import contest
+from fraud.ledger.learning import FRAUDS_MIN
+from fraud.model import Model, ModelError
+from fraud.paysim.errors import DataError
+from fraud.reading_apart import load_apart
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.layout import OPERATOR, Layout
+from kibubu_admin.progress import Say
+from node.ledger.features import FIRST_FEATURE_COUNT
+
+MATURITY_DAYS = 30.0  # for a model whose card does not say
+
+
+def use_if_better(caller: Caller, layout: Layout, folder: Path, history: Path, say: Say) -> None:
+    """Raises CallError. A model that was not learned from a ledger may be used where there is nothing to compare it
+    on; it ends no watching."""
+    try:
+        model = load_apart(folder)
+    except ModelError as error:
+        raise CallError(f"model_dir: {error}") from error
+    if model.sha256 == models.champion(caller, layout.fraud_address):
+        models.load(caller, layout, folder, as_challenger=False)  # its card may have other costs
+        return
+    if model.feature_count == FIRST_FEATURE_COUNT:
+        say("not compared: a model of release 0.1.0 does not say which payments it has learned from")
+        models.load(caller, layout, folder, as_challenger=False)
+        return
+    try:
+        is_better = _is_better(caller, layout, model, history, say)
+    except OSError as error:
+        raise CallError(str(error)) from error
+    except ValueError as error:
+        if "label_maturity_days" in model.card.get("data", {}):
+            raise CallError(f"{error}; --force uses the model without a comparison") from error
+        say(f"not compared: {error}")
+        models.load(caller, layout, folder, as_challenger=False)
+        return
+    if not is_better:
+        raise CallError("the new model is not better, and the one in use stays; --force uses it all the same")
+    models.load(caller, layout, folder, as_challenger=False)
+    models.keep(layout, folder, model.sha256)
+    models.start_with_champion(caller, layout)
+    if fraud_mode.read(caller) == fraud_mode.WATCH:
+        say(str(fraud_mode.change(caller, fraud_mode.DECIDE, OPERATOR).text))
+
+
+def _is_better(caller: Caller, layout: Layout, model: Model, history: Path, say: Say) -> bool:
+    log, data = ClusterLog(caller, layout.api_addresses), model.card.get("data", {})
+    labels, least = log.labels(), FRAUDS_MIN["comparison"]
+    if sum(labels.values()) < least:
+        raise DataError(f"too few labelled frauds to compare: {sum(labels.values())}; {least} are needed")
+    known = read_ledger(log, history, say).history(labels, data.get("label_maturity_days", MATURITY_DAYS))
+    in_use = partial(models.probabilities, caller, layout.fraud_address)
+    result = contest(known, data.get("unseen_from_ns", 0), in_use, model.probabilities)
+    say("\n".join(result.lines))
+    return result.is_better

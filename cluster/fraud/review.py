@@ -1,0 +1,147 @@
+"""What the review commands show: a queue, one held payment with the recent life of both accounts, a verdict."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from kibubu.review.v1 import review_pb2, review_pb2_grpc
+from rich.console import Group, RenderableType
+from rich.table import Table
+from rich.text import Text
+
+from cluster.json_fields import fields_of
+from cluster.output import Report
+from fraud.words import ANSWERS, WORDS, words_of_question
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.money import currency_named, money
+from kibubu_admin.vocabulary import STATUS_OK
+from kibubu_process.country_clock import clock_of
+
+_BARS = " ▁▂▃▄▅▆▇█"
+VERDICTS = {review_pb2.VERDICT_RELEASE: "release", review_pb2.VERDICT_REFUSE: "refuse"}
+STATES = {
+    review_pb2.REVIEW_STATE_WAITING: "waiting",
+    review_pb2.REVIEW_STATE_RELEASED: "released",
+    review_pb2.REVIEW_STATE_REFUSED: "refused",
+    review_pb2.REVIEW_STATE_EXPIRED: "expired",
+}
+
+
+def queue(caller: Caller, size: int) -> Report:
+    answer = caller.leader(
+        lambda channel: review_pb2_grpc.ReviewServiceStub(channel).ListHeldPayments,
+        review_pb2.ListHeldPaymentsRequest(page_size=size),
+    )
+    table = Table("payment", "held", "left", "from", "to", "amount", "score", "because", title_justify="left")
+    now_ns = datetime.now(UTC).timestamp() * 1e9
+    for held in answer.payments:
+        left_h = (held.expire_time_ns - now_ns) / 3.6e12
+        table.add_row(
+            held.payment_id.hex(), _time(held.held_time_ns, held.currency), f"{left_h:.1f} h", held.payer.name,
+            held.payee.name, money(held.currency, held.amount_minor), _score(held), _because(held),
+        )  # fmt: skip
+    return Report(table, payments=answer.payments, waiting_total=answer.waiting_total)
+
+
+def _held(caller: Caller, payment_id: bytes) -> review_pb2.GetHeldPaymentResponse:
+    answer = caller.leader(
+        lambda channel: review_pb2_grpc.ReviewServiceStub(channel).GetHeldPayment,
+        review_pb2.GetHeldPaymentRequest(payment_id=payment_id),
+    )
+    if not answer.found:
+        raise CallError(f"no held payment has the id {payment_id.hex()}")
+    return answer
+
+
+def decision_plan(caller: Caller, payment_id: bytes, *, release: bool) -> str:
+    held = _held(caller, payment_id).payment
+    payment = f"{money(held.currency, held.amount_minor)} from {held.payer.name} to {held.payee.name}"
+    return f"This {'releases' if release else 'refuses'} {payment}, held because: {_because(held)}."
+
+
+def show(caller: Caller, payment_id: bytes) -> Report:
+    answer = _held(caller, payment_id)
+    held = answer.payment
+    state = STATES.get(held.state, "?") + (f" by {held.analyst}" if held.analyst else "")
+    lines = [
+        f"{held.payment_id.hex()}  {state}",
+        f"{money(held.currency, held.amount_minor)} and a fee of {currency_named(held.currency).text(held.fee_minor)}, "
+        f"held {_time(held.held_time_ns, held.currency)}, ends by itself {_time(held.expire_time_ns, held.currency)}",
+        f"score {_score(held)}, model {held.model_version or 'none'}",
+        *(f"  - {WORDS.get(reason, reason)}" for reason in held.reasons),
+        *([f"asked: {words_of_question(held.question)}; answered: {ANSWERS[held.answer]}"] if held.answer else []),
+        f"{held.analysts_needed} must agree" + "".join(_opinion_text(opinion) for opinion in held.opinions),
+    ]
+    page = Group(
+        "\n".join(lines),
+        _account("payer", held.payer, list(answer.payer_history), held.currency),
+        _account("payee", held.payee, list(answer.payee_history), held.currency),
+    )
+    return Report(page, **fields_of(answer, "found"))
+
+
+def decide(
+    caller: Caller, payment_id: bytes, verdict: review_pb2.Verdict.ValueType, analyst: str, comment: str = ""
+) -> Report:
+    """One line that says what became of it. Raises CallError when it was decided otherwise before."""
+    answer = caller.leader(
+        lambda channel: review_pb2_grpc.ReviewServiceStub(channel).DecideHeldPayment,
+        review_pb2.DecideHeldPaymentRequest(payment_id=payment_id, verdict=verdict, analyst=analyst, comment=comment),
+    )
+    if answer.analysts_missing:
+        return Report(
+            f"{analyst} says {VERDICTS[verdict]}; {answer.analysts_missing} other analyst must agree",
+            **fields_of(answer),
+        )
+    state = STATES.get(answer.state, "?")
+    if answer.status != STATUS_OK:
+        raise CallError(f"{answer.status_name}: the payment is {state} already; nothing was changed")
+    where = " (the ledger had it already)" if answer.duplicate else f", position {answer.position}"
+    return Report(f"{state} by {analyst}{where}", **fields_of(answer))
+
+
+def _account(
+    role: str, party: review_pb2.Party, history: list[review_pb2.HistoryItem], currency: str
+) -> RenderableType:
+    """`currency`: where an older node does not say the account's own."""
+    letters = party.currency or currency
+    text = currency_named(letters).text
+    table = Table("when", "amount", "with", "balance after", title_justify="left")
+    table.title = (
+        f"{role} {party.name} {party.handle}, account {party.account_number}, "
+        f"since {_time(party.create_time_ns, letters)}, "
+        f"balance {money(letters, party.balance_minor)}, free {text(party.available_minor)}"
+    )
+    for item in history[:12]:
+        sign = "-" if item.is_debit else "+"
+        reserved = " reserved" if item.is_pending else " came back" if item.came_back else ""
+        table.add_row(
+            _time(item.timestamp_ns, letters), f"{sign}{text(item.amount_minor)}{reserved}",
+            item.other_name or str(item.other_account), text(item.balance_after_minor),
+        )  # fmt: skip
+    return Group("", table, Text("balance, oldest to newest: " + spark([i.balance_after_minor for i in history[::-1]])))
+
+
+def spark(values: list[int]) -> str:
+    """A line of bars, one a value."""
+    if not values:
+        return ""
+    most = max(max(values), 1)
+    return "".join(_BARS[max(0, min(8, round(8 * value / most)))] for value in values)
+
+
+def _opinion_text(opinion: review_pb2.Opinion) -> str:
+    comment = f": {opinion.comment}" if opinion.comment else ""
+    return f"\n  - {opinion.analyst} says {VERDICTS.get(opinion.verdict, '?')}{comment}"
+
+
+def _because(held: review_pb2.HeldPayment) -> str:
+    return WORDS.get(held.reasons[0], held.reasons[0]) if held.reasons else "not scored"
+
+
+def _score(held: review_pb2.HeldPayment) -> str:
+    return f"{held.score_ppm / 1e6:.3f}"
+
+
+def _time(timestamp_ns: int, currency: str) -> str:
+    return f"{clock_of(currency).local(timestamp_ns):%Y-%m-%d %H:%M:%S}"

@@ -1,0 +1,1 @@
+"""What the benchmarks and the chaos runs share. No command for operators imports it."""

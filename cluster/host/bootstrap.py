@@ -1,0 +1,88 @@
+"""`kibubu host begin`: nodes that have never had a ledger get their votes, and the ledger its system accounts.
+
+Every node must first give a ticket, which only one without a ledger does (node/service/servicers/bootstrap.py). The
+tickets are
+written down before any is used, so a beginning that broke off goes on where it was.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
+from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from msgspec.structs import replace
+
+from cluster.host.plan_state import RECORD, read_record, write_record
+from cluster.host.services import HostError
+from cluster.operations import fraud_mode
+from cluster.operations.inspection import node_statuses
+from cluster.setup import system_accounts
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.ids import fixed_id
+from kibubu_admin.layout import Layout
+from kibubu_admin.nodes.diagnosis import wait_for_healthy_nodes
+from kibubu_admin.nodes.health import node_status, wait_healthy
+from kibubu_admin.progress import Say
+
+WELL_TIMEOUT_S = 60.0
+SECOND_APPROVER = b'transfers = ["issue", "other"]\n'
+
+
+def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
+    """Raises HostError, CallError or SeedError."""
+    record = read_record(layout.home)
+    if record.has_begun:
+        raise HostError(
+            f"this cluster has begun before, as {layout.home / RECORD} says. A lost node joins by itself; where all "
+            "are lost, restore a backup (docs/operate/hosts/backups.md)"
+        )
+    _wait_for_all(layout, caller, wait_s)
+    has_elected = any(status and status.term for status in node_statuses(layout, caller).values())
+    if not (record.tickets and has_elected):
+        record.tickets = {node_id: _ticket_of(layout, caller, node_id) for node_id in layout.node_ids}
+        write_record(layout.home, record)
+    for node_id, ticket in record.tickets.items():
+        with suppress(CallError):  # one that was restarted meanwhile joins the others; what is left shows below
+            _call(layout, caller, node_id, ticket)
+    if left := wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S, say):
+        raise HostError(f"{'; '.join(map(str, left))}; the same command goes on from here")
+    if not system_accounts.are_there(caller, layout.currency):
+        say(str(fraud_mode.change(caller, fraud_mode.WATCH, layout.person).text))
+        say(_require_second_approver(caller, layout.person))
+    system_accounts.seed_currency(caller, layout.currency)
+    write_record(layout.home, replace(record, tickets={}, has_begun=True))
+
+
+def _require_second_approver(caller: Caller, author: str) -> str:
+    """Issuing is included, because one operator could otherwise let a customer's account owe and then debit it."""
+    request = config_pb2.PutDocumentRequest(
+        request_id=fixed_id("second approver"), kind="two_persons", body=SECOND_APPROVER, author=author,
+        replaces_version=0,
+    )  # fmt: skip
+    caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
+    return "manual transfers and new API keys need a second approver (the document two_persons)"
+
+
+def _wait_for_all(layout: Layout, caller: Caller, wait_s: float) -> None:
+    def answers(node_id: str) -> bool:
+        status = node_status(caller, layout.api_address(node_id))
+        return status is not None and status.node_id == node_id
+
+    if silent := wait_healthy({one: partial(answers, one) for one in layout.node_ids}, wait_s, lambda name: False):
+        raise HostError(
+            f"no answer from {', '.join(silent)}, which may have a ledger, so nothing was begun: "
+            "see `kibubu host check` and `journalctl -u kibubu-node` there"
+        )
+
+
+def _ticket_of(layout: Layout, caller: Caller, node_id: str) -> bytes:
+    if ticket := _call(layout, caller, node_id, b"").ticket:
+        return ticket
+    raise HostError(f"{node_id} has a ledger, so this cluster has begun before; a node without one joins by itself")
+
+
+def _call(layout: Layout, caller: Caller, node_id: str, ticket: bytes) -> admin_pb2.BeginResponse:
+    request = admin_pb2.BeginRequest(node_ids=layout.node_ids, ticket=ticket)
+    return caller.one(layout.api_address(node_id), lambda c: admin_pb2_grpc.AdminServiceStub(c).Begin, request)

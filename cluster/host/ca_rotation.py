@@ -1,0 +1,181 @@
+"""`kibubu host authority`: another authority in four steps. All trust both; the staff get new certificates; the hosts
+do; the old one is dropped. The staff come first because their new folders are what lets them trust the hosts' new ones.
+
+A step may be repeated, and is refused while it would cut somebody off. `successor.crt` marks a change under way.
+"""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from cluster.host import signing_requests
+from cluster.host.certificate_rules import is_usable_root
+from cluster.host.keys_in_use import KeysInUse, look, require
+from cluster.host.plan import EXTERNAL, OWN, Plan
+from cluster.host.services import HostError
+from cluster.host.signing_requests import read_certificates
+from kibubu_admin.access import certificate_authority, certificates, console_users
+from kibubu_admin.access.certificates import tls_paths
+from kibubu_admin.layout import OPERATOR
+from kibubu_client.certificates import authority_id, caller_id, signers_of
+
+_SUCCESSOR, _SUCCESSOR_KEY = "successor.crt", "successor.key"
+_CUTS_OFF = "nothing was changed, since it would cut these off (--without NAME leaves out a host or a caller):"
+
+
+def is_under_way(plan: Plan) -> bool:
+    return (plan.certificates / _SUCCESSOR).exists()
+
+
+def begin(plan: Plan, outside: Path | None) -> list[str]:
+    """Has the folder trust a successor too, and returns its ids. Raises HostError."""
+    if (outside is None) != (plan.file.authority == OWN):
+        raise HostError(f'--authority: must be given exactly where the plan says authority = "{EXTERNAL}"')
+    folder = plan.certificates
+    with certificate_authority.alone(folder):
+        trusted = certificate_authority.trusted(folder)
+        if not is_under_way(plan):
+            made = (
+                _checked(outside, trusted)
+                if outside
+                else [certificate_authority.make_successor(folder / _SUCCESSOR_KEY)]
+            )
+            certificate_authority.write_whole(
+                folder / _SUCCESSOR, b"".join(one.public_bytes(Encoding.PEM) for one in made), 0o644
+            )
+        new = read_certificates(folder / _SUCCESSOR)
+        if outside is not None and read_certificates(outside) != new:
+            raise HostError(f"--authority: the change to the one in {folder / _SUCCESSOR} is not finished")
+        both = [*trusted, *(one for one in new if one not in trusted)]
+        certificate_authority.write_trusted(folder, both, proved=certificate_authority.roles_are_proved(folder))
+    return list(map(authority_id, new))
+
+
+def _checked(outside: Path, trusted: list[x509.Certificate]) -> list[x509.Certificate]:
+    new = read_certificates(outside)
+    if not any(map(is_usable_root, new)):
+        raise HostError(f"--authority: {outside} must hold a root authority that is valid now")
+    if set(map(authority_id, new)) & set(map(authority_id, trusted)):
+        raise HostError(f"--authority: {outside} holds one that is trusted already, whose holders would stay in")
+    return new
+
+
+@dataclass(frozen=True, slots=True)
+class _Holder:
+    role: str
+    name: str
+    cert: Path
+
+    def __str__(self) -> str:
+        return f"{self.role}/{self.name}"
+
+    @property
+    def begins(self) -> datetime.datetime:
+        return read_certificates(self.cert)[0].not_valid_before_utc
+
+
+def _people_in(keys: Path) -> list[_Holder]:
+    analysts = [_Holder(console_users.ANALYST, one.stem, one) for one in sorted(keys.glob("analysts/*.crt"))]
+    invited = console_users.read_people(keys / "people.json").items()
+    return analysts + [_Holder(one.role, name, keys / "people" / f"{name}.crt") for name, one in invited]
+
+
+class CaRotation:
+    """The steps after `begin`. `withdrawn`: by ROLE/NAME, from when on certificates are good. `without`: the hosts and
+    callers that may be cut off. Each method raises HostError."""
+
+    def __init__(
+        self, plan: Plan, withdrawn: Mapping[str, datetime.datetime], without: Collection[str] = (), wait_s: float = 0
+    ) -> None:
+        self._plan, self._folder, self._withdrawn = plan, plan.certificates, withdrawn
+        self._without, self._wait_s = without, wait_s
+        if unknown := [name for name in without if "/" not in name and name not in plan.file.hosts]:
+            raise HostError(f"--without: must be a host of the plan or ROLE/NAME, is {unknown[0]!r}")
+        if not is_under_way(plan):
+            raise HostError("no change of authority is under way: `kibubu host authority begin` comes first")
+        self._new = read_certificates(self._folder / _SUCCESSOR)
+        self._new_ids = set(map(authority_id, self._new))
+        self._planned = [_Holder(*one, tls_paths(self._folder, *one).cert) for one in plan.certified]
+        if revived := next(filter(self._is_withdrawn, self._planned), None):
+            raise HostError(
+                f"{revived} is withdrawn, and a new certificate would let it in again: take it out of the plan, or say "
+                f"`kibubu certificate withdraw {revived} --replace`"
+            )
+        self._people = [one for one in _people_in(plan.pin_key_file.parent) if not self._is_withdrawn(one)]
+
+    def certify_staff(self) -> list[str]:
+        self._require(self._distrusting)
+        return self._certify([one for one in self._planned if one.role == OPERATOR])
+
+    def certify_hosts(self) -> list[str]:
+        """With them the console's people, whose certificates lie on its host."""
+        self._require(self._distrusting, self._callers_behind)
+        return self._certify([*self._planned, *(self._people if self._plan.file.authority == OWN else ())])
+
+    def drop(self, confirm: Callable[[], None]) -> None:
+        self._require(self._uncertified, self._distrusting, self._processes_behind, self._callers_behind)
+        confirm()
+        with certificate_authority.alone(self._folder):
+            certificate_authority.write_trusted(
+                self._folder, self._new, proved=certificate_authority.roles_are_proved(self._folder)
+            )
+            (self._folder / _SUCCESSOR).unlink()
+
+    def _certify(self, holders: list[_Holder]) -> list[str]:
+        """No new certificate begins before its holder's former one, so that every withdrawal keeps its meaning."""
+        if (key := self._folder / _SUCCESSOR_KEY).exists():
+            key.replace(self._folder / "ca.key")
+        waiting = [one for one in holders if not self._is_new(one)]
+        for one in waiting:
+            if self._plan.file.authority != OWN:
+                signing_requests.request(self._plan, one.role, one.name)
+            elif one not in self._planned:
+                certificates.sign_anew(self._folder, one.cert, one.role, one.name)
+            elif one.cert.exists():
+                certificates.renew(tls_paths(self._folder, one.role, one.name), one.role, one.name, one.begins)
+        return list(map(str, waiting))
+
+    def _is_new(self, holder: _Holder) -> bool:
+        return holder.cert.exists() and bool(signers_of(read_certificates(holder.cert), self._new))
+
+    def _is_withdrawn(self, holder: _Holder) -> bool:
+        return str(holder) in self._withdrawn and holder.cert.exists() and holder.begins < self._withdrawn[str(holder)]
+
+    def _require(self, *rules: Callable[[list[KeysInUse]], list[str]]) -> None:
+        def obstacles() -> list[str]:
+            found = look(self._plan, self._without)
+            troubles = [f"{one} {one.trouble}" for one in found if one.trouble]
+            return troubles or next(filter(None, (rule(found) for rule in rules)), [])
+
+        require(obstacles, self._wait_s, _CUTS_OFF)
+
+    def _distrusting(self, found: list[KeysInUse]) -> list[str]:
+        behind = (one for one in found if not self._new_ids <= set(one.authorities))
+        return [f"{one} does not trust the new authority: install its bundle" for one in behind]
+
+    def _processes_behind(self, found: list[KeysInUse]) -> list[str]:
+        behind = (one for one in found if not self._new_ids & one.signers)
+        return [f"{one} uses its old certificate: install its bundle" for one in behind]
+
+    def _uncertified(self, found: list[KeysInUse]) -> list[str]:
+        holders = [*self._planned, *(one for one in self._people if str(one) not in self._without)]
+        return [
+            f"{one} has no certificate of the new authority in {one.cert}" for one in holders if not self._is_new(one)
+        ]
+
+    def _callers_behind(self, found: list[KeysInUse]) -> list[str]:
+        """The staff, and whoever else has called since both are trusted, until they call with a new certificate."""
+        calls = {call for one in found for call in one.callers}
+        known = map(str, (*self._planned, *self._people, *self._withdrawn, *self._without))
+        strangers = {caller for caller, _ in calls} - set(map(caller_id, known))
+        names = {caller_id(str(one)): str(one) for one in self._planned if one.role == OPERATOR}
+        names |= {caller: caller for caller in sorted(strangers)}
+        moved = {caller for caller, signer in calls if signer in self._new_ids}
+        behind = (name for caller, name in names.items() if caller not in moved and name not in self._without)
+        return [f"{name} has not called with a certificate of the new authority" for name in behind]

@@ -1,0 +1,136 @@
+"""`kibubu host make`: keys, certificates, bundles and the staff's files from a plan. Twice changes nothing."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import tomli_w
+from msgspec.structs import replace
+
+from cluster.host import scraping
+from cluster.host import signing_requests as requests
+from cluster.host.bundle import Bundle, Manifest, digests_of, pack, unpack
+from cluster.host.ca_rotation import is_under_way
+from cluster.host.plan import OWN, Plan
+from cluster.host.plan_state import PlanState, put, read_record, write_record
+from cluster.host.service_files import configuration, files_of
+from cluster.host.services import HostError
+from cluster.host.units import PRIVILEGED_PORT_MAX, system_files
+from kibubu_admin.access.certificate_authority import alone
+from kibubu_admin.access.certificates import ensure_certificates, ensure_pin_key, ensure_session_key, tls_paths
+from kibubu_admin.layout import OPERATOR
+from kibubu_admin.remote_layout import read_cluster_file
+
+
+@dataclass(slots=True)
+class GeneratedFiles:
+    written: list[Path] = field(default_factory=list)
+    requests: list[Path] = field(default_factory=list)  # that wait for the operator's authority
+    unplanned: list[str] = field(default_factory=list)  # ROLE/NAME of certificates that the plan no longer names
+
+
+def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
+    """`is_new`: authority and PIN key may be made. Raises HostError, CertificateError or OSError."""
+    for host, service in plan.processes():
+        configuration(plan, host, service)  # a mistake in the plan is found before anything is written
+    with alone(plan.folder):
+        record, made = _bring_keys(plan, is_new=is_new), GeneratedFiles(unplanned=_unplanned(plan))
+        if plan.file.authority == OWN:
+            ensure_certificates(plan.certificates, _to_keep_good(plan))
+        else:
+            made.requests = requests.write(plan)
+        if all(tls_paths(plan.certificates, *one).cert.exists() for one in plan.certified):
+            files = {plan.bundle_file(host): _packed(plan, host, record) for host in plan.file.hosts}
+            made.written = [path for path, content in (files | _of_staff(plan)).items() if put(path, content)]
+            made.written += [path for path, content in scraping.files_of(plan).items() if put(path, content, 0o644)]
+    return made
+
+
+def _to_keep_good(plan: Plan) -> list[tuple[str, str]]:
+    """While the authority changes, its steps say when a certificate is replaced."""
+    if not is_under_way(plan):
+        return plan.certified
+    return [one for one in plan.certified if not tls_paths(plan.certificates, *one).cert.exists()]
+
+
+def _bring_keys(plan: Plan, *, is_new: bool) -> PlanState:
+    record, nodes = read_record(plan.folder), sorted(plan.hosts_of("node"))
+    if record.has_begun and record.nodes and (record.cluster_id, record.nodes) != (plan.file.cluster_id, nodes):
+        raise HostError(
+            f"cluster_id, hosts: the cluster began as {record.cluster_id} with the nodes {', '.join(record.nodes)}, "
+            "and neither can change; a node that moves keeps its name and gets another address"
+        )
+    is_first = not record.origin and not plan.cluster_file.exists()
+    needed = [plan.pin_key_file, *([plan.certificates / "ca.crt"] if plan.file.authority == OWN else [])]
+    missing = [path for path in needed if not path.exists()]
+    if missing and not (is_new and is_first):
+        raise HostError(
+            f"{missing[0]} is missing, and a cluster cannot go on with another: bring it back from your copy of this "
+            f"folder{'. For a cluster that does not exist yet, say --new' * is_first}"
+        )
+    ensure_pin_key(plan.pin_key_file)
+    ensure_session_key(plan.session_key_file)
+    if plan.file.authority == OWN:
+        ensure_certificates(plan.certificates, [])
+    record = replace(record, origin=record.origin or secrets.token_hex(8), cluster_id=plan.file.cluster_id, nodes=nodes)
+    record = replace(record, has_safe_defaults=record.has_safe_defaults or (is_new and is_first))
+    write_record(plan.folder, record)
+    return record
+
+
+def _unplanned(plan: Plan) -> list[str]:
+    """Compared with the cluster's file, so each is named once."""
+    if not plan.cluster_file.exists():
+        return []
+    before = read_cluster_file(plan.cluster_file).certified
+    return [f"{role}/{name}" for role, name in before if (role, name) not in plan.certified]
+
+
+def _packed(plan: Plan, host: str, record: PlanState) -> bytes:
+    services = plan.services_of(host)
+    privileged = [one for one in services if plan.lowest_port(host, one) <= PRIVILEGED_PORT_MAX]
+    files = {path: text.encode() for path, text in system_files(services, privileged).items()}
+    for service in services:
+        files |= {service.etc / name: content for name, content in files_of(plan, host, service).items()}
+    manifest = Manifest(
+        version=1,
+        cluster_id=plan.file.cluster_id,
+        origin=record.origin,
+        host=host,
+        addresses={name: one.address for name, one in plan.file.hosts.items()},
+        clocks={node: plan.address(node, "node", "metrics") for node in plan.hosts_of("node") if node != host},
+        services=[service.name for service in services],
+        digests=digests_of(files),
+    )
+    with suppress(FileNotFoundError, HostError):
+        before = plan.bundle_file(host).read_bytes()
+        if replace(unpack(before).manifest, create_time_ns=0) == manifest:
+            return before
+    return pack(Bundle(replace(manifest, create_time_ns=time.time_ns()), files))
+
+
+def _of_staff(plan: Plan) -> dict[Path, bytes]:
+    """Each person's folder holds no other person's key."""
+    certified = [f"{role}/{name}" for role, name in plan.certified]
+    files = {plan.cluster_file: _cluster_file(plan, plan.file.staff[0], plan.certificates.name, certified)}
+    for person in plan.file.staff:
+        folder, tls = plan.folder / "staff" / person, tls_paths(plan.certificates, OPERATOR, person)
+        files |= {folder / path.name: path.read_bytes() for path in (tls.ca, tls.cert, tls.key)}
+        files[folder / plan.cluster_file.name] = _cluster_file(plan, person, ".", [])
+    return files
+
+
+def _cluster_file(plan: Plan, person: str, certificates: str, certified: list[str]) -> bytes:
+    content = {
+        "currency": plan.file.currency,
+        "person": person,
+        "certificates": certificates,
+        "sidecars": [plan.address(host, "fraud", "grpc") for host in plan.hosts_of("fraud")],
+        "certified": certified,
+        "nodes": {host: plan.address(host, "node", "api") for host in plan.hosts_of("node")},
+    }
+    return f"# For `kibubu --cluster FILE`; made by `kibubu host make`.\n{tomli_w.dumps(content)}".encode()

@@ -1,0 +1,116 @@
+"""Certificates from an authority that the operator has already: signing requests go out, and its answers come in.
+
+A request's key waits apart from the one in use, so a certificate that is being renewed works until its answer is here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
+from cryptography.x509.oid import NameOID
+
+from cluster.host.certificate_rules import broken_rule, ends_soon, names_for, usages_for
+from cluster.host.plan import EXTERNAL, Plan
+from cluster.host.plan_state import put
+from cluster.host.services import HostError
+from kibubu_admin.access.certificate_authority import alone, key_usage, pem_of, roles_are_proved, write_trusted
+from kibubu_admin.access.certificates import tls_paths
+
+
+def write(plan: Plan) -> list[Path]:
+    """Requests each certificate that is missing or ends soon; returns all requests that wait."""
+    with alone(plan.certificates):
+        for role, name in plan.certified:
+            cert = tls_paths(plan.certificates, role, name).cert
+            if not cert.exists() or ends_soon(read_certificates(cert)[0]):
+                request(plan, role, name)
+    return [path for one in plan.certified if (path := _request_file(plan, *one)).exists()]
+
+
+def request(plan: Plan, role: str, name: str) -> None:
+    """A request that was moved away may be with the authority, so it is written again for the same key."""
+    key_file, request_file = _waiting_key(plan, role, name), _request_file(plan, role, name)
+    if not key_file.exists():
+        request_file.unlink(missing_ok=True)
+        put(key_file, pem_of(ec.generate_private_key(ec.SECP256R1())), 0o400)
+    if request_file.exists():
+        return
+    key = load_pem_private_key(key_file.read_bytes(), None)
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise HostError(f"{key_file} is no key that Kibubu made: remove it")
+    signed = (
+        x509.CertificateSigningRequestBuilder()
+        .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"{role}/{name}")]))
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(key_usage(signs_certificates=False), critical=True)
+        .add_extension(x509.ExtendedKeyUsage(usages_for(role)), critical=False)
+        .add_extension(x509.SubjectAlternativeName(names_for(role, name)), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    put(request_file, signed.public_bytes(Encoding.PEM), 0o644)
+
+
+def accept(plan: Plan, answers: Sequence[Path], authority: Path | None) -> list[str]:
+    """Takes all answers or none, and returns their ROLE/NAME. Raises HostError."""
+    if plan.file.authority != EXTERNAL:
+        raise HostError(f'authority: must be "{EXTERNAL}" in a plan that takes answers')
+    ca = plan.certificates / "ca.crt"
+    if authority is None and not ca.exists():
+        raise HostError("--authority: missing, must be the file of the authority's own certificate")
+    with alone(plan.certificates):
+        trusted, taken = read_certificates(authority or ca), {}
+        for path in answers:
+            chain = read_certificates(path)
+            owner, key = _owner_of(plan, chain[0], path)
+            if rule := broken_rule(chain, trusted, *owner):
+                raise HostError(f"{path}: the certificate of {'/'.join(owner)} {rule}; nothing was taken")
+            taken[owner] = chain, key
+        if authority is not None:
+            _check_kept(plan, [one for one in plan.certified if one not in taken], trusted)
+            write_trusted(plan.certificates, trusted, proved=not ca.exists() or roles_are_proved(plan.certificates))
+        for owner, (chain, key) in taken.items():
+            paths = tls_paths(plan.certificates, *owner)
+            put(paths.cert, b"".join(one.public_bytes(Encoding.PEM) for one in chain), 0o644)
+            if key != paths.key:
+                _request_file(plan, *owner).unlink(missing_ok=True)
+                key.replace(paths.key)
+    return ["/".join(owner) for owner in taken]
+
+
+def _check_kept(plan: Plan, kept: list[tuple[str, str]], trusted: list[x509.Certificate]) -> None:
+    for owner in kept:
+        cert = tls_paths(plan.certificates, *owner).cert
+        if cert.exists() and (rule := broken_rule(read_certificates(cert), trusted, *owner)):
+            raise HostError(f"--authority: with it, {cert} {rule}; nothing was taken")
+
+
+def _owner_of(plan: Plan, certificate: x509.Certificate, path: Path) -> tuple[tuple[str, str], Path]:
+    """Known by its key, whatever the file is called."""
+    for owner in plan.certified:
+        for key in (_waiting_key(plan, *owner), tls_paths(plan.certificates, *owner).key):
+            if key.exists() and load_pem_private_key(key.read_bytes(), None).public_key() == certificate.public_key():
+                return owner, key
+    raise HostError(f"{path}: answers no request of this folder; nothing was taken")
+
+
+def read_certificates(path: Path) -> list[x509.Certificate]:
+    content = path.read_bytes()
+    try:
+        if b"-----BEGIN" in content:
+            return x509.load_pem_x509_certificates(content)
+        return [x509.load_der_x509_certificate(content)]
+    except ValueError as error:
+        raise HostError(f"{path}: must be a certificate, as PEM or DER") from error
+
+
+def _request_file(plan: Plan, role: str, name: str) -> Path:
+    return plan.folder / "requests" / f"{role}-{name}.csr"
+
+
+def _waiting_key(plan: Plan, role: str, name: str) -> Path:
+    return plan.certificates / "requested" / f"{role}-{name}.key"

@@ -1,0 +1,93 @@
+"""What `kibubu console` does with people: inviting and removing them, and the demo's five."""
+
+from __future__ import annotations
+
+import secrets
+
+from kibubu.business.v1.keys_pb2 import Key, KeyAccount
+
+from cluster.operations import api_keys, revoked_certificates
+from kibubu_admin.access import console_users
+from kibubu_admin.access.certificates import write_secret
+from kibubu_admin.access.console_users import BUSINESS, ConsoleUser, ConsoleUserError
+from kibubu_admin.calls import Caller
+from kibubu_admin.layout import CURRENCY, OPERATOR, Layout
+from kibubu_admin.vocabulary import CONSOLE_KEY_PREFIX, CONSOLE_ROLES
+
+DEMO_BUSINESS = "mama-mboga"
+
+
+def invite(layout: Layout, name: str, role: str, token: str, *, is_demo: bool = False) -> None:
+    """Of the operator's staff. Raises PeopleError and CertificateError."""
+    former = console_users.read_people(layout.people_file).get(name)
+    if former is not None and former.role != role:
+        raise ConsoleUserError(f"NAME: {name} has the role {former.role}; remove them first")
+    person = ConsoleUser(role, console_users.hash_of(token), is_demo=is_demo)
+    console_users.add(layout.people_file, layout.certificates, name, person, token)
+
+
+def invite_to_business(
+    layout: Layout, caller: Caller, name: str, token: str, key: Key, *, is_demo: bool = False
+) -> str:
+    """`key`: business, accounts and rights. Returns the proposal, where the key waits for another person. Raises
+    CallError too, and then nobody has this name any more."""
+    path, former = layout.people_file, console_users.read_people(layout.people_file).get(name)
+    if former is not None and former.business != key.business:
+        raise ConsoleUserError(f"NAME: {name} is of {former.business or 'the staff'}; remove them first")
+    if former is not None:
+        _withdraw_key(caller, former)
+    key.key_id, key.holder = CONSOLE_KEY_PREFIX + secrets.token_hex(8), name
+    console_users.add(
+        path,
+        layout.certificates,
+        name,
+        ConsoleUser(BUSINESS, console_users.hash_of(token), key.business, key.key_id, is_demo),
+        token,
+    )
+    try:
+        return api_keys.put_key(
+            caller, key, console_users.secret_of(console_users.own_key(path, name, token))
+        ).proposal_id
+    except Exception:
+        console_users.remove(path, name)
+        raise
+
+
+def remove(layout: Layout, caller: Caller, name: str) -> None:
+    """The ledger first: until it has refused the certificate, the command can be said again. Raises PeopleError and
+    CallError."""
+    person = console_users.read_people(layout.people_file).get(name)
+    if person is None:
+        raise ConsoleUserError(f"NAME: nobody is called {name!r}")
+    since = revoked_certificates.good_from(console_users.own_tls(layout.people_file, layout.certificates, name))
+    revoked_certificates.withdraw(caller, f"{person.role}/{name}", since, OPERATOR)
+    _withdraw_key(caller, person)
+    console_users.remove(layout.people_file, name)
+
+
+def _withdraw_key(caller: Caller, person: ConsoleUser) -> None:
+    if person.key_id and (key := api_keys.find_key(caller, person.key_id)) is not None:
+        key.withdrawn = True
+        api_keys.put_key(caller, key)
+
+
+def seed_demo(layout: Layout, caller: Caller) -> None:
+    """Once: each is called as the role is. The password is this cluster's own, since its ledger may come into use."""
+    if layout.demo_password_file.exists():
+        return
+    password, taken = "-".join(secrets.token_hex(2) for _ in range(4)), console_users.read_people(layout.people_file)
+    free = [role for role in CONSOLE_ROLES if role not in taken or taken[role].is_demo]
+    for role in (role for role in free if role != BUSINESS):
+        invite(layout, role, role, password, is_demo=True)
+    write_secret(layout.demo_password_file, password.encode())
+    if BUSINESS in free:
+        till = KeyAccount(kind="till", number="123456", currency=CURRENCY)
+        key = Key(business=DEMO_BUSINESS, accounts=[till], rights=api_keys.RIGHTS.values())
+        invite_to_business(layout, caller, BUSINESS, password, key, is_demo=True)
+
+
+def demo_logins(layout: Layout) -> tuple[list[str], str]:
+    """Names and their password."""
+    names = [name for name, person in console_users.read_people(layout.people_file).items() if person.is_demo]
+    has_password = layout.demo_password_file.exists()
+    return (names, layout.demo_password_file.read_text(encoding="utf-8")) if names and has_password else ([], "")

@@ -1,0 +1,67 @@
+"""What `kibubu certificate withdraw` does: adds a name to the ledger's document of certificates that nodes refuse."""
+
+from __future__ import annotations
+
+import datetime
+import re
+import secrets
+import tomllib
+
+from cryptography import x509
+from kibubu.config.v1 import config_pb2, config_pb2_grpc
+
+from kibubu_admin.access.certificates import TRUST_DOMAIN, TlsPaths, renew
+from kibubu_admin.calls import Caller, CallError
+from kibubu_admin.vocabulary import COMMAND_DONE
+
+KIND, KEY = "refused_certificates", "all"
+NAME_FORM = re.compile(r"[a-z]+/[^/\s\"\\]{1,64}", re.ASCII)
+_TRIES_MAX = 5  # somebody else may write the document meanwhile
+
+
+def good_from(paths: TlsPaths) -> datetime.datetime:
+    """The first moment after the current certificate became valid."""
+    try:
+        newest = x509.load_pem_x509_certificate(paths.cert.read_bytes()).not_valid_before_utc
+    except FileNotFoundError:
+        return datetime.datetime.now(datetime.UTC).replace(microsecond=0)
+    return newest + datetime.timedelta(seconds=1)
+
+
+def replace(paths: TlsPaths, role: str, name: str) -> datetime.datetime:
+    """Puts a new certificate in the place of the one that is there; returns from when on certificates are good."""
+    earliest = good_from(paths)
+    renew(paths, role, name, earliest)
+    return earliest
+
+
+def withdrawals(caller: Caller) -> dict[str, datetime.datetime]:
+    """By ROLE/NAME, from when on certificates are good. Raises CallError."""
+    refused = tomllib.loads(_document(caller).document.body.decode())
+    return {uri.removeprefix(f"spiffe://{TRUST_DOMAIN}/"): since for uri, since in refused.items()}
+
+
+def _document(caller: Caller) -> config_pb2.GetDocumentResponse:
+    request = config_pb2.GetDocumentRequest(kind=KIND, key=KEY)
+    found: config_pb2.GetDocumentResponse = caller.leader(
+        lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, request
+    )
+    return found
+
+
+def withdraw(caller: Caller, name: str, since: datetime.datetime, author: str) -> str:
+    """Withdraws every certificate of `name` (ROLE/NAME) that became valid before `since`. Raises CallError."""
+    for _ in range(_TRIES_MAX):
+        found = _document(caller)
+        refused = tomllib.loads(found.document.body.decode())
+        uri = f"spiffe://{TRUST_DOMAIN}/{name}"
+        refused[uri] = max(since, refused.get(uri, since))
+        body = "".join(f'"{one}" = {time.isoformat()}\n' for one, time in refused.items()).encode()
+        request = config_pb2.PutDocumentRequest(
+            request_id=secrets.token_bytes(16), kind=KIND, key=KEY, body=body, author=author,
+            replaces_version=found.document.version,
+        )  # fmt: skip
+        answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
+        if answer.status in COMMAND_DONE:
+            return f"{name}: certificates that began before {refused[uri]:%Y-%m-%d %H:%M:%S} UTC are refused"
+    raise CallError(f"{answer.status_name}: others change the document all the time; try again")

@@ -1,0 +1,58 @@
+"""A business's person is the holder of an API key. So the leader, not the console, decides which accounts are theirs,
+what they may do, and what waits for a second person of their business."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kibubu.business.v1 import keys_pb2
+from kibubu.business.v1.common_pb2 import Credential
+from kibubu.business.v1.keys_pb2 import Key, KeyAccount
+from kibubu.business.v1.keys_pb2_grpc import CredentialsServiceStub
+
+from console.errors import RefusedError
+from console.languages import N_
+from console.web.context import RequestContext
+from kibubu_admin.access.console_users import secret_of
+from kibubu_client.phones import national
+
+_HIDDEN_DIGITS, _LAST_DIGITS, _PHONE_DIGITS_MIN = 5, 3, 9
+
+
+def credential_of(ctx: RequestContext) -> Credential:
+    return Credential(key_id=ctx.login.member.person.key_id, secret=secret_of(ctx.login.key))
+
+
+def own_key(ctx: RequestContext) -> Key:
+    request = keys_pb2.CheckCredentialRequest(credential=credential_of(ctx))
+    key: Key = ctx.ask(CredentialsServiceStub, "CheckCredential", request).key
+    if not key.accounts or keys_pb2.RIGHT_READ not in key.rights:
+        raise RefusedError(N_("Your access waits for approval, or was withdrawn. Ask the operator."), status=403)
+    return key
+
+
+def account_in_form(ctx: RequestContext, key: Key) -> KeyAccount:
+    """The first one, where none is named."""
+    found = [one for one in key.accounts if ctx.text("account") in ("", str(one.account_number))]
+    if not found:
+        raise RefusedError(N_("Choose one of the list."), field="account", status=404)
+    return found[0]
+
+
+def accepted(answer: Any) -> Any:
+    """Of a response that may hold a refusal."""
+    if answer.HasField("refusal"):
+        raise RefusedError(N_("The ledger has refused it: {rule}."), rule=rule_of(answer.refusal))
+    return answer
+
+
+def rule_of(refusal: Any) -> str:
+    return str(refusal.rule.replace("_", " ") or f"{refusal.field} {refusal.sentence}".strip()).rstrip(".")
+
+
+def shortened(handle: str, letters: str) -> str:
+    """07*****002: a shop needs to tell its customers apart, and not to call them."""
+    if len(handle) < _PHONE_DIGITS_MIN or not handle.isdecimal():
+        return handle if handle.isdecimal() else ""
+    number = national(handle, letters)
+    return number[: -_HIDDEN_DIGITS - _LAST_DIGITS] + "*" * _HIDDEN_DIGITS + number[-_LAST_DIGITS:]

@@ -1,0 +1,186 @@
+"""The page of one payment: gathers its facts from ledger, index, outboxes and callbacks; and what care does there."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Iterator, Sequence
+
+from kibubu.business.v1 import callbacks_pb2, keys_pb2
+from kibubu.business.v1.callbacks_pb2_grpc import CallbacksServiceStub
+from kibubu.business.v1.keys_pb2_grpc import KeysServiceStub
+from kibubu.feed.v1 import feed_pb2
+from kibubu.payments.v1 import payments_pb2
+from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
+from kibubu.review.v1 import review_pb2
+from kibubu.review.v1.review_pb2_grpc import ReviewServiceStub
+from kibubu.staff.v1 import staff_pb2
+from kibubu.staff.v1.staff_pb2_grpc import StaffServiceStub
+from starlette.responses import Response
+
+from console.care.timeline import Facts, SmsRecord, state_of, steps_of
+from console.errors import RefusedError, not_found
+from console.index import queries
+from console.index.file import place_of, position_and_offset
+from console.index.writer import PAID, RETURNS
+from console.languages import N_, catalogue
+from console.limits import DELIVERY_PAGES_MAX
+from console.monitoring.meters import fetch_all
+from console.navigation import STAFF
+from console.web.context import RequestContext
+from console.web.routes import Pages
+from kibubu_admin.access.console_users import CARE
+from kibubu_admin.money import currency_named, money
+from kibubu_client.currencies import currency_of
+from node.ledger.statuses import FraudDecision, PaymentStatus
+from ussd_edge.menu.answers import Answer
+from ussd_edge.menu.refusals import refused
+from ussd_edge.menu.texts import Sentences
+from ussd_edge.menu.words import Words
+
+pages = Pages()
+
+
+@pages.get("/stories/{id}", STAFF)
+def _story(ctx: RequestContext) -> Response:
+    facts = _facts(ctx)
+    payment, outcome, state = facts.found.payment, facts.found.outcome, state_of(facts.found)
+    last = facts.events[-1] if facts.events else None
+    has_outboxes = _add_texts(ctx, facts)
+    if last is not None and outcome.receipt:
+        facts.deliveries += _deliveries(ctx, facts, {last["payer"], last["payee"]})
+    ctx.record(
+        "looked", f"/stories/{payment.payment_id.hex()}", f"{outcome.receipt} {facts.payer} → {facts.payee}".strip()
+    )
+    return ctx.page(
+        "care/story.html", facts=facts, payment=payment, outcome=outcome, state=state, row=last,
+        steps=steps_of(facts, told(ctx, outcome, payment.currency)), has_outboxes=has_outboxes,
+        may_reverse=ctx.role == CARE and state in PAID and payment.kind not in RETURNS,
+        to_text=_parties_to_text(facts) if ctx.role == CARE else [],
+        is_held=outcome.status == PaymentStatus.HELD_FOR_REVIEW,
+        waits_as_reversal=outcome.status == PaymentStatus.REVERSAL_IS_RESERVED and state == feed_pb2.PAYMENT_STATE_HELD,
+    )  # fmt: skip
+
+
+def _facts(ctx: RequestContext) -> Facts:
+    payment_id = ctx.id_in_path()
+    found = ctx.ask(PaymentsServiceStub, "LookupPayment", payments_pb2.LookupPaymentRequest(payment_id=payment_id))
+    if not found.found:
+        raise not_found()
+    with ctx.parts.index.reading() as db:
+        events = queries.events_of(
+            db, payment_id, found.outcome.position, was_asked=found.outcome.decision > FraudDecision.CHALLENGE
+        )
+        later, copies = queries.payments_about(db, payment_id), queries.copies_of(db, _places(events))
+    payment = found.payment
+    payer = (events[0]["payer_name"] if events else "") or payment.payer_msisdn or payment.payer
+    return Facts(found, payer, found.outcome.payee_name or payment.payee, events, later, copies)
+
+
+def _places(events: Sequence[sqlite3.Row]) -> list[int]:
+    return [place for row in events for place in (row["place"], row["end_place"]) if place]
+
+
+def told(ctx: RequestContext, outcome: payments_pb2.Outcome, letters: str) -> str:
+    """The menu's own sentence for a refusal."""
+    if outcome.status == PaymentStatus.PIN_WRONG:
+        return ctx.say(N_("Wrong PIN."))
+    menu = catalogue(ctx.language, "kibubu")
+    answer = Answer(
+        outcome.status_name, limit_minor=outcome.payer_limit_minor, left_minor=outcome.payer_left_today_minor
+    )
+    return refused(Words(currency_of(letters), Sentences(menu.gettext, menu.ngettext)), answer)
+
+
+def _add_texts(ctx: RequestContext, facts: Facts) -> bool:
+    """False = an outbox does not answer, or there is none to ask."""
+    places = [*_places(facts.events), *(row["place"] for row in facts.copies)]
+    query = "&".join("event={}.{}".format(*position_and_offset(place)) for place in places)
+    answers = fetch_all(ctx.parts.config.file.watch.outboxes, f"/texts?{query}")
+    texts = {}
+    for answer in answers:
+        for text_id, outcome, time_ns in json.loads(answer) if answer and answer.startswith(b"[") else ():
+            position, offset, party = text_id.split(".")
+            if text_id not in texts or outcome == "sent":
+                texts[text_id] = SmsRecord(place_of(int(position), int(offset)), party, outcome, time_ns)
+    facts.texts = list(texts.values())
+    return bool(answers) and all(answers)
+
+
+def _parties_to_text(facts: Facts) -> list[str]:
+    """Of the last event: who got a text of it, and where none is on record, whoever has a phone."""
+    places = _places(facts.events)
+    known = {text.party for text in facts.texts if places and text.place == places[-1]}
+    return [
+        party
+        for party in ("payer", "payee")
+        if party in known or (not known and places and facts.found.outcome.receipt)
+    ]
+
+
+def _deliveries(ctx: RequestContext, facts: Facts, accounts: set[int]) -> Iterator[callbacks_pb2.Delivery]:
+    requests = (keys_pb2.GetBusinessAccountRequest(account_number=number) for number in accounts)
+    businesses = {ctx.ask(KeysServiceStub, "GetBusinessAccount", request).business for request in requests}
+    last, payment_id = facts.events[-1], facts.found.payment.payment_id
+    for business in filter(None, businesses):
+        request = callbacks_pb2.ListDeliveriesRequest(
+            business=business, since_time_ns=last["end_ns"] or last["time_ns"], page_size=100
+        )
+        for _ in range(DELIVERY_PAGES_MAX):
+            page = ctx.ask(CallbacksServiceStub, "ListDeliveries", request)
+            own = [
+                one for one in page.deliveries
+                if payment_id in (one.event.confirmation.payment_id, one.event.operation.operation_id)
+            ]  # fmt: skip
+            yield from own
+            if own or not page.next_after_number:
+                break
+            request.after_number = page.next_after_number
+
+
+@pages.post("/stories/{id}/text", (CARE,), back=_story)
+def _text_again(ctx: RequestContext) -> Response:
+    places, here = _places(_facts(ctx).events), f"/stories/{ctx.id_in_path().hex()}"
+    if not places:
+        raise RefusedError(N_("The index does not have this payment yet. Try again in a moment."))
+    position, offset = position_and_offset(places[-1])
+    request = staff_pb2.TextAgainRequest(
+        request_id=ctx.request_id, position=position, offset=offset, party=ctx.text("party")
+    )
+    ctx.ask(StaffServiceStub, "TextAgain", request)
+    ctx.record("texted_again", here, ctx.text("party"))
+    return ctx.done(here, N_("A copy of the text is on its way."))
+
+
+@pages.post("/stories/{id}/reverse", (CARE,), back=_story)
+def _propose_reversal(ctx: RequestContext) -> Response:
+    facts, reason = _facts(ctx), ctx.needed("reason")
+    payment, here = facts.found.payment, f"/stories/{ctx.id_in_path().hex()}"
+    letters = payment.payee_currency or payment.currency  # a remittance is reversed in the receiver's currency
+    amount_minor = ctx.amount_minor("amount", currency_named(letters), may_be_zero=True)
+    received = money(letters, facts.found.outcome.payee_amount_minor or payment.amount_minor)
+    whole = ctx.say(N_("All that is left of {amount}"), amount=received)
+    ctx.confirm(
+        N_("Propose this reversal?"),
+        [
+            (N_("Amount"), money(letters, amount_minor) if amount_minor else whole),
+            (N_("Taken from"), f"{facts.payee} {payment.payee}"),
+            (N_("Goes back to"), f"{facts.payer} {payment.payer or payment.payer_msisdn}"),
+            (N_("The fee goes back too"), ctx.say(N_("Yes") if ctx.text("fee") else N_("No"))),
+            (N_("Reason"), reason),
+        ],
+        here,
+        remark=N_("The money is reserved now, and moves when a second person approves."),
+    )
+    request = review_pb2.ProposeReversalRequest(
+        payment_id=ctx.request_id, original_payment_id=payment.payment_id, amount_minor=amount_minor,
+        return_fee=bool(ctx.text("fee")),
+    )  # fmt: skip
+    outcome = ctx.ask(ReviewServiceStub, "ProposeReversal", request).outcome
+    if outcome.status != PaymentStatus.REVERSAL_IS_RESERVED:
+        raise RefusedError(
+            N_("The ledger has refused it: {rule}."), rule=told(ctx, outcome, payment.currency).rstrip(".")
+        )
+    there = f"/reversals/{request.payment_id.hex()}"
+    ctx.record("proposed", there, reason)
+    return ctx.done(there, N_("It waits for a second person."))

@@ -1,0 +1,174 @@
+"""A payment as a story in plain words: asked, scored, reserved, paid, texted, called back. Pure. What is decided in one
+entry of the log has one time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from kibubu.business.v1 import callbacks_pb2
+from kibubu.feed.v1 import feed_pb2
+from kibubu.payments.v1 import payments_pb2 as pb
+
+from console import labels
+from console.index.writer import PAID, RETURNS
+from console.languages import N_, Sentence
+from kibubu_admin.money import money
+from node.ledger.statuses import FraudDecision, PaymentStatus
+
+_SCORED: dict[int, tuple[str, str]] = {
+    FraudDecision.ALLOW: (N_("The fraud check found nothing unusual."), ""),
+    FraudDecision.ALLOW_UNSCORED: (N_("The fraud check did not answer. The amount was small enough to pass."), ""),
+    FraudDecision.ALLOW_ANSWERED: (N_("The payer answered the question of the fraud check rightly."), ""),
+    FraudDecision.HOLD: (N_("The fraud check wants an analyst to look at it."), "wait"),
+    FraudDecision.HOLD_UNSCORED: (N_("The fraud check did not answer, so an analyst must look at it."), "wait"),
+    FraudDecision.HOLD_ANSWERED: (N_("After the payer's answer, an analyst must look at it."), "wait"),
+    FraudDecision.REFUSE: (N_("The fraud check stopped it."), "bad"),
+    FraudDecision.REFUSE_ANSWERED: (N_("The fraud check stopped it."), "bad"),
+}
+_RESERVED: dict[int, str] = {
+    PaymentStatus.HELD_FOR_REVIEW: N_("{amount} was reserved until an analyst decides."),
+    PaymentStatus.REVERSAL_IS_RESERVED: N_(
+        "{amount} was reserved until the receiver agrees or a second person decides."
+    ),
+    PaymentStatus.VOUCHER_WAITS: N_("{amount} was reserved until the voucher is redeemed."),
+    PaymentStatus.PROVIDER_HAS_NOT_ANSWERED: N_("{amount} was reserved until the provider answers."),
+    PaymentStatus.MAY_STILL_BE_STOPPED: N_("{amount} was reserved for the moment in which the payer may stop it."),
+}
+_PAID = N_("{payee} received {amount}.")
+_ENDED = {
+    pb.PAYMENT_END_POSTED: (_PAID, "good", feed_pb2.PAYMENT_STATE_RELEASED),
+    pb.PAYMENT_END_VOIDED: (
+        N_("It was cancelled. The money is with {payer} again."),
+        "",
+        feed_pb2.PAYMENT_STATE_CANCELLED,
+    ),
+    pb.PAYMENT_END_EXPIRED: (
+        N_("Nobody decided in time. The money is with {payer} again."),
+        "",
+        feed_pb2.PAYMENT_STATE_EXPIRED,
+    ),
+}
+_TEXTED = {
+    "sent": (N_("A text to {name} was handed to the SMS gateway."), "good"),
+    "refused": (N_("The SMS gateway refused a text to {name} for good."), "bad"),
+    "too_old": (N_("A text to {name} waited too long, and was not sent."), "bad"),
+}
+_NOT_TEXTED_YET = (N_("The SMS gateway did not take a text to {name}. It is tried again."), "wait")
+_CALLED = {
+    callbacks_pb2.DELIVERY_STATE_DELIVERED: (N_("The business's system was called back at {host}."), "good"),
+    callbacks_pb2.DELIVERY_STATE_PENDING: (N_("A callback to {host} waits. Attempts so far: {count}."), "wait"),
+    callbacks_pb2.DELIVERY_STATE_FAILED: (N_("The callback to {host} has failed. Attempts: {count}."), "bad"),
+    callbacks_pb2.DELIVERY_STATE_SWITCHED_OFF: (N_("{host} has switched its callbacks off."), "bad"),
+}
+
+
+class TimelineEvent(NamedTuple):
+    time_ns: int  # 0 = not known yet
+    title: str
+    sentence: Sentence
+    tone: str = ""
+    link: str = ""
+
+
+class SmsRecord(NamedTuple):
+    place: int  # of the event that it tells of
+    party: str
+    outcome: str
+    time_ns: int
+
+
+@dataclass(slots=True)
+class Facts:
+    """The ledger's answer, and what the others know by now. Rows are the index's."""
+
+    found: pb.LookupPaymentResponse
+    payer: str
+    payee: str
+    events: Sequence[Any] = ()
+    later: Sequence[Any] = ()  # payments about this one
+    copies: Sequence[Any] = ()
+    texts: Sequence[SmsRecord] = ()
+    deliveries: list[callbacks_pb2.Delivery] = field(default_factory=list)
+
+
+def state_of(found: pb.LookupPaymentResponse) -> int:
+    if found.end in _ENDED:
+        return _ENDED[found.end][2]
+    if found.outcome.status == PaymentStatus.PAYMENT_CHALLENGED:
+        return feed_pb2.PAYMENT_STATE_CHALLENGED
+    if found.outcome.status in _RESERVED:
+        return feed_pb2.PAYMENT_STATE_HELD
+    return feed_pb2.PAYMENT_STATE_REFUSED if found.outcome.status else feed_pb2.PAYMENT_STATE_DONE
+
+
+def steps_of(facts: Facts, told: str) -> list[TimelineEvent]:
+    """`told`: what the phone showed of a refusal."""
+    steps = [*_of_the_ledger(facts, told), *_of_later_payments(facts), *_of_messages(facts)]
+    return sorted(steps, key=lambda step: step.time_ns or float("inf"))
+
+
+def _of_the_ledger(facts: Facts, told: str) -> Iterator[TimelineEvent]:
+    payment, outcome = facts.found.payment, facts.found.outcome
+    fields = {"payer": facts.payer, "payee": facts.payee, "amount": money(payment.currency, payment.amount_minor)}
+    paid = fields | (
+        {"amount": money(outcome.payee_currency, outcome.payee_amount_minor)} if outcome.payee_currency else {}
+    )
+    questions = [row["time_ns"] for row in facts.events if row["state"] == feed_pb2.PAYMENT_STATE_CHALLENGED]
+    is_open = outcome.status == PaymentStatus.PAYMENT_CHALLENGED
+    time_ns = outcome.timestamp_ns
+    asked_ns = min([time_ns, *questions])
+    yield TimelineEvent(asked_ns, N_("Asked"), Sentence(N_("{amount} was to go from {payer} to {payee}."), fields))
+    if questions or is_open:
+        yield TimelineEvent(asked_ns, N_("Scored"), Sentence(N_("The fraud check asked the payer a question.")), "wait")
+    if outcome.decision in _SCORED:
+        yield TimelineEvent(time_ns, N_("Scored"), Sentence(_SCORED[outcome.decision][0]), _SCORED[outcome.decision][1])
+    if is_open:
+        yield TimelineEvent(time_ns, N_("Not paid"), Sentence(N_("No answer has come, so nothing was paid.")), "wait")
+    elif outcome.status in _RESERVED:
+        yield TimelineEvent(time_ns, N_("Reserved"), Sentence(_RESERVED[outcome.status], fields), "wait")
+    elif outcome.status:
+        sentence = Sentence(N_("Nothing was paid. The payer was told: “{told}”"), {"told": told})
+        yield TimelineEvent(time_ns, N_("Refused"), sentence, "bad")
+    else:
+        yield TimelineEvent(time_ns, N_("Paid"), Sentence(_PAID, paid), "good")
+    if facts.found.end in _ENDED:
+        template, tone, state = _ENDED[facts.found.end]
+        end_ns = next((row["end_ns"] for row in facts.events if row["end_ns"]), 0)
+        yield TimelineEvent(end_ns, labels.STATES[state][0], Sentence(template, paid), tone)
+
+
+def _of_later_payments(facts: Facts) -> Iterator[TimelineEvent]:
+    for row in facts.later:
+        fields = {"receipt": row["receipt"], "amount": money(facts.found.payment.currency, row["amount_minor"])}
+        template = N_("{receipt} is about this payment: {amount}.")
+        if row["state"] in PAID and row["kind"] in RETURNS:
+            template = N_("{receipt} has brought {amount} back to the payer.")
+        elif row["state"] == feed_pb2.PAYMENT_STATE_HELD:
+            template = N_("{receipt} has reserved {amount}, and waits for a decision.")
+        elif row["state"] in (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED):
+            template = N_("{receipt} asked for {amount} back, in vain.")
+        tone, link = labels.STATES[row["state"]][1], f"/stories/{row['id'].hex()}"
+        yield TimelineEvent(
+            row["end_ns"] or row["time_ns"], labels.kind(row["kind"]), Sentence(template, fields), tone, link
+        )
+
+
+def _of_messages(facts: Facts) -> Iterator[TimelineEvent]:
+    names = {"payer": facts.payer, "payee": facts.payee}
+    for row in facts.copies:
+        fields = {"person": row["author"], "name": names[row["party"]]}
+        yield TimelineEvent(
+            row["time_ns"], N_("Text again"), Sentence(N_("{person} asked for a copy for {name}."), fields)
+        )
+    for text in facts.texts:
+        template, tone = _TEXTED.get(text.outcome, _NOT_TEXTED_YET)
+        title = N_("Texted") if text.outcome == "sent" else N_("Not texted")
+        yield TimelineEvent(text.time_ns, title, Sentence(template, {"name": names.get(text.party, text.party)}), tone)
+    for delivery in (one for one in facts.deliveries if one.state in _CALLED):
+        template, tone = _CALLED[delivery.state]
+        host = delivery.event.url.partition("://")[2].partition("/")[0].partition("?")[0]  # its path may be a secret
+        title = N_("Called back") if tone == "good" else N_("Not called back")
+        time_ns = delivery.last_attempt.send_time_ns or delivery.queue_time_ns
+        yield TimelineEvent(time_ns, title, Sentence(template, {"host": host, "count": delivery.attempts}), tone)

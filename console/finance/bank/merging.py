@@ -1,0 +1,115 @@
+"""How a statement joins what is known of its account. A bank words the same line otherwise in each of its formats, so
+a line is known by its day and amount alone, and the balances prove that none is lost or counted twice. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import date
+from itertools import product
+
+from console.finance.bank.statement import BankLine, Statement
+from kibubu_admin.money import money
+from kibubu_tables.problems import TableError
+
+Movements = Counter[tuple[date, int]]  # how many lines there are of each day and amount
+
+
+@dataclass(frozen=True, slots=True)
+class BankAccount:
+    """All its statements as one. The first and the last day may be incomplete."""
+
+    name: str
+    first_day: date
+    last_day: date
+    opening_minor: int
+    closing_minor: int
+
+
+def joined(
+    account: BankAccount, known: Movements, moved_minor: int, statement: Statement
+) -> tuple[BankAccount, list[BankLine]]:
+    """The account with the statement, and the lines that are new. `known`: the account's lines in the statement's days;
+    `moved_minor`: the sum of its lines up to the end of the statement's first day. Raises TableError."""
+    own: Movements = Counter(line[:2] for line in statement.lines)
+    days = min(account.first_day, statement.first_day), max(account.last_day, statement.last_day)
+    if _follows(account, known, statement, own):
+        return BankAccount(account.name, *days, account.opening_minor, statement.closing_minor), statement.lines
+    if _precedes(account, known, statement, own):
+        return BankAccount(account.name, *days, statement.opening_minor, account.closing_minor), statement.lines
+    lacking, new = known - own, _beyond(known, statement.lines)
+    for day, amount_minor in sorted(lacking):
+        if statement.first_day < day < statement.last_day:
+            raise TableError(
+                f"the statements of {account.name} that are here have a line of "
+                f"{money(statement.currency, amount_minor)} on {day}, and this one has not: is it of another account?"
+            )
+    both: tuple[BankAccount | Statement, ...] = (account, statement)
+    total_minor = account.closing_minor - account.opening_minor + _sum_minor(new, days[1])
+    for first, last in product(both, both):
+        if (first.first_day, last.last_day) != days or last.closing_minor - first.opening_minor != total_minor:
+            continue
+        # Each must agree on the balance at the end of its first day, unless it has only a piece of that day.
+        is_own_piece = statement.first_day == statement.last_day and bool(lacking)
+        is_known_piece = account.first_day == account.last_day and any(one.day == account.first_day for one in new)
+        reached_minor = first.opening_minor + moved_minor + _sum_minor(new, statement.first_day)
+        if (
+            is_own_piece or reached_minor == statement.opening_minor + _sum_minor(statement.lines, statement.first_day)
+        ) and (is_known_piece or first.opening_minor + _sum_minor(new, account.first_day) == account.opening_minor):
+            return BankAccount(account.name, *days, first.opening_minor, last.closing_minor), new
+    raise TableError(_why_not(account, statement))
+
+
+def _follows(account: BankAccount, known: Movements, statement: Statement, own: Movements) -> bool:
+    """Maybe in the middle of a day, or with a line that the bank has dated back."""
+    if statement.opening_minor != account.closing_minor or statement.last_day < account.last_day:
+        return False
+    if statement.first_day < account.last_day:
+        return statement.last_day > account.last_day and not known & own and _is_dated_back(account, statement)
+    return not _may_be_the_same(known, own, account.last_day)
+
+
+def _is_dated_back(account: BankAccount, statement: Statement) -> bool:
+    """Else it is a longer statement that happens to open with the same balance."""
+    return statement.lines != [] and account.first_day < statement.first_day == min(statement.lines).day
+
+
+def _precedes(account: BankAccount, known: Movements, statement: Statement, own: Movements) -> bool:
+    if statement.closing_minor != account.opening_minor or statement.last_day > account.first_day:
+        return False
+    return not _may_be_the_same(known, own, account.first_day)
+
+
+def _may_be_the_same(known: Movements, own: Movements, day: date) -> bool:
+    """Where a day's lines cancel each other out, the balance cannot tell a repeat from more of the same. It is taken
+    for a repeat: lines that are left out show when the next statement comes, and lines counted twice stay for ever."""
+    one, other = (Counter({key: count for key, count in side.items() if key[0] == day}) for side in (known, own))
+    sums_minor = [sum(amount_minor * count for (_, amount_minor), count in side.items()) for side in (one, other)]
+    return bool(one and other) and (one <= other or other <= one) and 0 in sums_minor
+
+
+def _beyond(known: Movements, lines: Iterable[BankLine]) -> list[BankLine]:
+    left, new = known.copy(), []
+    for line in lines:
+        left[line[:2]] -= 1
+        if left[line[:2]] < 0:
+            new.append(line)
+    return new
+
+
+def _sum_minor(lines: Iterable[BankLine], last_day: date) -> int:
+    return sum(line.amount_minor for line in lines if line.day <= last_day)
+
+
+def _why_not(account: BankAccount, statement: Statement) -> str:
+    here, this = (
+        f"from {money(statement.currency, one.opening_minor)} on {one.first_day} "
+        f"to {money(statement.currency, one.closing_minor)} on {one.last_day}"
+        for one in (account, statement)
+    )
+    is_apart = statement.first_day >= account.last_day or statement.last_day <= account.first_day
+    question = "Is a statement missing between them?" if is_apart else "Is it of another account?"
+    return (
+        f"it does not join the statements of {account.name} that are here: they go {here}, it goes {this}. {question}"
+    )

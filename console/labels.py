@@ -1,0 +1,93 @@
+"""The ledger's numbers in the console's words. Templates translate them. A tone is a colour: good, wait, bad or
+none."""
+
+from __future__ import annotations
+
+from kibubu.feed.v1 import feed_pb2
+
+from console.languages import N_
+from kibubu_admin.vocabulary import AccountKind
+from node.ledger.statuses import PaymentKind
+
+ROLES = {
+    "care": N_("Customer care"), "analyst": N_("Fraud analyst"), "finance": N_("Finance"),
+    "operations": N_("Operations"), "business": N_("Business"),
+}  # fmt: skip
+_KINDS: dict[int, str] = {
+    PaymentKind.SEND_MONEY: N_("Send money"),
+    PaymentKind.PAY_TILL: N_("Buy goods"),
+    PaymentKind.PAY_BILL: N_("Pay bill"),
+    PaymentKind.BUY_AIRTIME: N_("Airtime"),
+    PaymentKind.SEND_TO_UNREGISTERED: N_("Voucher"),
+    PaymentKind.CASH_IN: N_("Deposit"),
+    PaymentKind.CASH_OUT: N_("Withdrawal"),
+    PaymentKind.AGENT_FLOAT: N_("Float between agents"),
+    PaymentKind.MERCHANT_PAYOUT: N_("Pay-out"),
+    PaymentKind.REDEEM_VOUCHER: N_("Voucher redeemed"),
+    PaymentKind.REVERSAL: N_("Reversal"),
+    PaymentKind.REFUND: N_("Refund"),
+    PaymentKind.REMITTANCE: N_("Sent abroad"),
+    PaymentKind.PAY_REQUEST: N_("Request paid"),
+    PaymentKind.BULK_PAYOUT: N_("Bulk payment"),
+}
+_ACCOUNTS: dict[int, str] = {
+    AccountKind.CUSTOMER: N_("Customer"),
+    AccountKind.TILL: N_("Till"),
+    AccountKind.PAYBILL: N_("Paybill"),
+    AccountKind.AGENT: N_("Agent"),
+    AccountKind.ISSUANCE: N_("E-money issued"),
+    AccountKind.FEE_REVENUE: N_("Fees"),
+    AccountKind.EXCISE_DUTY: N_("Excise duty"),
+    AccountKind.AIRTIME: N_("Airtime"),
+    AccountKind.LIQUIDITY: N_("Liquidity"),
+    AccountKind.SUSPENSE: N_("Suspense"),
+}
+STATES: dict[int, tuple[str, str]] = {
+    feed_pb2.PAYMENT_STATE_DONE: (N_("Paid"), "good"),
+    feed_pb2.PAYMENT_STATE_RELEASED: (N_("Paid"), "good"),
+    feed_pb2.PAYMENT_STATE_DECIDED: (N_("Done"), "good"),
+    feed_pb2.PAYMENT_STATE_REFUSED: (N_("Refused"), "bad"),
+    feed_pb2.PAYMENT_STATE_HELD: (N_("Reserved"), "wait"),
+    feed_pb2.PAYMENT_STATE_CANCELLED: (N_("Cancelled"), ""),
+    feed_pb2.PAYMENT_STATE_EXPIRED: (N_("Expired"), ""),
+    feed_pb2.PAYMENT_STATE_CHALLENGED: (N_("Question asked"), "wait"),
+}
+RIGHTS = {1: N_("Collect"), 2: N_("Pay out"), 3: N_("Read"), 4: N_("Reverse"), 5: N_("Approve")}
+DELIVERIES = {
+    1: (N_("Waits"), "wait"), 2: (N_("Delivered"), "good"), 3: (N_("Failed"), "bad"), 4: (N_("Switched off"), "bad"),
+    5: (N_("Not needed"), ""),
+}  # fmt: skip
+ACTIONS = {
+    "logged_in": N_("logged in"),
+    "wrong_password": N_("gave a wrong password"),
+    "wrong_second_factor": N_("gave a wrong second factor"),
+    "changed_password": N_("changed the password"),
+    "added_passkey": N_("added a passkey"),
+    "searched": N_("searched"),
+    "looked": N_("looked"),
+    "downloaded": N_("downloaded"),
+    "froze": N_("froze the account"),
+    "thawed": N_("thawed the account"),
+    "unblocked": N_("unblocked the PIN"),
+    "reset_pin": N_("gave a temporary PIN"),
+    "texted_again": N_("had a text sent again"),
+    "proposed": N_("proposed"),
+    "approved": N_("approved"),
+    "refused": N_("refused"),
+    "paid": N_("paid"),
+    "uploaded": N_("uploaded"),
+    "settled": N_("settled"),
+    "reopened": N_("reopened"),
+    "restarted": N_("restarted"),
+    "handed_over": N_("handed the lead over"),
+    "withdrew": N_("withdrew"),
+    "changed": N_("changed"),
+}
+
+
+def kind(number: int) -> str:
+    return _KINDS.get(number, N_("Transfer by the operator"))
+
+
+def account_kind(number: int) -> str:
+    return _ACCOUNTS.get(number, N_("Other"))

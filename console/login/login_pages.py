@@ -1,0 +1,199 @@
+"""Logging in: a password and then a second factor; the first time an invitation, with which both are chosen."""
+
+from __future__ import annotations
+
+import hmac
+import threading
+from functools import partial
+
+import pyotp
+import segno
+from starlette.responses import Response
+
+from console.access.factors import Secrets
+from console.access.logins import Login
+from console.access.roster import Member
+from console.errors import RefusedError
+from console.languages import LANGUAGES, N_
+from console.limits import PASSWORD_CHARACTERS_MAX, PASSWORD_CHARACTERS_MIN
+from console.login import passkeys
+from console.navigation import BY_TOKEN, EVERYBODY
+from console.web.context import LANGUAGE_COOKIE, RequestContext
+from console.web.routes import ANYBODY, Pages, check_own_form
+from kibubu_admin.access import console_users
+
+_YEAR_S = 365 * 86_400
+_DIFFERENT_LETTERS_MIN = 5
+PASSWORDS_AT_ONCE_MAX = 16  # each waits for Argon2 in one of the 40 threads that all pages share
+_PLACES = threading.BoundedSemaphore(PASSWORDS_AT_ONCE_MAX)
+_WRONG = N_("The name or the password is wrong, or there were too many tries.")
+pages = Pages()
+
+
+@pages.get("/login", ANYBODY)
+def login_form(ctx: RequestContext) -> Response:
+    return ctx.page("access/login.html", has_sso=bool(ctx.parts.config.sso_secret))
+
+
+@pages.post("/login", ANYBODY, back=login_form)
+def _log_in(ctx: RequestContext) -> Response:
+    if "name" not in ctx.form:
+        return _by_token(ctx, ctx.text("token"))
+    member, password = ctx.parts.roster.named(ctx.text("name").lower()), ctx.form.get("password", "")
+    if not _PLACES.acquire(blocking=False):
+        raise RefusedError(_WRONG, status=429)
+    try:
+        held = _opened(ctx, member, password)
+    finally:
+        _PLACES.release()
+    if member is None or held is None:
+        raise RefusedError(_WRONG, status=401)
+    if member.person.is_demo:
+        return finish(ctx, member, held)
+    _begin(ctx, member, held)
+    return ctx.done("/login/second")
+
+
+def _opened(ctx: RequestContext, member: Member | None, password: str) -> Secrets | None:
+    """A browser in which this person has logged in before has tries of its own, so no stranger can lock them out."""
+    factors, tries = ctx.parts.factors, ctx.parts.tries
+    if member is None:
+        return factors.opened_by(None, password)
+    mark = ctx.request.cookies.get(f"kibubu_device_{member.name}", "").encode()
+    where = "own browser" if hmac.compare_digest(mark, factors.device_mark(member).encode()) else "password"
+    if not tries.take(member.name, where):
+        return factors.opened_by(None, password)
+    if member.person.is_demo:
+        held = Secrets(password) if console_users.hash_of(password) == member.person.invitation_hash else None
+    else:
+        held = factors.opened_by(member, password)
+    if held is None:
+        ctx.parts.audit_log.add(member.name, member.person.role, "wrong_password")
+    else:
+        tries.was_right(member.name, where)
+    return held
+
+
+def _by_token(ctx: RequestContext, token: str) -> Response:
+    member = ctx.parts.roster.with_token(token)
+    if member is not None and member.is_by_token:
+        return finish(ctx, member, Secrets(token))
+    if member is None or ctx.parts.factors.has_begun(member):
+        raise RefusedError(N_("Nobody has this token."), field="token", status=401)
+    _begin(ctx, member, Secrets(token, pyotp.random_base32())).is_invited = True
+    return ctx.done("/welcome")
+
+
+def _begin(ctx: RequestContext, member: Member, unfinished: Secrets | None, key: bytes = b"") -> Login:
+    """Each step has a number of its own in the cookie."""
+    logins, session = ctx.parts.logins, ctx.request.session
+    logins.end(session.get("login", ""))
+    ctx.found = Login(member, partial(ctx.parts.roster.caller_of, member, key), key, unfinished)
+    session.clear()
+    session["login"] = logins.begin(ctx.found)
+    return ctx.found
+
+
+def finish(ctx: RequestContext, member: Member, held: Secrets) -> Response:
+    _begin(ctx, member, None, console_users.own_key(member.file, member.name, held.invitation))
+    ctx.record("logged_in")
+    return ctx.done("/") if member.is_by_token else with_device_mark(ctx, ctx.done("/"))
+
+
+def with_device_mark(ctx: RequestContext, response: Response) -> Response:
+    member = ctx.login.member
+    response.set_cookie(
+        f"kibubu_device_{member.name}", ctx.parts.factors.device_mark(member), max_age=_YEAR_S, path="/login",
+        secure=ctx.parts.config.file.behind_tls, httponly=True, samesite="strict",
+    )  # fmt: skip
+    return response
+
+
+def _unfinished(ctx: RequestContext, *, is_invited: bool) -> Secrets:
+    login = ctx.found
+    if login is None or login.unfinished is None or login.is_invited != is_invited:
+        raise RefusedError(N_("This took too long. Log in again."), status=403)
+    if ctx.request.method == "POST":
+        check_own_form(ctx)
+    return login.unfinished
+
+
+@pages.get("/login/second", ANYBODY)
+def _second_form(ctx: RequestContext) -> Response:
+    held = _unfinished(ctx, is_invited=False)
+    return ctx.page("access/second.html", has_code=bool(held.code_secret), passkey=passkeys.options_to_show(ctx))
+
+
+@pages.post("/login/second", ANYBODY, back=_second_form)
+def _second(ctx: RequestContext) -> Response:
+    held, member, factors = _unfinished(ctx, is_invited=False), ctx.login.member, ctx.parts.factors
+    if not ctx.parts.tries.take(member.name, "second factor"):
+        raise RefusedError(N_("There were too many tries. Wait a quarter of an hour."), status=429)
+    if ctx.form.get("passkey"):
+        is_right, refusal = passkeys.is_shown(ctx), RefusedError(N_("This passkey was not accepted."), status=401)
+    else:
+        is_right = factors.use_step(member, factors.step_of(held.code_secret, ctx.text("code")))
+        refusal = RefusedError(N_("This code is wrong, or was used before."), field="code", status=401)
+    if not is_right:
+        ctx.record("wrong_second_factor")
+        raise refusal
+    ctx.parts.tries.was_right(member.name, "second factor")
+    return finish(ctx, member, held)
+
+
+@pages.get("/welcome", ANYBODY)
+def _welcome_form(ctx: RequestContext) -> Response:
+    secret = _unfinished(ctx, is_invited=True).code_secret
+    address = pyotp.TOTP(secret).provisioning_uri(ctx.login.name, issuer_name="Kibubu")
+    return ctx.page(
+        "access/welcome.html", secret=secret, picture=segno.make(address).svg_data_uri(scale=4, light="#fff"),
+        passkey=passkeys.options_to_make(ctx), has_sso=bool(ctx.parts.config.sso_secret),
+    )  # fmt: skip
+
+
+@pages.post("/welcome", ANYBODY, back=_welcome_form)
+def _welcome(ctx: RequestContext) -> Response:
+    held, member, factors = _unfinished(ctx, is_invited=True), ctx.login.member, ctx.parts.factors
+    password, passkey, step = new_password(ctx), None, 0
+    if ctx.form.get("passkey"):
+        passkey, held = passkeys.made(ctx), Secrets(held.invitation)
+    elif not (step := factors.step_of(held.code_secret, ctx.text("code"))):
+        raise RefusedError(N_("This code is wrong, or was used before."), field="code")
+    sealed = factors.sealed(member, held, password)
+    with ctx.parts.records.open():
+        if not factors.begin(member, sealed):
+            raise RefusedError(N_("Nobody has this token."), status=403)
+        factors.use_step(member, step)
+        if passkey is not None:
+            passkeys.keep(ctx, passkey)
+    return finish(ctx, member, held)
+
+
+def new_password(ctx: RequestContext) -> str:
+    password = ctx.form.get("new_password", "")
+    if not PASSWORD_CHARACTERS_MIN <= len(password) <= PASSWORD_CHARACTERS_MAX:
+        low, high = PASSWORD_CHARACTERS_MIN, PASSWORD_CHARACTERS_MAX
+        raise RefusedError(N_("A password has {low} to {high} characters."), field="new_password", low=low, high=high)
+    rest = password.lower().replace("kibubu", "").replace("password", "").replace(ctx.login.name, "")
+    if len(set(rest)) < _DIFFERENT_LETTERS_MIN or rest in "01234567890123456789 qwertyuiopasdfghjkl abcdefghijklmnop":
+        raise RefusedError(N_("This password is too easy to guess."), field="new_password")
+    if password != ctx.form.get("again"):
+        raise RefusedError(N_("The two passwords differ."), field="again")
+    return password
+
+
+@pages.post("/logout", (*EVERYBODY, BY_TOKEN))
+def _log_out(ctx: RequestContext) -> Response:
+    ctx.parts.logins.end(ctx.request.session["login"])
+    ctx.request.session.clear()
+    return ctx.done("/login")
+
+
+@pages.post("/language", ANYBODY)
+def _choose_language(ctx: RequestContext) -> Response:
+    page, language = ctx.form.get("page", ""), ctx.text("language")
+    is_ours = page.startswith("/") and page[1:2].isalpha() and page.isprintable()
+    response = ctx.done(page if is_ours else "/")
+    if language in LANGUAGES:
+        response.set_cookie(LANGUAGE_COOKIE, language, max_age=_YEAR_S, httponly=True)
+    return response

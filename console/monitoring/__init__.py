@@ -1,0 +1,1 @@
+"""Figures that the console collects in the background: rates, queue lengths and model calibration."""

@@ -1,0 +1,30 @@
+"""The menu of each role. The first item is where its day begins."""
+
+from __future__ import annotations
+
+from console.languages import N_
+from kibubu_admin.access.console_users import ANALYST, BUSINESS, CARE, FINANCE, OPERATIONS
+
+STAFF = (CARE, ANALYST, FINANCE, OPERATIONS)
+EVERYBODY = (*STAFF, BUSINESS)
+BY_TOKEN = "analyst by token"  # has no second factor, and so no page but the held payments
+_SEARCH, _HELD = ("/search", N_("Search")), ("/payments", N_("Held payments"))
+_APPROVALS, _BULK = ("/approvals", N_("Approvals")), ("/bulk", N_("Bulk payments"))
+MENUS = {
+    CARE: (_SEARCH, _APPROVALS),
+    ANALYST: (_HELD, _SEARCH),
+    BY_TOKEN: (_HELD,),
+    FINANCE: (
+        ("/books", N_("Trial balance")), ("/trust", N_("Trust account")), ("/revenue", N_("Revenue")),
+        ("/float", N_("Float")), ("/interest", N_("Interest")), ("/prices", N_("Prices and limits")), _BULK, _APPROVALS,
+        _SEARCH,
+    ),
+    OPERATIONS: (
+        ("/nodes", N_("Nodes and gateways")), _BULK, ("/keys", N_("API keys")), ("/outlets", N_("New outlet")),
+        _APPROVALS, ("/trail", N_("Who did what")), _SEARCH,
+    ),
+    BUSINESS: (
+        ("/business/today", N_("Today")), ("/business/pay", N_("Pay-outs")), ("/business/keys", N_("API keys")),
+        ("/business/callbacks", N_("Callbacks")),
+    ),
+}  # fmt: skip

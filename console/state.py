@@ -1,0 +1,48 @@
+"""What lives as long as the console's process, and every page may use."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+from console.access.audit_log import AuditLog
+from console.access.factors import Factors
+from console.access.login_throttle import LoginThrottle
+from console.access.logins import Logins
+from console.access.roster import Roster
+from console.config import ConsoleConfig
+from console.index.file import IndexFile
+from console.jobs import Jobs
+from console.monitoring.calibration import CalibrationWatch
+from console.monitoring.meters import Meters
+from console.records import Records
+
+
+class AppState:
+    def __init__(
+        self, config: ConsoleConfig, registry: CollectorRegistry, time_ns: Callable[[], int] = time.time_ns
+    ) -> None:
+        """Raises OSError and sqlite3.Error."""
+        folder = config.file.data_dir
+        if folder is not None:
+            folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        self.config, self.time_ns = config, time_ns
+        self.records, self.index = Records(folder), IndexFile(folder)
+        self.roster, self.logins = Roster(config), Logins()
+        self.factors, self.tries = Factors(self.records, time_ns), LoginThrottle()
+        self.audit_log, self.jobs = AuditLog(self.records, time_ns), Jobs()
+        self.meters = Meters((*config.file.watch.metrics, *config.file.watch.outboxes))
+        self.calibration = CalibrationWatch()
+        registry.register(self.calibration)
+        self.answers = Counter("kibubu_review_answers", "Answers of the console", ["status"], registry=registry)
+        self.verdicts = Counter("kibubu_review_verdicts", "Verdicts given here", ["verdict"], registry=registry)
+        Gauge(
+            "kibubu_review_index_timestamp_seconds", "Up to when the console's index has all", registry=registry
+        ).set_function(lambda: self.index.as_of_ns / 1e9)
+
+    def close(self) -> None:
+        self.logins.close()
+        self.index.close()
+        self.records.close()

@@ -1,0 +1,223 @@
+"""One request as a page sees it: who asks, in which language, what they have typed, and the ways to answer."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import time
+from collections.abc import Callable, Sequence
+from datetime import date
+from typing import Any
+
+import grpc
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, RedirectResponse, Response
+
+from console import languages
+from console.access.logins import Login
+from console.errors import RefusedError, not_found
+from console.jobs import Job, Work
+from console.languages import N_, Sentence
+from console.limits import NOTE_BYTES_MAX
+from console.state import AppState
+from console.web import templates
+from console.web.guards import Upload
+from kibubu_admin.calls import Caller
+from kibubu_admin.ids import new_id
+from kibubu_admin.money import currency_named
+from kibubu_client.phones import normalised
+from kibubu_tables import values
+from node.ledger.currencies import CURRENCIES, Currency
+
+LANGUAGE_COOKIE = "kibubu_language"
+_CONTROLS = re.compile("[\x00-\x1f\x7f-\x9f]")
+_YEAR_MIN, _YEAR_MAX = 2000, 2200  # the ledger's times end in 2262
+
+
+class ConfirmationRequiredError(Exception):
+    """The person must see this page before it is done."""
+
+    def __init__(self, page: Response) -> None:
+        self.page = page
+
+
+class RequestContext:
+    def __init__(self, parts: AppState, request: Request) -> None:
+        self.parts, self.request = parts, request
+        self.form: dict[str, str] = {}
+        self.upload: Upload | None = None
+        self.found: Login | None = None  # perhaps one that is not finished
+        self.problem, self.problem_field = "", ""
+        self.language = languages.chosen(
+            request.cookies.get(LANGUAGE_COOKIE, ""), request.headers.get("accept-language", "")
+        )
+        self.next_id = new_id().hex()  # of the forms on the page that answers
+        self.is_refresh = "x-refresh" in request.headers  # by the script, of a page that is open already
+
+    @property
+    def login(self) -> Login:
+        assert self.found is not None
+        return self.found
+
+    @property
+    def role(self) -> str:
+        return self.found.role if self.found is not None and self.found.is_finished else ""
+
+    def say(self, template: str | Sentence, /, **fields: object) -> str:
+        return languages.say(self.language, template, **fields)
+
+    # --- the ledger ---------------------------------------------------------------------------------------------------
+
+    @property
+    def caller(self) -> Caller:
+        return self.login.caller
+
+    def ask(self, stub: Callable[[grpc.Channel], object], method: str, request: Any) -> Any:
+        return ask(self.caller, stub, method, request)
+
+    def start_job(self, key: str, work: Work, *, fresh_s: float = 0.0) -> Job:
+        return self.parts.jobs.start(key, self.login.connect, work, fresh_s=fresh_s)
+
+    def record(self, action: str, subject: str = "", detail: str = "") -> None:
+        self.parts.audit_log.add(self.login.name, self.login.role, action, subject, detail)
+
+    # --- what was typed: each raises RefusedError ---------------------------------------------------------------------
+
+    def text(self, name: str) -> str:
+        """Of the form, else of the address."""
+        return values.cleaned(self.form.get(name, self.request.query_params.get(name, "")))
+
+    def needed(self, name: str, bytes_max: int = NOTE_BYTES_MAX) -> str:
+        if not self.text(name):
+            raise RefusedError(N_("This must be filled in."), field=name)
+        return self.short(name, bytes_max)
+
+    def short(self, name: str, bytes_max: int = NOTE_BYTES_MAX) -> str:
+        if len(self.text(name).encode()) > bytes_max:
+            raise RefusedError(N_("This is too long: at most {count} bytes."), field=name, count=bytes_max)
+        return self.text(name)
+
+    @property
+    def reason(self) -> str:
+        """What the person typed as a reason or a comment. It goes to the audit log with whatever the form changes."""
+        names = (name for name in self.form if name.endswith(("reason", "comment")) and self.text(name))
+        name = next(names, None)
+        return " ".join(_CONTROLS.sub(" ", self.short(name)).split()) if name is not None else ""
+
+    @property
+    def currency(self) -> Currency:
+        letters = self.text("currency")
+        return currency_named(letters if letters in CURRENCIES else self.parts.config.file.currency)
+
+    @property
+    def today(self) -> date:
+        return self.currency.clock.date_of(self.parts.time_ns())
+
+    def amount_minor(self, name: str, currency: Currency, *, may_be_zero: bool = False) -> int:
+        """In French 1.000 is a thousand, in English 1,000 is; the other way round it is asked about."""
+        text = self.text(name) or ("0" if may_be_zero else "")
+        try:
+            amount_minor = values.amount_minor(text, currency.letters, "," if self.language == "fr" else ".")
+        except ValueError:
+            amount_minor = -1
+        if amount_minor < (not may_be_zero):
+            example = "49.50" if currency.exponent else "500"
+            raise RefusedError(
+                N_("Write an amount in {currency}, such as {example}."),
+                field=name,
+                currency=currency.letters,
+                example=example,
+            )
+        return amount_minor
+
+    def phone(self, letters: str) -> str:
+        if not (phone := normalised(self.needed("phone"), letters)):
+            raise RefusedError(N_("This is no mobile number."), field="phone")
+        return phone
+
+    def day(self, name: str, default: date | None = None) -> date:
+        if not self.text(name) and default is not None:
+            return default
+        try:
+            day = values.day(self.text(name))
+        except ValueError:
+            day = date.min
+        if not _YEAR_MIN <= day.year <= _YEAR_MAX:
+            raise RefusedError(N_("Write a day, such as 2027-01-31."), field=name)
+        return day
+
+    def number(self, name: str, *, low: int = 0, high: int = (1 << 32) - 1) -> int:
+        try:
+            return values.whole(self.text(name), low, high)
+        except ValueError:
+            raise RefusedError(
+                N_("Write a whole number from {low} to {high}."), field=name, low=low, high=high
+            ) from None
+
+    def file(self) -> Upload:
+        if self.upload is None or not self.upload.name:
+            raise RefusedError(N_("Choose a file."), field="file")
+        return self.upload
+
+    def in_path(self, name: str) -> str:
+        return str(self.request.path_params[name])
+
+    def id_in_path(self) -> bytes:
+        raw = _from_hex(self.in_path("id"))
+        if len(raw) != 16:
+            raise not_found()
+        return raw
+
+    @property
+    def request_id(self) -> bytes:
+        """The same whenever this person sends this form again, so that nothing is done twice. It begins with the
+        time."""
+        raw = _from_hex(self.form.get("id", ""))
+        if len(raw) != 16:
+            raise RefusedError(N_("This is no form."))
+        own = f"{self.login.name} {self.request.url.path}".encode()
+        return raw[:6] + hashlib.blake2b(raw + own, digest_size=10).digest()
+
+    # --- answers ------------------------------------------------------------------------------------------------------
+
+    def page(self, template: str, /, **fields: object) -> Response:
+        notice = None
+        if self.found is not None and not self.is_refresh:
+            notice, self.found.notice = self.found.notice, None
+        began = {"ctx": self, "notice": notice, "now_ns": time.time_ns()}
+        return HTMLResponse(templates.render(self.language, template, began | fields))
+
+    def done(self, url: str, template: str = "", /, *, secret: str = "", **fields: object) -> Response:
+        """On to that page, which says the sentence once."""
+        if template:
+            self.login.notice = self.say(template, **fields), secret
+        return RedirectResponse(url, 303)
+
+    def confirm(
+        self, title: str, facts: Sequence[tuple[str, str]], back: str, *, remark: str = "", asks_reason: bool = False
+    ) -> None:
+        """Returns only if the person has seen these very facts, and has said yes."""
+        seen = hashlib.sha256(repr(facts).encode()).hexdigest()
+        if self.form.get("seen") != seen:
+            fields = {**self.form, "seen": seen}
+            page = self.page(
+                "confirm.html",
+                title=title,
+                facts=facts,
+                fields=fields,
+                back=back,
+                remark=remark,
+                asks_reason=asks_reason,
+            )
+            raise ConfirmationRequiredError(page)
+
+
+def ask(caller: Caller, stub: Callable[[grpc.Channel], object], method: str, request: Any) -> Any:
+    return caller.leader(lambda channel: getattr(stub(channel), method), request)
+
+
+def _from_hex(text: str) -> bytes:
+    try:
+        return bytes.fromhex(text)
+    except ValueError:
+        return b""

@@ -1,0 +1,1 @@
+"""The certificate authority, the certificates, and the users of the console."""

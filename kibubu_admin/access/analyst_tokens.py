@@ -1,0 +1,51 @@
+"""Analysts who log in with a token alone, as in release 0.1.0, and see held payments and nothing else: a file of names
+and the SHA-256 of each one's token. Their certificates lie beside it, as those of people.py do."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from kibubu_admin.access import console_users
+from kibubu_admin.access.certificate_authority import alone, write_whole
+from kibubu_admin.access.console_users import ConsoleUserError
+
+ANALYSTS_MAX = 1_000
+
+
+def read_analysts(path: Path) -> dict[str, str]:
+    """Name to hash, empty where there is no file yet. Raises PeopleError."""
+    try:
+        table = json.loads(path.read_text(encoding="utf-8"))
+    except FileNotFoundError:
+        return {}
+    except (OSError, ValueError) as error:
+        raise ConsoleUserError(f"{path}: {error}") from error
+    if not isinstance(table, dict) or not all(isinstance(one, str) and len(one) == 64 for one in table.values()):
+        raise ConsoleUserError(f"{path}: must be an object of names and SHA-256 hashes")
+    return table
+
+
+def new_token(path: Path, name: str) -> str:
+    """A token for this analyst; an older one ends. Raises PeopleError."""
+    console_users.check_name(name)
+    with alone(path.parent):  # or it may bring back whom another command is removing
+        analysts, token = read_analysts(path), console_users.new_token()
+        if name not in analysts and len(analysts) >= ANALYSTS_MAX:
+            raise ConsoleUserError(f"NAME: there are {ANALYSTS_MAX} analysts already")
+        _write(path, analysts | {name: console_users.hash_of(token)})
+    return token
+
+
+def remove_analyst(path: Path, name: str) -> None:
+    """Raises PeopleError when there is no such analyst."""
+    with alone(path.parent):
+        analysts = read_analysts(path)
+        if analysts.pop(name, None) is None:
+            raise ConsoleUserError(f"NAME: there is no analyst {name!r}")
+        _write(path, analysts)
+        console_users.remove_certificate(path, name)
+
+
+def _write(path: Path, analysts: dict[str, str]) -> None:
+    write_whole(path, json.dumps(analysts, indent=1).encode(), 0o600)

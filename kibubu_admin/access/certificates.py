@@ -1,0 +1,191 @@
+"""A cluster's certificates: one authority, and one certificate for each process and role.
+
+The role is in the certificate (URI SAN `spiffe://kibubu/<role>/<name>`), so that a server knows what a caller may do
+without any password; and those who serve have it as a DNS name, too, so that a caller knows whom it reached. An
+operator of a real cluster brings certificates of the same form from their own authority.
+"""
+
+from __future__ import annotations
+
+import datetime
+import ipaddress
+import secrets
+from dataclasses import dataclass
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from kibubu_admin.access import certificate_authority
+from kibubu_admin.access.certificate_authority import (
+    CertificateAuthority,
+    CertificateError,
+    alone,
+    begun,
+    key_usage,
+    pem_of,
+    write_whole,
+)
+from kibubu_admin.vocabulary import CONSOLE_ROLES
+from kibubu_client.channels import ANY_SERVER, FRAUD, NODE, name_of
+
+TRUST_DOMAIN = "kibubu"
+ROLES = ("edge", "operator", "auditor", "outbox", "review", "node", "fraud", "prometheus", "api", *CONSOLE_ROLES)
+SERVER_ROLES = (NODE, FRAUD)  # no other certificate can stand for a server
+PIN_KEY_BYTES = 32
+SESSION_KEY_BYTES = 32
+_VALID_DAYS = 825
+_RENEW_BEFORE = datetime.timedelta(days=30)
+_CLOCK_SKEW = datetime.timedelta(hours=1)
+
+
+@dataclass(frozen=True, slots=True)
+class TlsPaths:
+    ca: Path
+    cert: Path
+    key: Path
+
+
+def tls_paths(folder: Path, role: str, name: str) -> TlsPaths:
+    return TlsPaths(folder / "ca.crt", folder / f"{role}-{name}.crt", folder / f"{role}-{name}.key")
+
+
+def ensure_certificates(folder: Path, wanted: list[tuple[str, str]]) -> list[str]:
+    """Makes what is missing, soon invalid or lacks a name, and returns it; `wanted` is (role, name). What is good
+    stays, and so does the authority, which is made with the folder. Raises CertificateError when it cannot sign."""
+    with alone(folder):
+        if not (folder / "ca.crt").exists():
+            certificate_authority.make(folder, _now())
+        signers = [one for one in certificate_authority.trusted(folder) if one.not_valid_after_utc > _now()]
+        missing = [(role, name) for role, name in wanted if not _is_good(tls_paths(folder, role, name), signers, role)]
+        for role, name in missing:
+            _issue(certificate_authority.signing(folder, _now()), tls_paths(folder, role, name), role, name)
+    return [f"{role}/{name}" for role, name in missing]
+
+
+def renew_authority(folder: Path) -> datetime.datetime:
+    """Returns the authority's expiry, later than that of all it signs. Raises CertificateError when it cannot be
+    renewed."""
+    with alone(folder):
+        return certificate_authority.renew(folder, _now(), datetime.timedelta(days=_VALID_DAYS) + _RENEW_BEFORE)
+
+
+def demand_roles(folder: Path) -> None:
+    """From now on a caller takes no server whose certificate does not name its role: only when all of them do."""
+    with alone(folder):
+        certificate_authority.write_trusted(folder, certificate_authority.trusted(folder), proved=True)
+
+
+def renew(paths: TlsPaths, role: str, name: str, earliest: datetime.datetime) -> None:
+    """Another certificate in the place of the one that is there, which does not begin before `earliest`."""
+    folder = paths.ca.parent
+    with alone(folder):
+        _issue(certificate_authority.signing(folder, _now()), paths, role, name, earliest=earliest)
+
+
+def sign_anew(folder: Path, cert: Path, role: str, name: str) -> None:
+    """Another certificate for the same key, where only its owner can open that."""
+    former = x509.load_pem_x509_certificate(cert.read_bytes())
+    with alone(folder):
+        signer = certificate_authority.signing(folder, _now())
+        write_whole(cert, _signed(signer, former.public_key(), role, name, former.not_valid_before_utc), 0o644)
+
+
+def make_sealed(folder: Path, own: Path, role: str, name: str, password: str) -> None:
+    """A certificate by which a node knows this person, in the folder `own`; its key opens with the password alone."""
+    ensure_certificates(folder, [])
+    own.mkdir(parents=True, exist_ok=True, mode=0o700)
+    paths = TlsPaths(folder / "ca.crt", own / f"{name}.crt", own / f"{name}.key")
+    with alone(folder):
+        _issue(certificate_authority.signing(folder, _now()), paths, role, name, password.encode())
+
+
+def ensure_pin_key(path: Path) -> None:
+    if not path.exists():
+        write_secret(path, secrets.token_bytes(PIN_KEY_BYTES))
+
+
+def ensure_session_key(path: Path) -> None:
+    """Seals what the USSD edge keeps of a session; edges that share sessions share it."""
+    if not path.exists():
+        write_secret(path, secrets.token_bytes(SESSION_KEY_BYTES))
+
+
+def write_secret(path: Path, content: bytes) -> None:
+    """A file that only its owner can read, from its first moment on; whole or not there."""
+    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    write_whole(path, content, 0o400)
+
+
+def _now() -> datetime.datetime:
+    return datetime.datetime.now(datetime.UTC)
+
+
+def _issue(
+    by: CertificateAuthority, paths: TlsPaths, role: str, name: str, password: bytes = b"", *,
+    earliest: datetime.datetime | None = None,
+) -> None:  # fmt: skip
+    if role not in ROLES:
+        raise CertificateError(f"role must be one of {', '.join(ROLES)}, is {role!r}")
+    key = ec.generate_private_key(ec.SECP256R1())
+    certificate = _signed(by, key.public_key(), role, name, earliest)
+    write_secret(paths.key, pem_of(key, password))
+    write_whole(paths.cert, certificate, 0o644)
+
+
+def _signed(
+    by: CertificateAuthority, key: CertificatePublicKeyTypes, role: str, name: str, earliest: datetime.datetime | None
+) -> bytes:
+    subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"{role}/{name}")])
+    names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(f"spiffe://{TRUST_DOMAIN}/{role}/{name}")]
+    usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
+    if role in SERVER_ROLES:
+        names += [x509.DNSName(server) for server in _server_names(role)]
+        names.append(x509.IPAddress(ipaddress.ip_address("127.0.0.1")))
+        usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
+    now, issuer = _now(), by.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+    certificate = (
+        begun(
+            subject,
+            by.certificate.subject,
+            key,
+            max(now - _CLOCK_SKEW, earliest or now - _CLOCK_SKEW),
+            now + datetime.timedelta(days=_VALID_DAYS),
+        )
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(key_usage(signs_certificates=False), critical=True)
+        .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        .add_extension(x509.SubjectAlternativeName(names), critical=False)
+        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(issuer), critical=False)
+        .sign(by.key, hashes.SHA256())
+    )
+    return certificate.public_bytes(serialization.Encoding.PEM)
+
+
+def _server_names(role: str) -> list[str]:
+    """Clients of release 0.1.0 look for the name that all servers have."""
+    return ["localhost", ANY_SERVER, name_of(role)] if role in SERVER_ROLES else []
+
+
+def _is_good(paths: TlsPaths, signers: list[x509.Certificate], role: str) -> bool:
+    if not (paths.cert.exists() and paths.key.exists()):
+        return False
+    certificate = x509.load_pem_x509_certificate(paths.cert.read_bytes())
+    if not any(_is_signed_by(certificate, one) for one in signers):
+        return False
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    if names.get_values_for_type(x509.DNSName) != _server_names(role):
+        return False
+    key = serialization.load_pem_private_key(paths.key.read_bytes(), password=None)
+    return key.public_key() == certificate.public_key() and certificate.not_valid_after_utc > _now() + _RENEW_BEFORE
+
+
+def _is_signed_by(certificate: x509.Certificate, signer: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(signer)
+    except Exception:  # of another authority, however that shows
+        return False
+    return True

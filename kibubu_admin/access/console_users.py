@@ -1,0 +1,115 @@
+"""Who may use the console: a file of names and roles, and beside it a folder with each one's certificate.
+
+Nodes do not take the console's word for who acts. Each key is sealed with its owner's invitation, which is shown once
+and kept nowhere; the console learns it from the owner, and seals it in turn with the password.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import re
+import secrets
+from pathlib import Path
+
+import msgspec
+from cryptography.hazmat.primitives import serialization
+
+from kibubu_admin.access.certificate_authority import alone, write_whole
+from kibubu_admin.access.certificates import TlsPaths, make_sealed
+from kibubu_admin.vocabulary import CONSOLE_ROLES
+
+CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS = CONSOLE_ROLES
+PEOPLE_MAX = 100_000
+TOKEN_BYTES = 32
+NAME_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)  # what fits into a verdict in the ledger
+
+
+class ConsoleUserError(Exception):
+    """The message names the rule."""
+
+
+class ConsoleUser(msgspec.Struct, frozen=True, omit_defaults=True):
+    role: str
+    invitation_hash: str  # a token is 32 random bytes, so a plain hash is enough
+    business: str = ""
+    key_id: str = ""  # of a business's person: the API key that says which accounts and rights they have
+    is_demo: bool = False  # the invitation is the password, and no second factor is asked
+
+
+def read_people(path: Path) -> dict[str, ConsoleUser]:
+    """Empty where there is no file yet. Raises PeopleError."""
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=dict[str, ConsoleUser])
+    except FileNotFoundError:
+        return {}
+    except (OSError, msgspec.DecodeError) as error:
+        raise ConsoleUserError(f"{path}: {error}") from error
+
+
+def new_token() -> str:
+    return secrets.token_urlsafe(TOKEN_BYTES)
+
+
+def hash_of(token: str) -> str:
+    return hashlib.sha256(token.encode()).hexdigest()
+
+
+def check_name(name: str) -> None:
+    if not NAME_FORM.fullmatch(name):
+        raise ConsoleUserError(f"NAME: must be 1 to 20 small letters, digits and -, is {name!r}")
+
+
+def add(path: Path, certificates: Path, name: str, person: ConsoleUser, token: str) -> None:
+    """In the place of whoever has this name. Raises PeopleError and CertificateError."""
+    check_name(name)
+    with alone(path.parent):
+        people = read_people(path)
+        if name not in people and len(people) >= PEOPLE_MAX:
+            raise ConsoleUserError(f"NAME: there are {PEOPLE_MAX:,} people already")
+        make_sealed(certificates, folder_of(path), person.role, name, token)
+        _write(path, people | {name: person})
+
+
+def remove(path: Path, name: str) -> None:
+    """Raises PeopleError."""
+    check_name(name)  # it becomes part of a path, beside which lie other keys
+    with alone(path.parent):
+        _write(path, {other: person for other, person in read_people(path).items() if other != name})
+        remove_certificate(path, name)
+
+
+def remove_certificate(path: Path, name: str) -> None:
+    for kind in ("crt", "key"):
+        (folder_of(path) / f"{name}.{kind}").unlink(missing_ok=True)
+
+
+def folder_of(path: Path) -> Path:
+    """Where the certificates of the file's people are."""
+    return path.with_suffix("")
+
+
+def own_tls(path: Path, ca: Path, name: str) -> TlsPaths:
+    return TlsPaths(ca, folder_of(path) / f"{name}.crt", folder_of(path) / f"{name}.key")
+
+
+def own_key(path: Path, name: str, token: str) -> bytes:
+    """The private key as PEM; empty where none was made, or it was made for another token."""
+    try:
+        sealed = (folder_of(path) / f"{name}.key").read_bytes()
+        key = serialization.load_pem_private_key(sealed, token.encode())
+    except (OSError, ValueError, TypeError):
+        return b""
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+
+
+def secret_of(key: bytes, purpose: bytes = b"own API key") -> str:
+    """Follows from a private key, which its owner never sees: so it is of no use without the console's second
+    factor."""
+    return hmac.new(key, purpose, "sha256").hexdigest()[:32]
+
+
+def _write(path: Path, people: dict[str, ConsoleUser]) -> None:
+    write_whole(path, msgspec.json.format(msgspec.json.encode(people)), 0o600)

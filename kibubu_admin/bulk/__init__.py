@@ -1,0 +1,1 @@
+"""Submitting, previewing and paying batches of bulk payments."""

@@ -1,0 +1,181 @@
+"""Synchronous gRPC calls of the cluster commands: to the leader wherever it is, or to one node.
+
+Every request carries its own id, so the same request is sent again whenever its outcome is unknown:
+
+CallError               the service refused the call (wrong input, wrong role): nothing was applied
+  NotAppliedError       surely not applied, and nobody took it before the deadline
+  UnknownOutcomeError   no answer before the deadline: ask again with the same id; never of what only reads
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from types import TracebackType
+from typing import Any, Self, TypeVar
+
+import grpc
+
+from kibubu_admin.access.certificates import TlsPaths, tls_paths
+from kibubu_admin.layout import OPERATOR, Layout, LayoutError
+from kibubu_client.attempts import (
+    MAYBE_HAPPENED,
+    Attempts,
+    Ending,
+    Route,
+    failure_of,
+)
+from kibubu_client.channels import COMMAND_TO_NODE, Callee, Shown
+from kibubu_client.reasons import METADATA
+
+DEADLINE_S = 10.0
+REPORT_TIMEOUT_S = 60.0  # a node ends a page after half a second, but one of release 0.1.0 may take much longer
+_PAUSE_S, _REPORT_PAUSE_S = 0.05, 0.5
+_FAR = {"grpc.min_reconnect_backoff_ms": 2_000}  # bounds the handshake, which takes three round trips
+_ASK_ANOTHER = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNIMPLEMENTED)
+_READINGS = ("Export", "Get", "List", "Lookup", "Quote", "Verify")  # prefixes of requests that only read
+
+Response = TypeVar("Response")
+Method = Callable[[grpc.Channel], Callable[..., Response]]
+
+
+class CallError(Exception):
+    """The service refused the call; nothing was applied."""
+
+
+class NotAppliedError(CallError):
+    """Surely not applied."""
+
+
+class UnknownOutcomeError(CallError):
+    """It may or may not have been applied."""
+
+
+class Caller:
+    def __init__(
+        self, addresses: Sequence[str], tls: TlsPaths, *, deadline_s: float = DEADLINE_S, is_far: bool = False,
+        key: bytes = b"",
+    ) -> None:  # fmt: skip
+        """`is_far`: the servers are on other machines. `key`: the private key as PEM, where its file is sealed."""
+        self._options = _FAR if is_far else {}
+        self._addresses = tuple(addresses)
+        self._shown = Shown(tls, key)
+        self._deadline_s = deadline_s
+        self._channels: dict[str, grpc.Channel] = {}
+        self._route = Route(self._addresses, follows_unlisted=True)
+        self._reporter = ""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
+        self.close()
+
+    def close(self) -> None:
+        for channel in self._channels.values():
+            channel.close()
+        self._channels.clear()
+
+    def follow_files(self) -> None:
+        """For a caller that lives long: later calls show a certificate that has been replaced."""
+        if self._shown.renew():
+            self._channels = {}  # the former ones close when their last call has ended
+
+    def channel(self, address: str, callee: Callee = COMMAND_TO_NODE) -> grpc.Channel:
+        if address not in self._channels:
+            callee = Callee(callee.role, {**callee.options, **self._options})
+            credentials, options = self._shown.channel_credentials(), self._shown.options(callee)
+            self._channels[address] = grpc.secure_channel(address, credentials, options=options)
+        return self._channels[address]
+
+    def one(
+        self, address: str, method: Method[Response], request: Any, *,
+        timeout_s: float = DEADLINE_S, callee: Callee = COMMAND_TO_NODE,
+    ) -> Response:  # fmt: skip
+        """One attempt at one node, or at another `callee`."""
+        try:
+            return method(self.channel(address, callee))(request, timeout=timeout_s, metadata=METADATA.get())
+        except grpc.RpcError as error:
+            raise _as_call_error(error, address, request) from error
+
+    def report(self, method: Method[Response], request: Any) -> Response:
+        """Reads history, which is the same on every node. Followers are tried first, to spare the leader, and a next
+        page goes to the node that made the last. After a timeout no other node is tried, since the first may still be
+        working. A follower that lags refuses at once."""
+        end_s = time.monotonic() + self._deadline_s
+        while True:
+            codes = set()
+            for address in self._reporters(goes_on=bool(request.page_token)):
+                try:
+                    answer = method(self.channel(address))(request, timeout=REPORT_TIMEOUT_S)
+                except grpc.RpcError as raw:
+                    error: Any = raw
+                    self._route.address = failure_of(error).leader or self._route.address
+                    if error.code() not in _ASK_ANOTHER:
+                        raise _as_call_error(error, address, request) from raw
+                    codes.add(error.code())
+                else:
+                    self._reporter = address
+                    return answer
+            if codes == {grpc.StatusCode.UNIMPLEMENTED}:
+                raise NotAppliedError("the nodes run an older release, which has no such report: upgrade them first")
+            if time.monotonic() + _REPORT_PAUSE_S >= end_s:
+                raise NotAppliedError(f"no node could make the report: {error.details()}") from error
+            time.sleep(_REPORT_PAUSE_S)
+
+    def _reporters(self, *, goes_on: bool) -> list[str]:
+        others = [address for address in self._addresses if address != self._route.address]
+        return sorted([*others, self._route.address], key=lambda address: goes_on and address != self._reporter)
+
+    def leader(self, method: Method[Response], request: Any) -> Response:
+        """To the leader, again and again with the same ids until the deadline."""
+        attempts = Attempts(self._route, time.monotonic() + self._deadline_s, (_PAUSE_S, _PAUSE_S))
+        unknown = False
+        while True:
+            address = self._route.address
+            try:
+                timeout_s = attempts.timeout_s(time.monotonic())
+                return method(self.channel(address))(request, timeout=timeout_s, metadata=METADATA.get())
+            except grpc.RpcError as error:
+                failure = failure_of(error)
+                ending = attempts.failed(failure, time.monotonic(), retries_denied=unknown)
+                unknown = attempts.maybe_happened and not _only_reads(request)
+                if ending is Ending.DEADLINE:
+                    kind = UnknownOutcomeError if unknown else NotAppliedError
+                    raise kind(f"no answer within {self._deadline_s:g} s: {error.details()}") from error
+                if unknown and failure.code is grpc.StatusCode.UNIMPLEMENTED:  # a newer node may have applied it
+                    raise UnknownOutcomeError(str(_as_call_error(error, address, request))) from error
+                if ending is not None:
+                    raise _as_call_error(error, address, request) from error
+            time.sleep(attempts.move_on(address, failure))
+
+
+def _only_reads(request: Any) -> bool:
+    return type(request).__name__.startswith(_READINGS)
+
+
+def _as_call_error(error: Any, address: str, request: Any) -> CallError:
+    code, details = error.code(), error.details()
+    if failure_of(error).not_applied or (code in MAYBE_HAPPENED and _only_reads(request)):
+        return NotAppliedError(f"{address}: {details}")
+    if code in MAYBE_HAPPENED:
+        return UnknownOutcomeError(f"{address}: {details}")
+    if code is grpc.StatusCode.UNIMPLEMENTED:
+        details = f"{address} runs an older release, which does not know this call: upgrade the nodes first"
+    return CallError(f"{code.name.lower().replace('_', ' ')}: {details}")
+
+
+def operator_tls(layout: Layout, person: str = OPERATOR) -> TlsPaths:
+    """OPERATOR stands for the layout's own person. Raises LayoutError for somebody who is none of the staff here."""
+    name = layout.person if person == OPERATOR else person
+    paths = tls_paths(layout.certificates, OPERATOR, name)
+    if not layout.is_local and not (paths.cert.exists() and paths.key.exists()):
+        raise LayoutError(
+            f"{name} has no certificate and key in {layout.certificates}; `kibubu host make` gives them to the "
+            "plan's `staff`"
+        )
+    return paths
+
+
+def operator_caller(layout: Layout, person: str = OPERATOR, *, deadline_s: float = DEADLINE_S) -> Caller:
+    return Caller(layout.api_addresses, operator_tls(layout, person), deadline_s=deadline_s, is_far=not layout.is_local)

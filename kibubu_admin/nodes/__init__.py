@@ -1,0 +1,1 @@
+"""The health of nodes, and starting and restarting their processes."""

@@ -1,0 +1,96 @@
+"""A cluster on other machines, as the file of `kibubu --cluster FILE` describes it. The file's folder is laid out as
+a local cluster's home is, but holds only certificates and keys."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+
+from msgspec import Meta
+
+from kibubu_admin.layout import PORT_BASE_DEFAULT, Layout, LayoutError, needs_local_processes
+from kibubu_client.currencies import CURRENCIES
+from kibubu_process.config import ConfigError, Table, reading
+from kibubu_process.settings import Address, FilePath, one_of
+
+Name = Annotated[str, Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,19}\Z", title="1 to 20 small letters, digits and -")]
+_RoleAndName = Annotated[str, Meta(pattern=r"\A[a-z]+/[a-z0-9-]+\Z", title="ROLE/NAME")]
+
+
+class ClusterFile(Table, frozen=True, forbid_unknown_fields=True):
+    currency: Annotated[str, one_of(CURRENCIES), "of amounts and phone numbers, where a command is given no other"]
+    person: Annotated[Name, "who calls, unless `--as` names another"]
+    certificates: Annotated[FilePath, "the folder of ca.crt, operator-PERSON.crt and operator-PERSON.key"]
+    nodes: Annotated[
+        dict[str, Address], Meta(min_length=1, title="a table of host:port"), "each node's `listen.api`, by its id"
+    ]
+    sidecars: Annotated[tuple[Address, ...], Meta(title="a list of host:port"), "each sidecar's `listen.grpc`"] = ()
+    certified: Annotated[
+        tuple[_RoleAndName, ...], Meta(title="a list of ROLE/NAME"), "whose certificates are renewed here"
+    ] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RemoteLayout(Layout):
+    nodes: Mapping[str, str]
+    sidecars: tuple[str, ...]
+    certificate_folder: Path
+
+    @property
+    def is_local(self) -> bool:
+        return False
+
+    @property
+    def node_ids(self) -> tuple[str, ...]:
+        return tuple(self.nodes)
+
+    @property
+    def services(self) -> tuple[str, ...]:
+        return ()
+
+    def api_address(self, node_id: str) -> str:
+        if node_id not in self.nodes:
+            raise LayoutError(f"there is no node {node_id!r}; the nodes are {', '.join(self.nodes)}")
+        return self.nodes[node_id]
+
+    @property
+    def fraud_addresses(self) -> tuple[str, ...]:
+        if not self.sidecars:
+            raise LayoutError("sidecars: the cluster's file names none")
+        return self.sidecars
+
+    @property
+    def fraud_address(self) -> str:
+        return self.fraud_addresses[0]
+
+    @property
+    def certificates(self) -> Path:
+        return self.certificate_folder
+
+    def config_file(self, name: str) -> Path:
+        raise needs_local_processes()
+
+    data_dir = log_file = pid_file = config_file
+
+
+def read_cluster_file(path: Path) -> RemoteLayout:
+    """Raises LayoutError."""
+    path = path.expanduser().absolute()
+    try:
+        with reading(path, ClusterFile) as file:
+            if not (file.certificates / "ca.crt").exists():
+                raise ConfigError(f"certificates: there is no ca.crt in {file.certificates}")
+    except ConfigError as error:
+        raise LayoutError(str(error)) from error
+    return RemoteLayout(
+        home=path.parent,
+        port_base=PORT_BASE_DEFAULT,
+        currency=file.currency,
+        person=file.person,
+        certified=tuple(one.partition("/")[::2] for one in file.certified),
+        nodes=file.nodes,
+        sidecars=file.sidecars,
+        certificate_folder=file.certificates,
+    )

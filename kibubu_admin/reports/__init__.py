@@ -1,0 +1,1 @@
+"""Statements and trial balances: reading them from the ledger, and writing them as files."""

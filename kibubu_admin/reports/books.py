@@ -1,0 +1,162 @@
+"""What `kibubu statement`, `balance --at` and `trial-balance` ask the ledger, page by page."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import date, datetime
+
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+
+from kibubu_admin.calls import Caller
+from kibubu_admin.reports import display_names
+from kibubu_process.country_clock import Clock
+from node.ledger.currencies import clock_of_ledger
+
+PAGE_SIZE = 500
+_PENDING, _POST, _VOID = 2, 4, 8
+
+
+@dataclass(frozen=True, slots=True)
+class Line:
+    """One transfer as its account sees it: `amount_minor` below zero went out, 0 = only reserved or released."""
+
+    position: int
+    offset: int
+    time: datetime  # local
+    transfer_id: str
+    amount_minor: int
+    balance_minor: int
+    other_account: int
+    other_name: str
+    code: int
+    note: str
+    receipt: str = ""  # of the payment that it is a part of
+    other_handle: str = ""  # today's
+    kind: str = ""
+
+    @property
+    def other_party(self) -> str:
+        return f"{self.other_name} {self.other_handle}".strip()
+
+
+@dataclass(frozen=True, slots=True)
+class TrialRow:
+    ledger: int
+    kind: int
+    debits_minor: int
+    credits_minor: int
+    span_debits_minor: int
+    span_credits_minor: int
+
+    @property
+    def balance_minor(self) -> int:
+        return self.credits_minor - self.debits_minor
+
+
+def statement(
+    caller: Caller, account: int, clock: Clock, from_ns: int = 0, to_ns: int = 0, rows_max: int | None = None
+) -> Iterator[Line]:
+    """The account's lines, newest first."""
+    token, count = "", 0
+    while rows_max is None or count < rows_max:
+        size = PAGE_SIZE if rows_max is None else min(PAGE_SIZE, rows_max - count)
+        page = caller.report(
+            lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetStatement,
+            ledger_pb2.GetStatementRequest(
+                account_number=account, page_size=size, page_token=token, from_time_ns=from_ns, to_time_ns=to_ns
+            ),
+        )
+        others = display_names.accounts_numbered(caller, {_other(stored, account) for stored in page.transfers})
+        kinds = page.payment_kinds or [0] * len(page.transfers)  # a node of release 0.1.0 names none
+        for stored, receipt, kind in zip(page.transfers, page.receipts, kinds, strict=True):
+            yield _line(stored, account, others[_other(stored, account)], receipt, kind, clock)
+        count += len(page.transfers)
+        token = page.next_page_token
+        if not token:
+            return
+
+
+def _other(stored: ledger_pb2.StoredTransfer, account: int) -> int:
+    entry = stored.transfer
+    return entry.credit_account if entry.debit_account == account else entry.debit_account
+
+
+def _line(
+    stored: ledger_pb2.StoredTransfer, account: int, other: ledger_pb2.Account, receipt: str, kind: int, clock: Clock
+) -> Line:
+    entry, result = stored.transfer, stored.result
+    out = entry.debit_account == account
+    notes = {_PENDING: "reserved", _POST: "posted", _VOID: "released"}
+    texts = [text for flag, text in notes.items() if entry.flags & flag]
+    moved = not entry.flags & (_PENDING | _VOID)
+    return Line(
+        position=result.position,
+        offset=result.offset,
+        time=clock.local(result.timestamp_ns),
+        transfer_id=entry.id.hex(),
+        amount_minor=(-entry.amount_minor if out else entry.amount_minor) if moved else 0,
+        balance_minor=result.debit_balance_minor if out else result.credit_balance_minor,
+        other_account=other.account_number,
+        other_name=other.name,
+        other_handle=display_names.handle_text(other),
+        code=entry.code,
+        note=" ".join([*texts, entry.narrative]).strip(),
+        receipt=receipt,
+        kind=display_names.kind_of(entry.code, kind),
+    )
+
+
+def balance_at(caller: Caller, account: int, time_ns: int) -> int:
+    """In minor units, before what was posted at that time or later."""
+    token = ""
+    while True:
+        answer = caller.report(
+            lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetBalanceAt,
+            ledger_pb2.GetBalanceAtRequest(account_number=account, time_ns=time_ns, page_token=token),
+        )
+        token = answer.next_page_token
+        if not token:
+            return answer.balance_minor
+
+
+def ends_of(caller: Caller, account: int, lines: Sequence[Line], from_ns: int) -> tuple[int, int]:
+    """Opening and closing balance of a statement. They follow from its own lines, newest first: payments go on while it
+    is read, and a balance that is asked for apart may know of more."""
+    if lines:
+        first = lines[-1]
+        return first.balance_minor - first.amount_minor, lines[0].balance_minor
+    unchanged_minor = balance_at(caller, account, from_ns) if from_ns else 0
+    return unchanged_minor, unchanged_minor
+
+
+def trial_balance(caller: Caller, day: date | None, ledgers: Collection[int] = ()) -> list[TrialRow]:
+    """At the end of a day of each currency's country, and what was posted on it; None = now, and since the beginning of
+    today. `ledgers`: none = all, which costs the node one more pass over its accounts."""
+    ledgers = ledgers or {row.ledger for row in _trial_rows(caller, ledger_pb2.GetTrialBalanceRequest())}
+    found: list[TrialRow] = []
+    for clock in sorted({clock_of_ledger(ledger) for ledger in ledgers}):
+        chosen = day or clock.date_of(time.time_ns())
+        request = ledger_pb2.GetTrialBalanceRequest(
+            from_time_ns=clock.start_ns(chosen),
+            to_time_ns=clock.end_ns(chosen) if day else 0,
+            ledgers=[ledger for ledger in sorted(ledgers) if clock_of_ledger(ledger) == clock],
+        )
+        rows = _trial_rows(caller, request)
+        found += [row for row in rows if row.ledger in request.ledgers]  # a node of the release before tells all
+    return sorted(found, key=lambda row: (row.ledger, row.kind))
+
+
+def _trial_rows(caller: Caller, request: ledger_pb2.GetTrialBalanceRequest) -> list[TrialRow]:
+    """The sums of all pages."""
+    sums: dict[tuple[int, int], list[int]] = {}
+    while True:
+        page = caller.report(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetTrialBalance, request)
+        for row in page.rows:
+            have = sums.setdefault((row.ledger, row.kind), [0, 0, 0, 0])
+            more = (row.debits_minor, row.credits_minor, row.span_debits_minor, row.span_credits_minor)
+            sums[row.ledger, row.kind] = [a + b for a, b in zip(have, more, strict=True)]
+        if not page.next_page_token:
+            return [TrialRow(*key, *row) for key, row in sums.items()]
+        request.page_token = page.next_page_token

@@ -1,0 +1,118 @@
+"""A customer's statement on A4. Its libraries are slow to import, so the command imports this only when needed."""
+
+from __future__ import annotations
+
+import unicodedata
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from anyascii import anyascii
+from fpdf import FPDF
+from fpdf.enums import TableCellFillMode
+from fpdf.fonts import FontFace, TTFFont
+
+from kibubu_admin.atomic_file import whole_file
+from kibubu_admin.reports.customer_statement import wording
+from kibubu_admin.reports.customer_statement.reading import CustomerStatement
+from kibubu_admin.reports.statement_files import PDF_LINES_MAX, TooLongError
+from kibubu_admin.reports.statement_pdf import FONT, add_fonts
+
+_PAGE_COUNT = "{\u00a0nb}"  # replaced wherever it stands, so it has a character that no name keeps
+_TITLES = FontFace(emphasis="BOLD", fill_color=(225, 230, 238))
+_STRIPE = (245, 247, 250)
+_TIME_MM, _AMOUNT_MM_MIN, _PADDING_MM = 17.0, 14.0, 1.0
+_SYLLABLE_LETTERS_MAX = 6
+_NEED_SHAPING = frozenset({"AL", "R", "NSM"})  # Unicode's classes of what runs from right to left, and of marks
+
+
+class PdfDocument(FPDF):
+    def __init__(self, footnote: str) -> None:
+        super().__init__(format="A4")
+        self._footnote = footnote
+        add_fonts(self)
+        self.alias_nb_pages(_PAGE_COUNT)
+        self._alphabets = [font.cmap for font in self.fonts.values() if isinstance(font, TTFFont)]
+
+    def footer(self) -> None:
+        self.set_y(-12)
+        self.set_font(FONT, size=7)
+        self.cell(self.epw - 22, 6, self.legible(self._footnote))
+        self.cell(22, 6, f"Page {self.page_no()} of {_PAGE_COUNT}")
+
+    def multi_cell(self, *args: Any, **options: Any) -> Any:
+        """Tables draw through this. Shaping is slow, so only the cells that need it get it."""
+        if any(unicodedata.bidirectional(letter) in _NEED_SHAPING for letter in options.get("text", "")):
+            self.set_text_shaping(features={"liga": False}, direction="ltr")
+        drawn = super().multi_cell(*args, **options)
+        self.set_text_shaping(False)
+        return drawn
+
+    def legible(self, text: str) -> str:
+        """A script that the font lacks, such as Ethiopic or Chinese, is spelled in Latin letters, not left out."""
+        return "".join(letter if self._has(letter) else _spelled(letter) for letter in text)
+
+    def _has(self, letter: str) -> bool:
+        return letter.isascii() or all(ord(letter) in alphabet for alphabet in self._alphabets)
+
+
+def _spelled(letter: str) -> str:
+    """An emoji would be spelled as its whole name, and a reference full of them be higher than a page."""
+    latin = anyascii(letter)
+    return latin if len(latin) <= _SYLLABLE_LETTERS_MAX else "?"
+
+
+def write_pdf(path: Path, statement: CustomerStatement, period: str) -> None:
+    """Raises TooLongError."""
+    lines = list(islice(statement.lines, PDF_LINES_MAX + 1))
+    if len(lines) > PDF_LINES_MAX:
+        raise TooLongError(f"a PDF has at most {PDF_LINES_MAX:,} lines; choose a shorter span, or --csv")
+    title, owner, facts = wording.heading(statement, period)
+    titles, rows = wording.table(lines, statement.currency)
+    pdf = PdfDocument(facts)
+    pdf.set_creator("Kibubu")
+    pdf.set_title(f"{title} of {owner}")
+    pdf.add_page()
+    for text, style, size in ((title, "", 10), (owner, "B", 15), (facts, "", 9)):
+        pdf.set_font(FONT, style, size)
+        pdf.multi_cell(0, size * 0.55, text=pdf.legible(text), align="L", new_x="LMARGIN", new_y="NEXT")
+    _draw_summary(pdf, wording.summary(statement))
+    if rows:
+        _draw_payments(pdf, titles, rows)
+    else:
+        pdf.cell(text=wording.NO_PAYMENTS)
+    with whole_file(path) as partial:
+        pdf.output(str(partial))
+
+
+def _draw_summary(pdf: PdfDocument, sums: dict[str, str]) -> None:
+    pdf.ln(3)
+    pdf.set_font(FONT, size=8)
+    with pdf.table(text_align="RIGHT", line_height=6, headings_style=_TITLES, borders_layout="NONE") as table:
+        table.row(list(sums))
+        table.row(list(sums.values()))
+    pdf.ln(4)
+
+
+def _draw_payments(pdf: PdfDocument, titles: list[str], rows: list[list[str]]) -> None:
+    widths_mm = _column_widths_mm(pdf, titles, rows)
+    pdf.set_font(FONT, size=7)
+    with pdf.table(
+        col_widths=widths_mm, text_align=["LEFT" if title in wording.TEXT_TITLES else "RIGHT" for title in titles],
+        v_align="TOP", line_height=3.4, padding=_PADDING_MM, borders_layout="NONE", headings_style=_TITLES,
+        cell_fill_color=_STRIPE, cell_fill_mode=TableCellFillMode.EVEN_ROWS,
+    ) as table:  # fmt: skip
+        for row in (titles, *rows):
+            table.row([pdf.legible(cell) for cell in row])
+
+
+def _column_widths_mm(pdf: PdfDocument, titles: list[str], rows: list[list[str]]) -> list[float]:
+    """Receipts and amounts are never broken; kind and name share what these leave."""
+    pdf.set_font(FONT, "B", 7)
+    _, receipts, _, _, *amounts = zip(titles, *rows, strict=True)
+    receipt_mm, *amounts_mm = (
+        max(_AMOUNT_MM_MIN, max(map(pdf.get_string_width, set(column))) + 3 * _PADDING_MM)
+        for column in (receipts, *amounts)
+    )
+    text_mm = max((pdf.epw - _TIME_MM - receipt_mm - sum(amounts_mm)) / 2, _TIME_MM)
+    return [_TIME_MM, receipt_mm, text_mm, text_mm, *amounts_mm]

@@ -1,0 +1,51 @@
+"""A customer's statement as CSV, of any length: the payments, newest first, then the two balances."""
+
+from __future__ import annotations
+
+import csv
+import re
+from pathlib import Path
+
+from kibubu.ledger.v1.ledger_pb2 import StatementLine
+
+from kibubu_admin.atomic_file import whole_file
+from kibubu_admin.money import plain
+from kibubu_admin.reports.customer_statement import wording
+from kibubu_admin.reports.customer_statement.reading import CustomerStatement
+from kibubu_admin.reports.statement_files import no_formula
+from node.ledger.currencies import Currency
+
+_TITLES = (
+    "time", "receipt", "kind", "name", "number", "reference", "in", "out", "fee", "commission", "balance", "currency",
+    "status", "reserved",
+)  # fmt: skip
+_PHONE = re.compile(r"^(0[0-9]{3,4})([0-9]{6})$", re.ASCII)
+
+
+def write_csv(path: Path, statement: CustomerStatement) -> None:
+    currency, totals = statement.currency, statement.totals
+    # Without the byte order mark Excel garbles every name that is not ASCII.
+    with whole_file(path) as partial, partial.open("w", encoding="utf-8-sig", newline="") as file:
+        writer = csv.DictWriter(file, _TITLES)
+        writer.writeheader()
+        writer.writerows(_row(line, currency) for line in statement.lines)
+        for kind, minor in ((wording.OPENING, totals.opening_minor), (wording.CLOSING, totals.closing_minor)):
+            writer.writerow({"kind": kind, "balance": plain(minor, currency), "currency": currency.letters})
+
+
+def _row(line: StatementLine, currency: Currency) -> dict[str, str]:
+    number = _PHONE.sub(r"\1 \2", wording.other_number(line))  # with a space, a spreadsheet keeps its first zero
+    texts = {"name": line.other_name, "number": number, "reference": line.reference}
+    amounts = {
+        "in": line.in_minor, "out": line.out_minor, "fee": line.fee_minor, "commission": line.commission_minor,
+        "balance": line.balance_minor, "reserved": line.reserved_minor,
+    }  # fmt: skip
+    return {
+        "time": f"{currency.clock.local(line.timestamp_ns):%Y-%m-%d %H:%M:%S}",
+        "receipt": line.receipt,
+        "kind": line.description,
+        "currency": currency.letters,
+        "status": wording.STATES.get(line.state, ""),
+        **{title: no_formula(wording.printable(text)) for title, text in texts.items()},
+        **{title: plain(minor, currency) for title, minor in amounts.items()},
+    }

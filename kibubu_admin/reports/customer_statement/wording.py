@@ -1,0 +1,72 @@
+"""What a customer's statement says, the same on a terminal and on paper."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections.abc import Sequence
+
+from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_PAID, LINE_STATE_RESERVED, StatementLine
+
+from kibubu_admin.reports.customer_statement.reading import CustomerStatement
+from node.ledger.currencies import Currency
+
+STATES = {LINE_STATE_PAID: "Completed", LINE_STATE_RESERVED: "Reserved", LINE_STATE_CANCELLED: "Cancelled"}
+OPENING, CLOSING = "Opening balance", "Closing balance"
+TEXT_TITLES = ("Time", "Receipt", "Kind", "To or from")
+NO_PAYMENTS = "No payments in this period."
+_NOT_PAID = {LINE_STATE_RESERVED: "{} reserved, not paid yet", LINE_STATE_CANCELLED: "{} cancelled, nothing paid"}
+
+
+def printable(text: str) -> str:
+    """On one line, and without what would steer a terminal or turn the text behind it round."""
+    one_line = " ".join(unicodedata.normalize("NFC", text).split())
+    return "".join(filter(str.isprintable, one_line)).strip()
+
+
+def heading(statement: CustomerStatement, period: str) -> tuple[str, str, str]:
+    currency = statement.currency
+    facts = (statement.owner_number, period, f"amounts in {currency.letters}", f"local time ({currency.clock})")
+    return (
+        f"{printable(statement.issuer)} statement",
+        printable(statement.owner_name),
+        printable(", ".join(filter(None, facts))),
+    )
+
+
+def summary(statement: CustomerStatement) -> dict[str, str]:
+    """Once all lines are read."""
+    totals = statement.totals
+    sums = {OPENING: totals.opening_minor, "In": totals.in_minor, "Out": totals.out_minor, "Fees": totals.fee_minor}
+    if totals.commission_minor:
+        sums["Commission"] = totals.commission_minor
+    sums[CLOSING] = totals.closing_minor
+    return {title: statement.currency.text(minor) for title, minor in sums.items()}
+
+
+def table(lines: Sequence[StatementLine], currency: Currency) -> tuple[list[str], list[list[str]]]:
+    """Titles and rows; the amounts follow TEXT_TITLES. Only who has earned a commission gets that column."""
+    rows = [_cells(line, currency) for line in lines]
+    commission = ["Commission"] if any(line.commission_minor for line in lines) else []
+    titles = [*TEXT_TITLES, "In", "Out", "Fee", *commission, "Balance"]
+    return titles, [[row[title] for title in titles] for row in rows]
+
+
+def other_number(line: StatementLine) -> str:
+    return line.other_number + (" (former number)" if line.other_number_is_former else "")
+
+
+def _cells(line: StatementLine, currency: Currency) -> dict[str, str]:
+    not_paid = _NOT_PAID.get(line.state, "").format(currency.text(line.reserved_minor))
+    amounts = {"In": line.in_minor, "Out": line.out_minor, "Fee": line.fee_minor, "Commission": line.commission_minor}
+    return {
+        "Time": f"{currency.clock.local(line.timestamp_ns):%d/%m/%Y %H:%M:%S}",
+        "Receipt": line.receipt,
+        "Kind": _stacked(line.description, line.reference and f"Ref. {line.reference}", not_paid),
+        "To or from": _stacked(line.other_name, other_number(line)),
+        **{title: currency.text(minor) if minor else "" for title, minor in amounts.items()},
+        "Balance": currency.text(line.balance_minor),
+    }
+
+
+def _stacked(*texts: str) -> str:
+    return "\n".join(filter(None, map(printable, texts)))

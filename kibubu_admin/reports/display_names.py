@@ -1,0 +1,83 @@
+"""The ledger's numbers as people know them: an account by its owner and handle, a transfer's code by its kind."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.payments.v1.payments_pb2 import Payment
+
+from kibubu_admin.calls import Caller
+from kibubu_admin.money import currency_named, currency_of
+from kibubu_admin.vocabulary import CODE_BENCH, CODE_CHAOS, CODE_INTEREST, CODE_OPERATOR
+from node.ledger.statuses import PaymentKind, TransferCode
+
+_KINDS: dict[int, str] = {
+    **{code: code.name.lower().replace("_", " ") for code in TransferCode},
+    TransferCode.ISSUE: "e-money issue",
+    TransferCode.PRINCIPAL: "payment",
+    TransferCode.VERDICT: "end of hold",
+    TransferCode.VOUCHER_END: "end of voucher",
+    TransferCode.REVERSAL_END: "end of reversal",
+    TransferCode.PROVIDER_END: "end of purchase",
+    TransferCode.CONVERTED: "remittance",
+    TransferCode.STOP_END: "end of wait",
+    CODE_OPERATOR: "manual transfer",
+    CODE_BENCH: "benchmark",
+    CODE_CHAOS: "chaos run",
+    CODE_INTEREST: "interest",
+}
+_PAYMENT_KINDS: dict[int, str] = {kind: kind.name.lower().replace("_", " ") for kind in PaymentKind}
+_HANDLES = ("till", "paybill", "agent", "msisdn", "walletid")  # a shop is known by its till rather than by its phone
+
+
+def kind_of(code: int, payment_kind: int = 0) -> str:
+    """Clients of the raw ledger have codes of their own."""
+    if code == TransferCode.PRINCIPAL and payment_kind in _PAYMENT_KINDS:
+        return _PAYMENT_KINDS[payment_kind]
+    return _KINDS.get(code, f"transfer, code {code}")
+
+
+def handle_text(account: ledger_pb2.Account) -> str:
+    """As a command takes it. The operator's own accounts need none beside their names."""
+    values = {handle.key: handle.value for handle in account.handles}
+    for key in filter(values.__contains__, _HANDLES):
+        return f"{key}:{values[key]}".removeprefix("msisdn:")
+    return "" if "system" in values and account.name else f"#{account.account_number}"
+
+
+def party_text(account: ledger_pb2.Account) -> str:
+    return f"{account.name} {handle_text(account)}".strip()
+
+
+def party_fields(account: ledger_pb2.Account) -> dict[str, Any]:
+    return {
+        "account_number": account.account_number,
+        "name": account.name,
+        "currency": currency_of(account.ledger).letters,
+    }
+
+
+def accounts_numbered(caller: Caller, numbers: Collection[int]) -> dict[int, ledger_pb2.Account]:
+    """A refused transfer may name an account that does not exist; that one has only its number."""
+    found = {number: ledger_pb2.Account(account_number=number) for number in numbers}
+    if any(numbers):
+        request = ledger_pb2.LookupAccountsRequest(account_numbers=sorted(numbers))
+        answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
+        found |= {account.account_number: account for account in answer.accounts}
+    return found
+
+
+def payer_name(caller: Caller, payment: Payment) -> str:
+    """Of a payment that was looked up, which has the handles that its payer has today. Empty where they do not tell."""
+    value, ledger = payment.payer_msisdn or payment.payer, currency_named(payment.currency).number
+    if not value:
+        return ""
+    keys = ("msisdn",) if payment.payer_msisdn else ("till", "paybill", "agent")
+    request = ledger_pb2.LookupAccountsRequest(
+        handles=[ledger_pb2.Handle(key=key, value=value, ledger=ledger) for key in keys]
+    )
+    answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
+    names = {account.name for account in answer.accounts if account.account_number}
+    return names.pop() if len(names) == 1 else ""

@@ -1,0 +1,69 @@
+"""A file as the body of a document. Nodes read TOML in UTF-8 only, so a tariff or tiers from a spreadsheet become that
+here; the rules of prices and limits stay the leader's, whose complaints are led back to their lines."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from kibubu_admin.tables import tariffs, tiers
+from kibubu_process.saved_text import text_of
+from kibubu_tables.limits import FILE_BYTES_MAX
+from kibubu_tables.problems import TableError, quoted
+from kibubu_tables.table import AS_FOUND, Saved, Table, read_table
+
+_TABLE_SUFFIXES = (".csv", ".tsv", ".txt", ".xlsx", ".xlsm", ".xls", ".ods")
+_AS_TABLE = {"tariff": (tariffs.COLUMNS, tariffs.content_of), "tiers": (tiers.COLUMNS, tiers.content_of)}
+_FIELD = re.compile(r"[a-z_.]+\[[0-9]+\]")
+_NUMBER = re.compile(r"(?:[A-Za-z]{3} ?)?[0-9][0-9., ]*(?:%|/=| ?[A-Za-z]{3})?")
+
+
+@dataclass(frozen=True, slots=True)
+class DocumentFile:
+    body: bytes
+    lines: dict[str, int] = field(default_factory=dict)  # by the name that a node has for it: send_money.bands[2]
+
+    def with_lines(self, complaint: str) -> str:
+        return _FIELD.sub(lambda at: f"line {self.lines[at[0]]}, {at[0]}" if at[0] in self.lines else at[0], complaint)
+
+
+def read_document(kind: str, path: Path, saved: Saved = AS_FOUND) -> DocumentFile:
+    """Raises TableError."""
+    with path.open("rb") as file:
+        content = file.read(FILE_BYTES_MAX + 1)
+    if len(content) > FILE_BYTES_MAX:
+        raise TableError(f"{path.name}: at most {FILE_BYTES_MAX:,} bytes")
+    if kind in _AS_TABLE and path.suffix.lower() in _TABLE_SUFFIXES and not _is_toml(content):
+        return _of_table(kind, path, saved)
+    try:
+        return DocumentFile((content.decode(saved.encoding) if saved.encoding else text_of(content)).encode())
+    except (UnicodeError, LookupError) as error:
+        raise TableError(f"{path.name}: {error}") from error
+
+
+def _is_toml(content: bytes) -> bool:
+    with suppress(ValueError, RecursionError):
+        return bool(tomllib.loads(text_of(content)))
+    return False
+
+
+def _of_table(kind: str, path: Path, saved: Saved) -> DocumentFile:
+    import tomli_w
+
+    columns, content_of = _AS_TABLE[kind]
+    table = read_table(path, columns, saved)
+    _check_unread(table, ", ".join(column.name for column in columns))
+    content, lines = content_of(table)
+    table.check()
+    return DocumentFile(tomli_w.dumps(content).encode(), lines)
+
+
+def _check_unread(table: Table, ours: str) -> None:
+    """A misspelt title would turn a limit into none, or a fee into nothing."""
+    for at, title in table.unread().items():
+        if any(_NUMBER.fullmatch(cell) for line in table.lines for cell in line.cells[at : at + 1]):
+            rule = f"holds numbers and is none of ours: take it out, or call it one of {ours}"
+            raise TableError(f"line {table.header.line}: column {quoted(title)} {rule}")

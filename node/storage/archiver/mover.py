@@ -1,0 +1,190 @@
+"""Moves the oldest entries out of LMDB, a segment at a time, in this order:
+
+1. The entries are read and must continue the hash chain.
+2. Their files are written and synced, read back from the disk and compared with the entries.
+3. One transaction adds the segment to the catalog.
+4. The entries are deleted, a few in each transaction, so that no checkpoint waits for long.
+
+A crash before step 3 leaves files that nothing refers to, one after it entries that are in both places. The next move
+removes either. Where a segment ends follows from the entries and the cutoff alone, so nodes write the same files.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from node.ledger import ruleset
+from node.ledger.history import AppliedBatch
+from node.ledger.state import CHAIN_START, chain_hash
+from node.storage.archive import files, secrecy
+from node.storage.archive.catalog import Segment
+from node.storage.batch_codec import chain_hash_of, decode_batch, timestamp_of
+from node.storage.books.ledger_store import LedgerStore
+from node.storage.disk.checked import DamagedDataError
+from node.storage.disk.host import free_bytes
+
+SEGMENT_BYTES = 32 << 20  # of stored batches: a segment ends with the one that reaches this
+GROUP_BYTES = 256 << 10  # the same for a row group, which is one step of the work
+DELETED_AT_ONCE_MAX = 512
+DAY_NS = 86_400 * 10**9
+
+
+class NotMovedError(Exception):
+    """Nothing more can move now, and nothing is lost; the message says why."""
+
+
+class Cutoff(NamedTuple):
+    """Entries move that are before both."""
+
+    time_ns: int
+    position: int
+
+
+@dataclass(slots=True)
+class _Draft:
+    first: int
+    previous: Segment | None
+    groups: list[list[bytes]] = field(default_factory=list)
+
+    @property
+    def previous_hash(self) -> bytes:
+        return self.previous.chain_hash if self.previous is not None else CHAIN_START
+
+
+class Mover:
+    """For one thread. `pause` is called between steps, outside any transaction, and may raise to end the move."""
+
+    def __init__(self, store: LedgerStore, reserve_bytes: int = 0, pause: Callable[[], None] = lambda: None) -> None:
+        self._store, self._db, self._reserve_bytes, self._pause = store, store.database, reserve_bytes, pause
+        self._folder = store.database.archive.folder
+
+    def move_next(self, cutoff: Cutoff) -> bool:
+        """False = nothing is left to move. The newest stored entry always stays. Raises NotMovedError, ArchiveError, or
+        one of damage.STORAGE_FAILURES."""
+        try:
+            draft = self._tidy()
+            if not self._fill(draft, cutoff):
+                return False
+            segment = self._write(draft)
+        except (OSError, ImportError) as error:
+            raise NotMovedError(f"{self._folder} cannot be written: {error}") from error
+        self._db.add_segment(segment)
+        self._delete(segment)
+        return True
+
+    def _tidy(self) -> _Draft:
+        """Ends what broke off, and says where the next segment begins."""
+        newest = self._db.newest_segment()
+        if newest is not None and self._db.still_has(newest.last):
+            self._check_files(newest)
+            self._delete(newest)
+        first = self._store.stored_from(newest.last + 1 if newest is not None else 1)
+        self._remove_unfinished(first)
+        return _Draft(first, newest)
+
+    def _remove_unfinished(self, first: int) -> None:
+        for name in files.names_in(self._folder):
+            if files.is_unfinished(name, first):
+                (self._folder / name).unlink()
+
+    def _fill(self, draft: _Draft, cutoff: Cutoff) -> bool:
+        """Whether there is a whole segment: one is, once the entry behind it is stored."""
+        chain, end_ns, size, group_size = draft.previous_hash, cutoff.time_ns, 0, GROUP_BYTES
+        has_day = False
+        for position, (batch, value) in enumerate(self._stored(draft.first), draft.first):
+            if batch.position != position or size >= SEGMENT_BYTES:  # A restore leaves positions out.
+                return bool(size)
+            if position >= cutoff.position or batch.timestamp_ns >= end_ns:
+                return has_day
+            if not has_day and batch.timestamp_ns >= DAY_NS:  # The no-ops that a log begins with have no time.
+                has_day = True
+                end_ns = min(end_ns, (batch.timestamp_ns // DAY_NS + 1) * DAY_NS)
+            if (chain := chain_hash(chain, batch)) != batch.chain_hash:
+                raise DamagedDataError(f"batch {position} does not continue the hash chain")
+            if group_size >= GROUP_BYTES:
+                self._pause()
+                draft.groups.append([])
+                group_size = 0
+            draft.groups[-1].append(value)
+            size, group_size = size + len(value), group_size + len(value)
+        return False
+
+    def _stored(self, position: int) -> Iterator[tuple[AppliedBatch, bytes]]:
+        while (value := self._db.batch(position)) is not None:
+            yield decode_batch(value), value
+            position = self._store.stored_from(position + 1)
+
+    def _check_rules(self) -> None:
+        """Under later rules no node talks to a program of release 0.1.0, so none is sent a ledger with an archive."""
+        if self._db.document(ruleset.KIND, ruleset.KEY) is None:
+            raise NotMovedError("a node may still run release 0.1.0, which cannot read an archive: upgrade all first")
+
+    def _write(self, draft: _Draft) -> Segment:
+        self._check_rules()
+        segment, contents = self._encode(draft)
+        self._check_room(sum(map(len, contents)))
+        try:
+            for file, content in zip(segment.files, contents, strict=True):
+                files.write(self._folder, file.name, content)
+                self._pause()
+            self._read_back(segment, draft)
+        except Exception:
+            self._remove_unfinished(draft.first)
+            raise
+        return segment
+
+    def _encode(self, draft: _Draft) -> tuple[Segment, list[bytes]]:
+        # Only a node with an archive loads pyarrow.
+        from node.storage.archive.entries import EntriesWriter
+        from node.storage.archive.tables import TablesWriter
+
+        values = [value for group in draft.groups for value in group]
+        key = secrecy.key_of(values)
+        entries, tables = EntriesWriter(draft.first, draft.previous_hash, key), TablesWriter(self._store.first_seen)
+        for group in draft.groups:
+            entries.add_group(group)
+            tables.add(group)
+            self._pause()
+        contents = {"entries": entries.content(), **tables.contents()}
+        first, last, time_ns = draft.first, draft.first + len(values) - 1, timestamp_of(values[-1])
+        made = [files.described(files.name_of(name, time_ns, first, last), data) for name, data in contents.items()]
+        segment = Segment(
+            first=first,
+            last=last,
+            first_time_ns=timestamp_of(values[0]),
+            last_time_ns=time_ns,
+            chain_hash=chain_hash_of(values[-1]),
+            commands_key=key,
+            files=tuple(made),
+            group_firsts=tuple(entries.group_firsts),
+            group_digests=tuple(entries.group_digests),
+            files_total=len(made) + (draft.previous.files_total if draft.previous else 0),
+            bytes_total=sum(file.size for file in made) + (draft.previous.bytes_total if draft.previous else 0),
+        )
+        return segment, list(contents.values())
+
+    def _check_room(self, size: int) -> None:
+        """Twice the reserve stays free: a move must not bring the node to where it refuses payments."""
+        free, needed = free_bytes(self._folder.parent), size + 2 * self._reserve_bytes
+        if free < needed:
+            raise NotMovedError(f"{self._folder} has no room: {needed >> 20:,} MiB must be free, {free >> 20:,} are")
+
+    def _read_back(self, segment: Segment, draft: _Draft) -> None:
+        self._check_files(segment)
+        for number, values in enumerate(draft.groups):
+            group = self._db.archive.group(segment, number)
+            if [group.batch(position) for position in group.positions] != values:
+                raise NotMovedError(f"{segment.files[0].name} does not give back the entries that were written")
+            self._pause()
+
+    def _check_files(self, segment: Segment) -> None:
+        for file in segment.files:
+            files.read(self._folder, file)
+
+    def _delete(self, segment: Segment) -> None:
+        while self._db.still_has(segment.last):
+            self._pause()
+            self._check_room(0)
+            self._db.delete_archived(DELETED_AT_ONCE_MAX)

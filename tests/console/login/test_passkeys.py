@@ -1,0 +1,137 @@
+"""Passkeys, with an authenticator of a few lines."""
+
+import hashlib
+import html
+import json
+import re
+import secrets
+
+import cbor2
+import pytest
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from webauthn.helpers import bytes_to_base64url as encoded
+
+from console.access.login_throttle import LoginThrottle
+from console.limits import PASSKEYS_MAX
+from tests.console.access.invited import PASSWORD, is_inside
+
+URL, REFUSED = "http://localhost:7171", "This passkey was not accepted"
+SITE = hashlib.sha256(b"localhost").digest()
+
+
+class Authenticator:
+    def __init__(self):
+        self.id, self.key, self.uses = secrets.token_bytes(16), ec.generate_private_key(ec.SECP256R1()), 0
+
+    def make(self, client, public=None, **changes):
+        point = self.key.public_key().public_numbers()
+        public = {1: 2, 3: -7, -1: 1, -2: point.x.to_bytes(32), -3: point.y.to_bytes(32)} if public is None else public
+        data = SITE + b"\x41" + bytes(20) + len(self.id).to_bytes(2) + self.id + cbor2.dumps(public)
+        attested = cbor2.dumps({"fmt": "none", "attStmt": {}, "authData": data} | changes)
+        return self.answer(clientDataJSON=asked(client, "create"), attestationObject=attested)
+
+    def show(self, client, origin=URL):
+        self.uses += 1
+        data, question = SITE + b"\1" + self.uses.to_bytes(4), asked(client, "get", origin)
+        signature = self.key.sign(data + hashlib.sha256(question).digest(), ec.ECDSA(hashes.SHA256()))
+        return self.answer(clientDataJSON=question, authenticatorData=data, signature=signature)
+
+    def answer(self, **parts):
+        response = {name: encoded(part) for name, part in parts.items()}
+        return json.dumps(
+            {"id": encoded(self.id), "rawId": encoded(self.id), "type": "public-key", "response": response}
+        )
+
+
+def asked(client, kind, origin=URL):
+    options = json.loads(html.unescape(re.search('data-options="([^"]+)"', client.last.text)[1]))
+    return json.dumps({"type": f"webauthn.{kind}", "challenge": options["challenge"], "origin": origin}).encode()
+
+
+def begun_with(key, person):
+    person.open_invitation()
+    person.choose(code="", passkey=key.make(person.client))
+    return person
+
+
+@pytest.fixture
+def key():
+    return Authenticator()
+
+
+@pytest.fixture
+def amina(served, invite, key):
+    return begun_with(key, invite(served, url=URL))
+
+
+def test_a_passkey_takes_the_place_of_the_codes(amina, key):
+    client = amina.give_password()
+    assert "This code is wrong" in client.post("/login/second", code=amina.code(1))
+    shown = key.show(client)
+    client.post("/login/second", passkey=shown)
+    assert is_inside(client)
+    assert REFUSED in amina.give_password().post("/login/second", passkey=shown)
+    client, key.uses = amina.give_password(), 0
+    assert REFUSED in client.post("/login/second", passkey=key.show(client))  # a copy, whose count is behind
+
+
+def test_a_passkey_is_of_one_person_one_site_and_one_invitation(served, invite, amina, key):
+    other, forged = Authenticator(), Authenticator()
+    assert is_inside(begun_with(other, invite(served, "baraka", url=URL)).client)
+    client, forged.id = amina.give_password(), key.id
+    for shown, origin in ((other, URL), (forged, URL), (key, "http://localhost:7172")):
+        assert REFUSED in client.post("/login/second", passkey=shown.show(client, origin))
+    client = begun_with(Authenticator(), invite(served, url=URL)).give_password()
+    assert REFUSED in client.post("/login/second", passkey=key.show(client))
+
+
+@pytest.mark.usefixtures("amina")
+def test_a_passkey_that_cannot_be_kept_does_not_use_up_the_invitation(served, invite, key):
+    baraka = begun_with(key, invite(served, "baraka", url=URL))
+    assert REFUSED in baraka.client.last.text
+    assert is_inside(baraka.begin().log_in())
+
+
+def test_more_passkeys_need_the_password_and_have_a_limit(amina):
+    def add(proof=PASSWORD):
+        return amina.client.post("/me/passkey", proof=proof, passkey=Authenticator().make(amina.client))
+
+    amina.client.get("/me")
+    assert "The password is wrong" in add("wrong")
+    for count in range(2, PASSKEYS_MAX + 1):
+        assert f"Passkeys: {count}" in add()
+    assert f"You have {PASSKEYS_MAX} passkeys already" in add()
+
+
+def test_an_address_is_offered_no_passkey(served, invite):
+    assert "passkey" not in invite(served).open_invitation()
+
+
+def test_rubbish_is_no_passkey(served, amina, key):
+    def rubbish(kind):
+        yield from ("x", "null", "[]", "{}", "[" * 5_000, '{"id": "a", "rawId": "a", "response": {}}')
+        for part in (b"", b"\xff", b"[]", b"1", b'{"type": 1, "challenge": 1, "origin": 1}', cbor2.dumps({"fmt": 1})):
+            rest = {"attestationObject": part, "authenticatorData": part, "signature": part}
+            yield key.answer(clientDataJSON=part, **rest)
+            yield key.answer(clientDataJSON=asked(client, kind), **rest)
+
+    def odd_makings():
+        for public in (1, [], {}, {1: 2, 3: -7}, {1: 2, 3: -7, -1: 1, -2: b"a", -3: b"b"}):
+            yield Authenticator().make(client, public)
+        for form in ("packed", "tpm", "apple", "fido-u2f", "android-key", "android-safetynet"):
+            for statement in (1, {"sig": 1, "alg": -7, "x5c": [b"a"], "response": 1, "ver": "1"}):
+                yield Authenticator().make(client, fmt=form, attStmt=statement)
+        for data in (1, "a" * 40, SITE + b"\xc1" + bytes(30)):
+            yield Authenticator().make(client, authData=data)
+
+    client = amina.client
+    client.get("/me")
+    for made in (rubbish("create"), odd_makings()):
+        for one in made:
+            assert REFUSED in client.post("/me/passkey", proof=PASSWORD, passkey=one), one
+    client = amina.give_password()
+    for one in rubbish("get"):
+        served.parts.tries = LoginThrottle()
+        assert REFUSED in client.post("/login/second", passkey=one), one
+    assert not is_inside(client)

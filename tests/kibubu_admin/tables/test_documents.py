@@ -1,0 +1,70 @@
+"""Tariffs and tiers from a spreadsheet, and TOML as Windows saves it, mean to a node what plain TOML means."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from kibubu_admin.tables.documents import read_document
+from kibubu_process import config
+from kibubu_tables.problems import TableError
+from node.ledger.tiers import parse_tiers
+from node.payments.tariffs import load_tariffs, tariff_of
+from tests.kibubu_tables.savings import SAVINGS, saved
+
+TARIFF = """kind,from,to,fee,business fee,currency,date,excise,name
+Send money,101,5000,7.50,,ngn,13/04/2027,15%,Été
+,1,100,Free,,,,,
+pay_bill,1,5000,5,2,,,,
+Commission cash-out,50,5000,4,,,,,"""
+TARIFF_TOML = """name = "Été"
+currency = "NGN"
+ledger = 566
+effective_date = 2027-04-13
+utc_offset_minutes = 60
+excise_percent = 15
+send_money.bands = [[1, 100, 0], [101, 5000, "7.50"]]
+pay_bill = {bearer = "shared", bands = [[1, 5000, 5, 2]]}
+commission.cash_out.bands = [[50, 5000, 4]]
+"""
+TIERS = "tier,name,currency,daily limit,minimum\n1,Basic,KES,500000,0.50\n2,Full,UGX,no limit,"
+TIERS_TOML = b"""tier = [
+{number = 1, name = "Basic", currency = "KES", utc_offset_minutes = 180, day = 500000, payment_minimum = "0.50"},
+{number = 2, name = "Full", currency = "UGX", utc_offset_minutes = 180}]"""
+
+
+@pytest.mark.parametrize("way", SAVINGS)
+def test_every_way_of_saving(tmp_path: Path, way: str) -> None:
+    assert tariff_of(read_document("tariff", saved(tmp_path, TARIFF, way)).body, "") == tariff_of(
+        TARIFF_TOML.encode(), ""
+    )
+    assert parse_tiers(read_document("tiers", saved(tmp_path, TIERS, way)).body) == parse_tiers(TIERS_TOML)
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "said"),
+    [
+        ("tariff", TARIFF.replace("13/04", "03/04"), "line 2, effective_date: '03/04/2027' may be"),
+        ("tariff", TARIFF.replace("15%", ""), "excise_percent: missing"),
+        ("tariff", TARIFF.replace("Free", ""), "line 3, fee: '' is no amount"),
+        ("tariff", TARIFF.replace("Free,,", "0,,KES"), "line 3, currency: must be 'NGN' as above"),
+        ("tariff", TARIFF.replace("pay_bill", "name"), "line 4, kind: "),
+        ("tiers", TIERS.replace("daily", "dayly"), "column 'dayly limit' holds numbers and is none of ours"),
+    ],
+)
+def test_a_mistake_names_its_line_and_column(tmp_path: Path, kind: str, text: str, said: str) -> None:
+    with pytest.raises(TableError, match=said):
+        read_document(kind, saved(tmp_path, text))
+
+
+class Named(config.Table, frozen=True):
+    name: str
+
+
+@pytest.mark.parametrize("way", ["plain", "utf-8-sig", "utf-16", "utf-16-be"])
+def test_toml_as_windows_saves_it_under_any_name(tmp_path: Path, way: str) -> None:
+    path = saved(tmp_path, TARIFF_TOML, way)
+    assert read_document("tariff", path).body == TARIFF_TOML.encode()
+    with config.reading(path, Named) as settings:
+        assert settings.name == load_tariffs(path).dated[0].name == "Été"
