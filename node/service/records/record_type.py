@@ -1,0 +1,128 @@
+"""Declares a type of replicated record, and reads and writes its records.
+
+    REPEAT_RULE = RecordType("repeat-rule", NUMBER_KEY, DECIMAL)
+
+    window_s = REPEAT_RULE.read(store, account)
+    command = REPEAT_RULE.put(account, 120, request_id=request_id, author=person)
+
+Versions of a record count from 1, and all of them are kept. Declare each type at the top level of a module, and add its
+name to tests/architecture/record_names.txt.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterator
+from typing import Generic, TypeVar
+
+from kibubu.raft.v1 import raft_pb2
+from msgspec import Struct
+
+from node.ledger.documents import KIND_FORM
+from node.ledger.history import Document
+from node.service.records.codecs import Codec
+from node.storage.books.ledger_reader import DOCUMENTS_PAGE_MAX, LedgerReader
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class RecordVersion(Struct, Generic[V], frozen=True, gc=False):
+    """One stored version of a record. The body is decoded each time that `value` is read."""
+
+    key: str
+    version: int
+    body: bytes
+    author: str
+    position: int
+    timestamp_ns: int
+    _codec: Codec[V]
+
+    @property
+    def value(self) -> V:
+        return self._codec.decode(self.body)
+
+
+class RecordType(Generic[K, V]):
+    """A stored name with the encoding of its keys and bodies. The codec holds the format version."""
+
+    def __init__(self, name: str, key: Callable[[K], str], codec: Codec[V], author: str = "kibubu") -> None:
+        if not KIND_FORM.fullmatch(name):
+            raise ValueError(f"name: must match {KIND_FORM.pattern}, is {name!r}")
+        self.name, self.key, self.codec, self.author = name, key, codec, author
+        self.encode, self.decode = codec.encode, codec.decode
+
+    def read(self, store: LedgerReader, key: K) -> V | None:
+        """Return the current value, or None if the record does not exist."""
+        document = store.document(self.name, self.key(key))
+        return None if document is None else self.decode(document.body)
+
+    def version(self, store: LedgerReader, key: K) -> int:
+        """Return the current version number, or 0 if the record does not exist."""
+        document = store.document(self.name, self.key(key))
+        return 0 if document is None else document.version
+
+    def newest(self, store: LedgerReader, key: K) -> RecordVersion[V] | None:
+        """Return the current value together with its version, author and time."""
+        document = store.document(self.name, self.key(key))
+        return None if document is None else self._typed(document)
+
+    def at(self, store: LedgerReader, key: K, version: int) -> RecordVersion[V]:
+        """Return one version, which must exist."""
+        return self._typed(store.document_versions(self.name, self.key(key), version + 1, 1)[0])
+
+    def versions(
+        self, store: LedgerReader, key: K, before_version: int = 0, limit: int = DOCUMENTS_PAGE_MAX
+    ) -> list[RecordVersion[V]]:
+        """Return the versions below `before_version`, newest first. With 0, the list starts at the current version."""
+        return [*map(self._typed, store.document_versions(self.name, self.key(key), before_version, limit))]
+
+    def page(self, store: LedgerReader, after_key: str = "", limit: int = DOCUMENTS_PAGE_MAX) -> list[RecordVersion[V]]:
+        """Return the current versions of the records that follow `after_key`, in the order of their stored keys."""
+        return [*map(self._typed, store.documents(self.name, after_key, limit))]
+
+    def pages(self, store: LedgerReader, after_key: str = "") -> Iterator[list[RecordVersion[V]]]:
+        """Yield all records after `after_key`, a page at a time."""
+        while page := self.page(store, after_key):
+            yield page
+            after_key = page[-1].key
+
+    def put(
+        self,
+        key: K,
+        value: V,
+        *,
+        request_id: bytes | int | None = None,
+        author: str | None = None,
+        replaces_version: int | None = None,
+    ) -> raft_pb2.Command:
+        """Return the command that writes one record, for a log entry that the caller builds.
+
+        The request ID makes the write idempotent. By default it is a hash of the write, so the ledger applies identical
+        writes once. The ledger refuses the write if `replaces_version` is given and is not the current version.
+        """
+        author = self.author if author is None else author
+        command = put_command(self.name, self.key(key), self.encode(value), author, replaces_version)
+        if request_id is None:
+            content = command.put_document.SerializeToString(deterministic=True)
+            request_id = hashlib.blake2b(content, digest_size=16).digest()
+        command.request_id = request_id.to_bytes(16, "big") if isinstance(request_id, int) else request_id
+        return command
+
+    def written_by(self, command: raft_pb2.Command) -> V | None:
+        """Return the value that a command writes, or None if it writes no record of this type."""
+        put = command.put_document
+        return self.decode(put.body) if put.kind == self.name else None
+
+    def _typed(self, one: Document) -> RecordVersion[V]:
+        return RecordVersion(one.key, one.version, one.body, one.author, one.position, one.timestamp_ns, self.codec)
+
+
+def put_command(name: str, key: str, body: bytes, author: str, replaces_version: int | None) -> raft_pb2.Command:
+    """Return a command without a request ID. Only this package may call it."""
+    command = raft_pb2.Command()
+    put = command.put_document
+    put.kind, put.key, put.body, put.author = name, key, body, author
+    if replaces_version is not None:
+        put.replaces_version = replaces_version
+    return command

@@ -1,0 +1,105 @@
+"""Collects reads and writes of records for one log entry."""
+
+from __future__ import annotations
+
+import os
+
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.documents import BODY_BYTES_MAX
+from node.service.records.record_type import K, RecordType, V, put_command
+from node.service.rpc.admission import Admission
+from node.storage.books.ledger_reader import LedgerReader
+
+_Name = tuple[str, str]  # of the record type, and the stored key
+_Version = tuple[int, bytes | None]  # the number and the body; (0, None) if the record does not exist
+
+
+class Transaction:
+    """Reads see the transaction's own writes. The ledger refuses a write if the record has changed since it was read.
+
+    The ledger checks each write separately, and still applies the others. Several writes are therefore atomic only if
+    nothing else writes those records meanwhile, which a `Writer` ensures. With `checks_versions=False`, writes are
+    unconditional and need no read.
+    """
+
+    COMMAND_BYTES = 160  # the most that a command adds to its body
+
+    def __init__(self, store: LedgerReader, now_ns: int, author: str, *, checks_versions: bool = True) -> None:
+        self.now_ns = now_ns
+        self.size_bytes = 0
+        self._store, self._author, self._checks_versions = store, author, checks_versions
+        self._newest: dict[_Name, _Version | None] = {}
+        self._writes: list[tuple[_Name, _Version | None, int, bytes]] = []  # name, what it replaced, version, body
+        self._written: set[_Name] = set()
+
+    def read(self, record_type: RecordType[K, V], key: K) -> V | None:
+        body = self._current((record_type.name, record_type.key(key)))[1]
+        return None if body is None else record_type.decode(body)
+
+    def version(self, record_type: RecordType[K, V], key: K) -> int:
+        """Return the record's version including this transaction's writes, or 0 if it does not exist."""
+        return self._current((record_type.name, record_type.key(key)))[0]
+
+    def put(self, record_type: RecordType[K, V], key: K, value: V) -> None:
+        """Write a record. Of several puts to one key, only the last becomes a version."""
+        name = record_type.name, record_type.key(key)
+        self._write(name, record_type.encode(value), name not in self._written)
+
+    def put_if_changed(self, record_type: RecordType[K, V], key: K, value: V) -> None:
+        name, body = (record_type.name, record_type.key(key)), record_type.encode(value)
+        if body != self._current(name)[1]:
+            self._write(name, body, name not in self._written)
+
+    def append(self, record_type: RecordType[K, V], key: K, value: V) -> None:
+        """Write a new version of a record, even if this transaction has written one already."""
+        self._write((record_type.name, record_type.key(key)), record_type.encode(value), True)
+
+    def savepoint(self) -> int:
+        """Return the number of writes so far, for `rollback`."""
+        return len(self._writes)
+
+    def rollback(self, savepoint: int) -> None:
+        """Discard the writes that were made since the savepoint."""
+        if len(self._writes) > savepoint:
+            for name, before, _, _ in reversed(self._writes[savepoint:]):
+                self._newest[name] = before
+            del self._writes[savepoint:]
+            self._written = {name for name, *_ in self._writes}
+
+    def commands(self) -> list[raft_pb2.Command]:
+        """Return the commands of the log entry.
+
+        A transaction is never applied twice, so its request IDs only have to be new. IDs that begin with the time lie
+        together on disk, whereas each random ID would make a checkpoint write another page.
+        """
+        id_prefix = self.now_ns.to_bytes(8, "big") + os.urandom(6)
+        bodies = {(name, version): body for name, _, version, body in self._writes}
+        commands = list[raft_pb2.Command]()
+        for ((kind, key), version), body in bodies.items():
+            command = put_command(kind, key, body, self._author, version - 1 if self._checks_versions else None)
+            command.request_id = id_prefix + len(commands).to_bytes(2, "big")
+            commands.append(command)
+        return commands
+
+    async def commit(self, admission: Admission) -> bool:
+        """Submit the writes as one log entry, and return whether the ledger accepted all. Raises a ServiceError."""
+        commands = self.commands()
+        return not commands or not any(one.status for one in (await admission.submit(commands=commands)).commands)
+
+    def _current(self, name: _Name) -> _Version:
+        found = self._newest.get(name)
+        if found is None:
+            stored = self._store.document(*name)
+            found = self._newest[name] = (0, None) if stored is None else (stored.version, stored.body)
+        return found
+
+    def _write(self, name: _Name, body: bytes, is_new_version: bool) -> None:
+        if len(body) > BODY_BYTES_MAX:  # the ledger would refuse this write and apply the others
+            raise ValueError(f"a record of the type {name[0]} has {len(body)} bytes; the limit is {BODY_BYTES_MAX}")
+        before = self._current(name) if self._checks_versions else self._newest.get(name)
+        version = (before[0] if before else 0) + is_new_version
+        self._writes.append((name, before, version, body))
+        self._written.add(name)
+        self._newest[name] = version, body
+        self.size_bytes += len(body) + self.COMMAND_BYTES
