@@ -9,6 +9,8 @@ from enum import IntEnum
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 
+BUSINESS_KEYS = ("till", "paybill", "agent")
+
 MERCHANT_KEYS = ("till", "paybill")
 _AGENT = frozenset({int(AccountKind.AGENT)})
 _MERCHANT = frozenset({int(AccountKind.TILL), int(AccountKind.PAYBILL)})

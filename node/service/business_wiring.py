@@ -17,12 +17,12 @@ from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 from node.service.products.bills.presenting import PresentBillKind
 from node.service.products.bulk.api_orders import DecideBatchKind, SubmitBatchKind
-from node.service.products.business_accounts.orders import ChangeAccountKind, RegisterCustomerKind
 from node.service.products.business_payments.notices import NoticeKind, RefusedKind
 from node.service.products.business_payments.pay import PayKind
 from node.service.products.business_payments.paying import Paying
 from node.service.products.business_payments.quotations import QuotationKind
 from node.service.products.business_payments.reverse import ReverseKind
+from node.service.products.customers.api_orders import ChangeAccountKind, RegisterCustomerKind
 from node.service.products.customers.decisions import DecisionLog
 from node.service.products.customers.registration_state import Standings
 from node.service.products.mandates.drawing import Drawing

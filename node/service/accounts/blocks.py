@@ -15,6 +15,8 @@ from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.plan import derived_id
 from node.storage.books.ledger_store import LedgerStore
 
+SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
+
 _LOCKED = int(AccountFlag.PIN_LOCKED)
 
 

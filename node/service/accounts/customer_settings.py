@@ -14,8 +14,7 @@ from kibubu_process.settings import between, one_of
 from node.ledger.currencies import CURRENCIES
 from node.ledger.tiers import Tiers
 from node.ledger.usage import TIERS_MAX
-from node.service.accounts.identity import ID_KINDS
-from node.service.products.customers.names import skeleton
+from node.service.accounts.identity import ID_KINDS, skeleton
 
 KIND = "customers"
 MARK_CHARACTERS_MAX = 12

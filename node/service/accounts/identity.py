@@ -8,6 +8,9 @@ from datetime import date
 
 from node.service.limits import AGE_YEARS_MAX, ID_CHARACTERS_MAX, ID_CHARACTERS_MIN, NAME_BYTES_MAX
 
+# Screens and SMS show Hausa's hooked letters as plain ones. Unicode does not decompose them, nor the dotless i.
+_LOOKALIKES = str.maketrans("lvɓɗƙƴø\u0131", "iubdkyoi")
+
 ID_KINDS = ("national_id", "passport", "alien_id", "refugee_id", "voter_card", "driving_licence")
 _BETWEEN = re.compile(r"[\s./-]")
 _ID_NUMBER = re.compile(rf"(?=.*[0-9])[0-9A-Za-z]{{{ID_CHARACTERS_MIN},{ID_CHARACTERS_MAX}}}")
@@ -50,3 +53,8 @@ def read_birth_date(text: str, today: date) -> date | None:
 
 def age_years(born: date, today: date) -> int:
     return today.year - born.year - ((today.month, today.day) < (born.month, born.day))
+
+
+def skeleton(name: str) -> str:
+    """Returns the form in which names are compared: only letters, without case, accents or lookalikes."""
+    return "".join(filter(str.isalpha, unicodedata.normalize("NFKD", name))).casefold().translate(_LOOKALIKES)

@@ -6,9 +6,9 @@ from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutBusinessAccountReque
 from msgspec.structs import replace
 
 from node.ledger.currencies import CURRENCIES
+from node.payments.kinds import BUSINESS_KEYS
 from node.service.api_keys import limits
 from node.service.api_keys.records import BoundAccount, BusinessAccount, StoredKey, hash_of
-from node.service.payments.parties import BUSINESS_KEYS
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore
 

@@ -22,7 +22,7 @@ from node.ledger.records import TRANSFER, TransferFlag
 from node.service.fraud import mode as fraud_mode
 from node.service.fraud import thresholds as fraud_thresholds
 from node.service.fraud.thresholds import thresholds_from, thresholds_in_force
-from node.service.settings.in_force import InForce
+from node.service.records.in_force import InForce
 from node.service.transfers.reservation_owners import Marks, whole_chains
 from node.storage.books.ledger_store import LedgerStore
 

@@ -16,7 +16,7 @@ from kibubu_client.phones import REGION_OF, country_of
 from kibubu_process.country_clock import HOME, Clock, clock_of
 from node.ledger.features import FIRST_PIN_NS
 from node.ledger.statuses import FraudDecision
-from node.service.settings.in_force import InForce
+from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "fraud_rules", "all"  # of the document

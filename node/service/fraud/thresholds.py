@@ -17,7 +17,7 @@ from node.ledger.fraud_costs import FIRST_COSTS, Costs, costs_from
 from node.ledger.statuses import Answer
 from node.service.fraud import mode
 from node.service.fraud.rules import FraudRules
-from node.service.settings.in_force import InForce
+from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "fraud_thresholds", "all"

@@ -17,11 +17,11 @@ from node.service.operations.content_hashes import content_hash_of, is_repeat
 from node.service.operations.kinds import OrderKind
 from node.service.operations.lifecycle import Life, Round
 from node.service.operations.operation_ids import OperationIds, has_secret
+from node.service.operations.parties import shown_to
 from node.service.operations.refusals import RefusedError
 from node.service.operations.rounds import Rounds
 from node.service.payments.claims import Claims
 from node.service.payments.view import LedgerView
-from node.service.products.mandates.store import shown_to
 from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from kibubu.business.v1.accounts_pb2 import Consent
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_UNAUTHENTICATED, Credential, Party
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_REVERSE, Key, KeyAccount, Right
 from kibubu.business.v1.operations_pb2 import Operation
 
 from kibubu_client.phones import normalised
 from node.ledger.currencies import CURRENCIES
+from node.payments.kinds import BUSINESS_KEYS
 from node.service.api_keys.keys import Keys
 from node.service.operations.operation_limits import NUMBER_CHARACTERS_MAX
 from node.service.operations.refusals import RefusedError
-from node.service.payments.parties import BUSINESS_KEYS
 from node.service.payments.view import LedgerView
 
 CREDENTIAL = "credential"  # the field of every refusal that is about the key itself
@@ -100,3 +101,10 @@ def party_of(view: LedgerView, account: int) -> Party:
         if number := view.parties.handle_of(account, kind):
             return Party(kind=kind, number=number, name=view.parties.name_of(account), account_number=account)
     return Party(account_number=account)
+
+
+def shown_to(key: Key, consent: Consent) -> Consent:
+    """A code is cash at any agent, so it is taken out for a key that could not redeem it itself."""
+    if RIGHT_COLLECT not in key.rights:
+        consent.code = ""
+    return consent

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS, PAY_REQUEST_OF_BILLER, REMITTANCE, KindTerms
+from node.payments.plan import content_hash
 from node.service.payments.long_references import beginning
 from node.service.payments.order import Order, Posting, Request
 from node.service.payments.view import LedgerView
-from node.service.products.pay_requests.requests import operation_hash
 from node.service.products.remittances import orders
 from node.service.products.reversals import orders as reversals
 
@@ -86,3 +86,16 @@ def _reversal(view: LedgerView, operation: Operation, payment_id: int) -> Order 
     order = reversals.reverse(view, Request(payment_id, terms, payment))
     is_foreign = isinstance(order, Order) and order.signer_account != operation.account_number
     return PaymentStatus.PAYER_NOT_FOUND if is_foreign else order
+
+
+def operation_hash(operation: Operation) -> int:
+    """Returns `payment_hash(request_of(operation), 0)` without building the request."""
+    made = operation.transaction
+    return request_payment_hash(operation.operation_id, made.payer.number, 0, made.currency, beginning(made.reference))
+
+
+def request_payment_hash(
+    pay_request_id: bytes, payer_msisdn: str, amount_minor: int, currency: str, reference: str
+) -> int:
+    number = f"{int.from_bytes(pay_request_id, 'big'):032x}"
+    return content_hash(PaymentKind.PAY_REQUEST, payer_msisdn, number, amount_minor, currency, reference)

@@ -7,7 +7,7 @@ from phonenumbers import country_code_for_region
 
 from kibubu_client.phones import REGION_OF, normalised
 from node.ledger.currencies import CURRENCIES
-from node.service.payments.parties import BUSINESS_KEYS
+from node.payments.kinds import BUSINESS_KEYS
 from node.service.payments.view import LedgerView
 
 _CALLING_CODES = {currency: str(country_code_for_region(region)) for currency, region in REGION_OF.items()}

@@ -10,13 +10,12 @@ from kibubu_client.phones import normalised
 from node.ledger.columns import AccountKind, Column
 from node.ledger.history import Profile
 from node.payments import billers
-from node.payments.kinds import KindTerms
+from node.payments.kinds import BUSINESS_KEYS, KindTerms
 from node.payments.tariffs import Tariffs
 from node.service.fraud.rules import Listed
 from node.service.limits import HANDLES_REMEMBERED_MAX, NAMES_REMEMBERED_MAX
 from node.storage.books.ledger_store import LedgerStore
 
-BUSINESS_KEYS = ("till", "paybill", "agent")
 _INTERNAL = range(AccountKind.ISSUANCE, AccountKind.OTHER)
 
 

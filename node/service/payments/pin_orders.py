@@ -19,7 +19,6 @@ from node.payments.plan import content_hash, derived_id
 from node.service.accounts.notices import notice_command
 from node.service.payments.order import OK, Order, Signing
 from node.service.payments.view import LedgerView
-from node.service.products.pay_requests.requests import PayRequests
 
 
 def check_balance(view: LedgerView, request_id: int, msisdn: str, currency: str) -> Order | PaymentStatus:
@@ -44,19 +43,6 @@ def pin_of_retry(view: LedgerView, order: Order, pin: str) -> Order:
         lambda key: derived_id(order.payment_id, f"again {pin_rules.verifier(key, signer, pin).hex()}")
     )
     return Order(number, PIN_ALONE, order.ledger, order.content_hash, signer, signer)
-
-
-def pin_of_merchant(view: LedgerView, request: payments_pb2.PayRequest) -> Order | PaymentStatus:
-    """Under a request to pay: compared, counted and logged once for each request's id."""
-    account = PayRequests(view).merchant_account(request)
-    if not account:
-        return PaymentStatus.PAYEE_NOT_FOUND
-    number = derived_id(int.from_bytes(request.pay_request_id, "big"), "signed")
-    content = content_hash(
-        CHECK_BALANCE.kind, request.merchant, request.payer_msisdn, request.amount_minor, request.currency,
-        request.reference,
-    )  # fmt: skip
-    return Order(number, PIN_ALONE, view.tariffs.ledger_of(request.currency), content, account, account)
 
 
 def pin_change(request: payments_pb2.ChangePinRequest, account: int, key: bytes) -> raft_pb2.Command:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from kibubu_client.phones import normalised
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.ledger.statuses import PaymentStatus
-from node.payments.kinds import KindTerms
+from node.payments.kinds import AIRTIME_WAITS_S, KindTerms
 from node.payments.plan import content_hash
-from node.service.payments.order import OK, Order, Request
+from node.service.payments.order import OK, Order, Posting, Request
 from node.service.payments.view import LedgerView
+
+RESERVED_AIRTIME = Posting(waits_s=AIRTIME_WAITS_S, waits_as=PaymentStatus.PROVIDER_HAS_NOT_ANSWERED)
 
 
 def pay(view: LedgerView, request: Request) -> Order | PaymentStatus:

@@ -13,7 +13,7 @@ from node.service.payments.history import PaymentPast
 from node.service.payments.name_lookups import NameLookups
 from node.service.payments.parties import PaymentParties
 from node.service.payments.repeats import Repeats
-from node.service.settings.in_force import InForce
+from node.service.records.in_force import InForce
 from node.service.settings.key_ring import KeyRing, KeySource
 from node.storage.books.ledger_store import LedgerStore
 
@@ -46,3 +46,8 @@ class LedgerView:
     def pin_key(self) -> bytes:
         """For what is made now. What was made earlier is checked by the ring."""
         return self.key_ring.current
+
+
+def moment_ns(view: LedgerView) -> int:
+    """A time that no applied entry is after, and every entry still to be made is."""
+    return max(view.time_ns() - 1, view.store.last_timestamp_ns)

@@ -13,8 +13,8 @@ from weakref import WeakSet
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag
-from node.service.api_keys.records import StoredKey
 
+API_KEY_RECORD = "api_key"  # the name of the record type, which is declared in a higher layer
 ANY_KEY = -1  # stands for every account that pays by API key, whichever key has changed
 _LOCKED = int(AccountFlag.PIN_LOCKED)
 _ALWAYS = frozenset({"block_account", "set_pin_verifier", "set_sim_swap_time", "remove_handle"})
@@ -25,7 +25,7 @@ def accounts_revoked_by(commands: Iterable[raft_pb2.Command]) -> set[int]:
     for command in commands:
         action = command.WhichOneof("action")
         if action == "put_document":
-            if command.put_document.kind == StoredKey.KIND and command.put_document.replaces_version:
+            if command.put_document.kind == API_KEY_RECORD and command.put_document.replaces_version:
                 accounts.add(ANY_KEY)
         elif action and (action in _ALWAYS or (command.change_flags.add | command.set_flags.flags) & _LOCKED):
             accounts.add(getattr(command, action).account_number)

@@ -18,10 +18,10 @@ from node.service.api_keys.keys import Keys
 from node.service.limits import WINDOW_BYTES_MAX
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
+from node.service.operations.statement_entries import get_entry, list_entries
 from node.service.products.bills.reading import Bills
 from node.service.products.bulk.api_reading import get_batch
-from node.service.products.business_accounts.entries import get_entry, list_entries
-from node.service.products.business_accounts.holders import Holders
+from node.service.products.customers.api_holders import Holders
 from node.service.products.customers.registration_state import Standings
 from node.service.products.mandates.managing import BusinessConsents
 from node.service.products.mandates.reading import get_consent, list_consents

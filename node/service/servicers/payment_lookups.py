@@ -11,22 +11,21 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import layout
 from node.ledger.statuses import CommandStatus, PaymentStatus
-from node.payments.kinds import PIN_ALONE
+from node.payments.kinds import BUSINESS_KEYS, PIN_ALONE
 from node.payments.plan import content_hash
 from node.payments.receipts import place_of
 from node.service.limits import HABITS_IN_CALL_MAX, PAYMENTS_IN_CALL_MAX, REPEAT_WINDOW_S_MAX
 from node.service.payments import repeats
 from node.service.payments.number_types import identity_of
 from node.service.payments.order import OK, Order
-from node.service.payments.parties import BUSINESS_KEYS
 from node.service.payments.payees import saved_billers
 from node.service.payments.payees.cpu_budget import Budget
 from node.service.payments.payees.history_cache import Trails
 from node.service.payments.payees.recent_payees import Payees
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stored import StoredPayments
-from node.service.payments.view import LedgerView
-from node.service.products.customers.profiles import moment_ns, profile_of
+from node.service.payments.view import LedgerView, moment_ns
+from node.service.products.customers.profiles import profile_of
 from node.service.products.customers.registration_state import Standings
 from node.service.products.reversals import disputes
 from node.service.products.reversals.reversible_payments import PaymentReturns

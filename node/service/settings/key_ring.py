@@ -5,6 +5,7 @@ The file says which keys there are, the ledger's document since when each is in 
 
 from __future__ import annotations
 
+import hmac
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
@@ -102,3 +103,8 @@ class KeyRing:
             begins_ns = {named[one.body]: one.timestamp_ns for one in versions if one.body in named}
             self._begun = state, begins_ns
         return begins_ns
+
+
+def keyed_hash(key: bytes, *parts: bytes) -> bytes:
+    framed = b"".join(len(part).to_bytes(4, "big") + part for part in parts)
+    return hmac.digest(key, b"customers" + framed, "sha256")[:16]

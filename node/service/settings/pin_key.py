@@ -17,9 +17,9 @@ from kibubu_process.pin_key_file import PIN_KEY_METRIC, fingerprint_of, keys_in
 from node.consensus.contract import Consensus
 from node.payments.plan import derived_id
 from node.service.background import repeat
+from node.service.records.in_force import InForce
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
-from node.service.settings.in_force import InForce
 from node.service.settings.key_ring import KEY, KIND, KeyRing, KeySource
 from node.storage.books.ledger_store import LedgerStore
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from cryptography import x509
 
-from node.service.settings.in_force import InForce
+from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "refused_certificates", "all"

@@ -7,7 +7,7 @@ import tomllib
 import msgspec
 
 from node.service.limits import STATEMENT_ISSUER_CHARACTERS_MAX
-from node.service.settings.in_force import InForce
+from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
 KIND, KEY = "statements", "all"

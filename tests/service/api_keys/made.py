@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
+from node.payments.kinds import BUSINESS_KEYS
 from node.service.accounts.customer_records import Record, read
 from node.service.api_keys.limits import REQUESTS_PER_S_MAX
 from node.service.api_keys.records import BoundAccount, BusinessAccount, SecretOwner, StoredKey, hash_of, putting
-from node.service.payments.parties import BUSINESS_KEYS
 from tests.service.one_node import OneNode
 
 ALL_RIGHTS = tuple(Right.values()[1:])

@@ -15,7 +15,7 @@ from node.ledger.currencies import BY_NUMBER
 from node.ledger.history import AppliedBatch
 from node.ledger.records import OutcomeFlag, Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.kinds import KINDS
+from node.payments.kinds import BUSINESS_KEYS, KINDS
 from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_EVENTS_IN_PAGE_MAX
 from node.service.outputs.feed import plain, whole
 from node.service.outputs.feed.allowance import can_send_minor
@@ -23,7 +23,6 @@ from node.service.outputs.feed.notices import notices_in
 from node.service.outputs.feed.shards import WHOLE, Shard
 from node.service.payments import manual_debits
 from node.service.payments.history import id_of
-from node.service.payments.parties import BUSINESS_KEYS
 from node.service.payments.stops import number_of
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView

@@ -12,8 +12,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import CommandStatus
-from node.service.accounts.customer_records import Answer
-from node.service.accounts.notices import customer_notice
+from node.service.accounts.customer_records import Answer, decoded
 from node.service.operations import stored
 from node.service.payments.manual_debits import ManualDebit, debits_in
 from node.service.payments.view import LedgerView
@@ -92,3 +91,19 @@ def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: Ledger
     if msisdn and (currency := BY_NUMBER.get(int(view.store.columns[number, Column.LEDGER]))):
         event.currency = currency.letters
     return event
+
+
+def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.AccountEvent | None:
+    """Of an Answer's document."""
+    notice = decoded(put.body, Answer).notice
+    if notice is None:
+        return None
+    return feed_pb2.AccountEvent(
+        account_number=notice.account,
+        change=feed_pb2.AccountChange.ValueType(notice.change),
+        # As of now: a number that has left its account is somebody else's.
+        msisdn=view.parties.handle_of(notice.account, "msisdn") if notice.account else notice.msisdn,
+        language=view.parties.language_of(notice.account) or notice.language,
+        due_time_ns=notice.due_time_ns,
+        currency=notice.currency,
+    )

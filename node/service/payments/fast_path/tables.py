@@ -12,8 +12,8 @@ from node.payments.by_column import bands_of
 from node.payments.kinds import AIRTIME_BY_PROVIDER, KINDS, KindTerms
 from node.payments.tariffs import Tariff
 from node.service.payments.order import Posting
+from node.service.payments.plain_orders import RESERVED_AIRTIME
 from node.service.payments.view import LedgerView
-from node.service.products.airtime.orders import RESERVED
 
 _K = PaymentKind
 EVERYDAY = frozenset({_K.SEND_MONEY, _K.PAY_TILL, _K.PAY_BILL, _K.CASH_OUT, _K.BUY_AIRTIME})
@@ -65,7 +65,7 @@ class Tables(dict[tuple[int, str, str], Table | None]):
         if not len(bands) or (terms.kind in tariff.commissions and terms.kind is not _K.CASH_OUT):
             return None  # only a withdrawal's commission goes to the payee
         if terms.kind is _K.BUY_AIRTIME and self._view.airtime_waits:
-            terms, posting = AIRTIME_BY_PROVIDER, RESERVED
+            terms, posting = AIRTIME_BY_PROVIDER, RESERVED_AIRTIME
         stop_s = 0 if terms.only_in_batch else prices.stop_s
         status = PaymentStatus.MAY_STILL_BE_STOPPED if stop_s else posting.waits_as
         first = sum(map(len, self._bands))

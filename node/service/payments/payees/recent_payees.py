@@ -20,8 +20,7 @@ from node.service.limits import LAST_PAYEES_MAX, RECENT_WALK_MAX
 from node.service.payments.history import id_of, payment_id_of, reference_text
 from node.service.payments.payees import saved_billers
 from node.service.payments.payees.history_cache import Trails
-from node.service.payments.view import LedgerView
-from node.service.products.customers.profiles import moment_ns
+from node.service.payments.view import LedgerView, moment_ns
 from node.storage.books.ledger_store import StoredPayment
 
 REPEATABLE = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)

@@ -5,16 +5,15 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from node.ledger.statuses import PaymentStatus
-from node.payments.kinds import AIRTIME_BY_PROVIDER, AIRTIME_WAITS_S
+from node.payments.kinds import AIRTIME_BY_PROVIDER
 from node.service.payments import plain_orders
-from node.service.payments.order import Order, Posting, Request
+from node.service.payments.order import Order, Request
+from node.service.payments.plain_orders import RESERVED_AIRTIME
 from node.service.payments.view import LedgerView
-
-RESERVED = Posting(waits_s=AIRTIME_WAITS_S, waits_as=PaymentStatus.PROVIDER_HAS_NOT_ANSWERED)
 
 
 def buy(view: LedgerView, request: Request) -> Order | PaymentStatus:
     order = plain_orders.pay(view, request)
     if isinstance(order, PaymentStatus) or not view.airtime_waits:
         return order
-    return replace(order, terms=AIRTIME_BY_PROVIDER, posting=RESERVED)
+    return replace(order, terms=AIRTIME_BY_PROVIDER, posting=RESERVED_AIRTIME)

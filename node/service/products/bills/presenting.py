@@ -9,15 +9,13 @@ from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
 
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.service.limits import BILL_DESCRIPTION_CHARACTERS_MAX
-from node.service.operations import parties, records
+from node.service.operations import account_lookup, parties, records
+from node.service.operations.checks import read_day, with_plain_spaces
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import OrderKind
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.products.bills.keys import BILLERS, BILLS, bill_key, business_key
-from node.service.products.business_accounts import account_lookup
-from node.service.products.business_payments.checks import with_plain_spaces
-from node.service.products.mandates.terms import read_day
 
 
 class PresentBillKind(OrderKind):

@@ -12,16 +12,15 @@ from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ, Key
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_BILL
 
 from node.ledger.columns import AccountKind, Column
-from node.service.operations import paging, parties, records
+from node.service.accounts.blocks import SHUT
+from node.service.operations import account_lookup, paging, parties, records
+from node.service.operations.checks import with_plain_spaces
 from node.service.operations.refusals import RefusedError
+from node.service.operations.statement_entries import Statement, list_entries, moves_of
 from node.service.payments.history import id_of
 from node.service.payments.long_references import whole_reference
 from node.service.payments.view import LedgerView
 from node.service.products.bills.keys import BILL, BILLERS, BILLS, PAYMENTS, bill_key, business_key
-from node.service.products.business_accounts import account_lookup
-from node.service.products.business_accounts.entries import Statement, list_entries, moves_of
-from node.service.products.business_payments.checks import with_plain_spaces
-from node.service.products.customers.registration_state import SHUT
 from node.storage.books.ledger_store import StoredPayment
 
 _EVER = pb.Window()

@@ -13,13 +13,12 @@ from kibubu.business.v1.operations_pb2 import Operation, Transaction
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.statuses import PaymentStatus
 from node.service.limits import BULK_REFERENCE_CHARACTERS_MAX
-from node.service.operations import parties, records
+from node.service.operations import account_lookup, parties, records
+from node.service.operations.checks import check_currency, check_possible, with_plain_spaces
 from node.service.operations.draft import Draft
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.batches import TERMS
-from node.service.products.business_accounts import account_lookup
-from node.service.products.business_payments.checks import check_currency, check_possible, with_plain_spaces
 
 PART_ROWS_MAX = 100
 _OUTCOME_BYTES = 500  # that a row gains at most: the parties' names, and a receipt or a refusal

@@ -3,22 +3,17 @@ is. Balances and limits are left to the payment itself, so that asking tells not
 
 from __future__ import annotations
 
-import unicodedata
-
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, Key
 
-from node.ledger.columns import AccountKind, Column
-from node.ledger.currencies import CURRENCIES
+from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.kinds import MERCHANT_KEYS
+from node.payments.kinds import BUSINESS_KEYS, MERCHANT_KEYS
 from node.service.operations import parties
+from node.service.operations.checks import check_currency, with_plain_spaces
 from node.service.operations.operation_limits import REFERENCE_CHARACTERS_MAX
-from node.service.operations.payment_orders import terms_of_transaction
 from node.service.operations.refusals import RefusedError, refused_by
-from node.service.payments.parties import BUSINESS_KEYS
-from node.service.payments.stages.clearance import refusal_of_parties
 from node.service.payments.view import LedgerView
 from node.service.products.pay_requests.requests import EXPIRE_S_MAX
 
@@ -31,7 +26,6 @@ _OF_PURPOSE = {
 }
 _PURPOSES = frozenset(pb.Purpose.values())
 _PERSONAL = ("msisdn", "walletid")
-_FLAGS = int(Column.FLAGS)
 
 
 def find_parties(view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operation, *, has_consent: bool) -> bool:
@@ -103,21 +97,6 @@ def _check_form(view: LedgerView, pay: pb.Pay) -> None:
     check_currency(view, pay.currency)
 
 
-def check_currency(view: LedgerView, currency: str) -> None:
-    if not view.tariffs.ledger_of(currency):
-        error = refused_by(PaymentStatus.CURRENCY_DIFFERS)
-        if currency in CURRENCIES:
-            error.refusal.sentence = f"the operator has no tariff for {currency}, so no payment can be made in it"
-        raise error
-
-
-def with_plain_spaces(text: str) -> str:
-    """Replaces no-break spaces and other Unicode spaces, which web pages produce, by the ordinary space."""
-    if text.isascii():
-        return text
-    return "".join(" " if unicodedata.category(character) == "Zs" else character for character in text)
-
-
 def checked_reference(text: str, length_max: int) -> str:
     """Returns the reference as it is stored and shown. Raises RefusedError."""
     reference = with_plain_spaces(text)
@@ -159,28 +138,3 @@ def kind_of(pay: pb.Pay, transaction: pb.Transaction, *, is_asked: bool) -> Paym
 def _allow(is_allowed: bool, sentence: str) -> None:
     if not is_allowed:
         raise RefusedError(common.REASON_NOT_ALLOWED, "payee", sentence)
-
-
-def check_possible(view: LedgerView, transaction: pb.Transaction, now_ns: int) -> None:
-    """Nobody is asked for a PIN or an approval of what could not be paid."""
-    payer, payee = transaction.payer.account_number, transaction.payee.account_number
-    terms, columns = terms_of_transaction(transaction), view.store.columns
-    if payer == payee:
-        raise refused_by(PaymentStatus.PAYER_IS_PAYEE)
-    if terms.payer_kinds and view.parties.kind_of(payer) not in terms.payer_kinds:
-        raise refused_by(terms.not_of_payer_kind)
-    of_payee = [columns.item(payee, _FLAGS), view.parties.kind_of(payee)]
-    if status := refusal_of_parties(terms, view.store.tiers.rules, columns.item(payer, _FLAGS), of_payee):
-        raise refused_by(status)
-    kind, tariff = (
-        terms.priced_as or terms.kind,
-        view.tariffs.in_force(view.tariffs.ledger_of(transaction.currency), now_ns),
-    )
-    if tariff is None or kind not in tariff.tables:
-        raise refused_by(PaymentStatus.TARIFF_MISSING)
-    if tariff.fee(kind, transaction.amount_minor) is None:
-        error = refused_by(PaymentStatus.AMOUNT_OUTSIDE_TARIFF)
-        if transaction.amount_minor <= tariff.tables[kind].uppers_minor[-1]:
-            small = refused_by(PaymentStatus.AMOUNT_UNDER_TIER_MINIMUM).refusal
-            error.refusal.reason, error.refusal.gsma_code = small.reason, small.gsma_code
-        raise error

@@ -9,16 +9,16 @@ from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, Key
 
 from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.service.accounts.blocks import SHUT
 from node.service.api_keys.keys import Keys
-from node.service.operations import parties, stored
+from node.service.operations import account_lookup, parties, stored
+from node.service.operations.checks import check_possible
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import Consents, Next, OrderKind
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.view import LedgerView
-from node.service.products.business_accounts import account_lookup
 from node.service.products.business_payments import checks, quotations
 from node.service.products.business_payments.paying import Paying, valid_order
-from node.service.products.customers.registration_state import SHUT
 from node.service.products.pay_requests import from_operations
 from node.service.products.pay_requests.requests import PayRequests
 
@@ -48,7 +48,7 @@ class PayKind(OrderKind):
         if is_asked and not operation.account_number:
             self._name_requester(key, operation)
         transaction.kind = checks.kind_of(pay, transaction, is_asked=is_asked)
-        checks.check_possible(view, transaction, draft.now_ns)
+        check_possible(view, transaction, draft.now_ns)
         if is_abroad:
             valid_order(view, operation)
             quotations.use(draft, operation)

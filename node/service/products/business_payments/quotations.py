@@ -12,6 +12,7 @@ from kibubu.payments.v1.payments_pb2 import Payment
 
 from node.ledger.currencies import CURRENCIES
 from node.service.operations import parties
+from node.service.operations.checks import check_possible
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import OrderKind
 from node.service.operations.refusals import RefusedError, refused_by
@@ -36,7 +37,7 @@ class QuotationKind(OrderKind):
             take_terms(draft, key, pay, transaction)
         is_own = checks.find_parties(view, key, pay, operation, has_consent=False)
         transaction.kind = checks.kind_of(pay, transaction, is_asked=not is_own)
-        checks.check_possible(view, transaction, draft.now_ns)
+        check_possible(view, transaction, draft.now_ns)
         order = valid_order(view, operation)
         (price,) = price_all(view, [order], draft.now_ns)
         if price.refusal:

@@ -18,11 +18,11 @@ from node.ledger.statuses import PaymentStatus
 from node.service.accounts.blocks import account_of
 from node.service.accounts.customer_records import Answer, Customer, Record, encoded, read
 from node.service.payments.view import LedgerView
-from node.service.products.customers.permits import keyed_hash
 from node.service.rpc.admission import Admission
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import Guard
+from node.service.settings.key_ring import keyed_hash
 
 AUTHOR = "kibubu"
 ID_USED = Answer(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)

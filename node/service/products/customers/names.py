@@ -6,27 +6,20 @@ Other people read an account's name in the operator's own SMS, so such a name wo
 from __future__ import annotations
 
 import threading
-import unicodedata
 from collections.abc import Callable, Container, Iterable
 from itertools import combinations
 
 from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.tiers import NS
-from node.service.payments.parties import BUSINESS_KEYS
+from node.payments.kinds import BUSINESS_KEYS
+from node.service.accounts.identity import skeleton
 from node.storage.books.ledger_store import LedgerStore
 
 RELOAD_S = 3_600  # a business that was renamed is found within this time
 NEW_ACCOUNTS_MAX = 10_000  # that are read one by one; beyond that, loading all businesses again is cheaper
 SHOWN_CHARACTERS_MAX = 24  # screens and SMS cut longer names
-# Screens and SMS show Hausa's hooked letters as plain ones. Unicode does not decompose them, nor the dotless i.
-_LOOKALIKES = str.maketrans("lvɓɗƙƴø\u0131", "iubdkyoi")
 _LEGAL_FORMS = frozenset({"ltd", "limited", "plc", "inc", "co", "sa", "sarl", "lda"})
-
-
-def skeleton(name: str) -> str:
-    """Returns the form in which names are compared: only letters, without case, accents or lookalikes."""
-    return "".join(filter(str.isalpha, unicodedata.normalize("NFKD", name))).casefold().translate(_LOOKALIKES)
 
 
 def is_reserved(name: str, reserved_names: Iterable[str]) -> bool:

@@ -10,7 +10,7 @@ from enum import IntEnum
 
 from node.ledger.tiers import NS
 from node.service.limits import PERMIT_S
-from node.service.settings.key_ring import KeyRing
+from node.service.settings.key_ring import KeyRing, keyed_hash
 
 _TAG_BYTES, _SIGNATURE_BYTES = 6, 10  # short, since a session carries it; it can be guessed only by calls
 _GRANT = struct.Struct(f"<Bq{_TAG_BYTES}s")
@@ -30,11 +30,6 @@ class Permit:
 
     def rests_on(self, ring: KeyRing, basis: bytes) -> bool:
         return any(hmac.compare_digest(self.tag, _tag(key, basis, self.issue_time_ns)) for key in ring.all)
-
-
-def keyed_hash(key: bytes, *parts: bytes) -> bytes:
-    framed = b"".join(len(part).to_bytes(4, "big") + part for part in parts)
-    return hmac.digest(key, b"customers" + framed, "sha256")[:16]
 
 
 def grant_of(key: bytes, purpose: Purpose, basis: bytes, issue_time_ns: int) -> bytes:

@@ -7,16 +7,10 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.usage import LAST_OUT
 from node.payments import pin as pin_rules
-from node.service.payments.view import LedgerView
 from node.service.products.customers.registration_state import Phone, Standings
 
 _LOCKED, _TEMPORARY = int(AccountFlag.PIN_LOCKED), int(AccountFlag.PIN_TEMPORARY)
 _BUSINESSES = (AccountKind.TILL, AccountKind.PAYBILL)
-
-
-def moment_ns(view: LedgerView) -> int:
-    """A time that no applied entry is after, and every entry still to be made is."""
-    return max(view.time_ns() - 1, view.store.last_timestamp_ns)
 
 
 def profile_of(standings: Standings, phone: Phone, as_of_ns: int) -> payments_pb2.Profile:

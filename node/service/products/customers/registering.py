@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from kibubu_client.phones import country_of, region_of
 from node.ledger.columns import AccountKind, Column
 from node.ledger.statuses import PaymentStatus
+from node.service.accounts.blocks import SHUT
 from node.service.accounts.customer_records import Answer, Customer, Identity, Notice, Registration, Tally, read
 from node.service.accounts.identity import age_years, read_birth_date, read_id_number, read_name
 from node.service.limits import PHONE_REGISTRATIONS_DAY_MAX, REGISTRATION_DAYS
@@ -20,7 +21,7 @@ from node.service.payments.order import OK
 from node.service.products.customers.decisions import Decision
 from node.service.products.customers.names import contains_business, is_reserved
 from node.service.products.customers.permits import Purpose, grant_of
-from node.service.products.customers.registration_state import DAY_NS, SHUT, Standings
+from node.service.products.customers.registration_state import DAY_NS, Standings
 from node.service.rpc.customer_statuses import CustomerStatus
 
 _LANGUAGE = re.compile(r"(?:[a-z]{2,3})?")

@@ -15,6 +15,7 @@ from node.ledger.currencies import CURRENCIES
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import SIM_SHIFT
 from node.service.accounts import blocks
+from node.service.accounts.blocks import SHUT
 from node.service.accounts.customer_records import Claim, Customer, IdClaims, Identity, PinReset, Registration, read
 from node.service.accounts.customer_settings import NOTHING_OFFERED, CustomerSettings
 from node.service.limits import ID_TRIES_MAX, RESET_BARRED_DAYS, RESET_READY_DAYS
@@ -22,7 +23,6 @@ from node.service.payments.usage import usage_of
 from node.service.payments.view import LedgerView
 
 DAY_NS = DAY_S * NS
-SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _LOCKED, _TEMPORARY = int(AccountFlag.PIN_LOCKED), int(AccountFlag.PIN_TEMPORARY)
 
 

@@ -36,7 +36,7 @@ from node.service.products.customers.decisions import (
     refused,
 )
 from node.service.products.customers.names import BusinessNames
-from node.service.products.customers.permits import Permit, Purpose, grant_of, keyed_hash, permit_in, signed
+from node.service.products.customers.permits import Permit, Purpose, grant_of, permit_in, signed
 from node.service.products.customers.registering import Application
 from node.service.products.customers.registration_state import Phone, Standings
 from node.service.rpc.admission import Admission
@@ -44,6 +44,7 @@ from node.service.rpc.auth import person_of
 from node.service.rpc.customer_statuses import CustomerStatus, name_of
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
+from node.service.settings.key_ring import keyed_hash
 
 _FINISH = {Purpose.CHANGE: new_pin.change, Purpose.FIRST: first_pin.finish, Purpose.RESET: forgotten_pin.finish}
 

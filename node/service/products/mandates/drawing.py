@@ -13,11 +13,10 @@ from kibubu_process.country_clock import clock_of
 from node.ledger.statuses import PaymentStatus
 from node.ledger.tiers import NS
 from node.service.limits import WRONG_CODES_HOUR_MAX
-from node.service.operations import parties
+from node.service.operations import account_lookup, parties
 from node.service.operations.draft import Draft
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
-from node.service.products.business_accounts import account_lookup
 from node.service.products.mandates.store import ConsentBook, is_held_by
 from node.service.products.mandates.terms import last_due_day
 

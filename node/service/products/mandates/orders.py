@@ -12,16 +12,16 @@ from kibubu.consents.v1 import consents_pb2 as pb
 
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
+from node.payments.kinds import BUSINESS_KEYS
+from node.service.accounts.blocks import SHUT
 from node.service.limits import CODE_REDEEMERS_MAX, CONSENT_WAIT_S, CONSENTS_OPEN_MAX, CONSENTS_WAITING_MAX
-from node.service.operations import parties
+from node.service.operations import account_lookup, parties
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.refusals import RefusedError
-from node.service.payments.parties import BUSINESS_KEYS
 from node.service.payments.view import LedgerView
-from node.service.products.business_accounts import account_lookup
-from node.service.products.customers.registration_state import SHUT
 from node.service.products.mandates import terms as rules
+from node.service.products.mandates.lookup import named_consent
 from node.service.products.mandates.store import IN_FORCE, OPEN, ConsentBook
 
 
@@ -136,7 +136,7 @@ class ChangeConsentKind(_ConsentKind):
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
         book, order = ConsentBook(self._view, draft), operation.order.change_consent
         code, order.code = order.code, ""  # the order is stored even if it fails
-        stored = account_lookup.consent(self._view, book, key, order.account, order.consent_id, code)
+        stored = named_consent(self._view, book, key, order.account, order.consent_id, code)
         consent = stored.consent
         require_rights(key, consent.kind, consent.terms)
         order.consent_id, operation.account_number = consent.consent_id, consent.payee.account_number

@@ -6,16 +6,17 @@ from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ, Key
 
 from node.ledger.history import Document
-from node.service.operations import paging, parties
+from node.service.operations import account_lookup, paging, parties
+from node.service.operations.parties import shown_to
 from node.service.payments.view import LedgerView
-from node.service.products.business_accounts import account_lookup
-from node.service.products.mandates.store import OF_BUSINESS, ConsentBook, business_key, is_held_by, shown_to
+from node.service.products.mandates.lookup import named_consent
+from node.service.products.mandates.store import OF_BUSINESS, ConsentBook, business_key, is_held_by
 
 
 async def get_consent(view: LedgerView, key: Key, request: pb.GetConsentRequest) -> pb.GetConsentResponse:
     parties.require(key, RIGHT_READ, RIGHT_COLLECT)
     book = ConsentBook(view)
-    stored = account_lookup.consent(view, book, key, request.account, request.consent_id, request.code)
+    stored = named_consent(view, book, key, request.account, request.consent_id, request.code)
     return pb.GetConsentResponse(consent=shown_to(key, book.reveal(stored, book.described(stored))))
 
 

@@ -18,11 +18,11 @@ from node.service.operations.operations import Operations
 from node.service.payments.order import OK, Order
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
-from node.service.products.customers.permits import keyed_hash
 from node.service.products.mandates.store import IN_FORCE, ConsentBook
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
+from node.service.settings.key_ring import keyed_hash
 
 
 class ConsentsServicer(consents_pb2_grpc.ConsentsServiceServicer):

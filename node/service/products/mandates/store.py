@@ -11,7 +11,7 @@ from functools import partial
 
 from kibubu.business.v1.accounts_pb2 import Consent, StoredConsent, StoredPhoneConsents
 from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, Key
+from kibubu.business.v1.keys_pb2 import Key
 from kibubu.consents.v1 import consents_pb2 as pb
 
 from kibubu_process.country_clock import clock_of
@@ -22,8 +22,8 @@ from node.service.operations.draft import Draft
 from node.service.operations.parties import own_account
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
-from node.service.products.customers.permits import keyed_hash
 from node.service.products.mandates.terms import first_due_date
+from node.service.settings.key_ring import keyed_hash
 
 OF_BUSINESS = "consents-of-business"  # a version for each consent
 _BY_CODE, _BY_NUMBER = "consent-by-code", "consent-by-number"
@@ -39,13 +39,6 @@ def business_key(business: str, account: int, kind: int) -> str:
 
 def is_held_by(key: Key, stored: StoredConsent) -> bool:
     return stored.business == key.business and own_account(key, stored.consent.payee.account_number) is not None
-
-
-def shown_to(key: Key, consent: Consent) -> Consent:
-    """A code is cash at any agent, so it is taken out for a key that could not redeem it itself."""
-    if RIGHT_COLLECT not in key.rights:
-        consent.code = ""
-    return consent
 
 
 def expire_time_ns(stored: StoredConsent) -> int:

@@ -11,21 +11,10 @@ from kibubu.consents.v1 import consents_pb2 as pb
 from kibubu.consents.v1.consents_pb2 import Terms
 
 from node.service.limits import CODE_LIFETIME_S_DEFAULT, CONSENT_LIFETIME_S_MAX, EVERY_DAYS_MAX, EVERY_MONTHS_MAX
+from node.service.operations.checks import read_day
 from node.service.operations.refusals import RefusedError
 
-_YEARS = range(1970, 2200)  # their moments fit into 64 bits
 _FRIDAY = 5
-
-
-def read_day(text: str, field: str) -> str:
-    """In the form that sorts as text; empty stays empty."""
-    try:
-        day = date.fromisoformat(text)
-    except ValueError:
-        day = date.min
-    if text and day.year not in _YEARS:
-        raise RefusedError(REASON_INVALID, field, f"must be a day from {_YEARS[0]} to {_YEARS[-1]}, as 2027-01-31")
-    return text and day.isoformat()
 
 
 def completed(kind: int, given: Terms, today: date) -> Terms:

@@ -5,13 +5,15 @@ from __future__ import annotations
 from functools import partial
 
 from kibubu.business.v1.operations_pb2 import Operation
+from kibubu.payments.v1 import payments_pb2
 from kibubu.payments.v1.payments_pb2 import PayRequest
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
 from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentStatus
-from node.payments.plan import derived_id
+from node.payments.kinds import CHECK_BALANCE, PIN_ALONE
+from node.payments.plan import content_hash, derived_id
 from node.service.operations import payment_orders, stored
 from node.service.payments.order import OK, Order, Posting, Request, Signing
 from node.service.payments.view import LedgerView
@@ -91,3 +93,16 @@ def _ending(number: int, status: PaymentStatus) -> raft_pb2.Command | None:
     if status in _NO_TRY:
         return None
     return put_command(derived_id(number, "refused"), REFUSED, f"{number:032x}", b"%d" % status, 0)
+
+
+def pin_of_merchant(view: LedgerView, request: payments_pb2.PayRequest) -> Order | PaymentStatus:
+    """Under a request to pay: compared, counted and logged once for each request's id."""
+    account = PayRequests(view).merchant_account(request)
+    if not account:
+        return PaymentStatus.PAYEE_NOT_FOUND
+    number = derived_id(int.from_bytes(request.pay_request_id, "big"), "signed")
+    content = content_hash(
+        CHECK_BALANCE.kind, request.merchant, request.payer_msisdn, request.amount_minor, request.currency,
+        request.reference,
+    )  # fmt: skip
+    return Order(number, PIN_ALONE, view.tariffs.ledger_of(request.currency), content, account, account)

@@ -23,8 +23,9 @@ from node.ledger.history import Document
 from node.ledger.records import REFERENCE_BYTES_MAX, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import MERCHANT_KEYS, PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL, KindTerms
-from node.payments.plan import content_hash, derived_id
+from node.payments.plan import derived_id
 from node.service.operations import stored as operations
+from node.service.operations.payment_orders import request_payment_hash
 from node.service.payments.long_references import beginning
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
@@ -256,18 +257,9 @@ def list_claim(account: int) -> int:
 
 def payment_hash(request: payments_pb2.PayRequest, amount_minor: int) -> int:
     """The content hash of a payment of this request; it may name the amount, or leave it out."""
-    return _hash(request.pay_request_id, request.payer_msisdn, amount_minor, request.currency, request.reference)
-
-
-def operation_hash(operation: Operation) -> int:
-    """Returns `payment_hash(request_of(operation), 0)` without building the request."""
-    made = operation.transaction
-    return _hash(operation.operation_id, made.payer.number, 0, made.currency, beginning(made.reference))
-
-
-def _hash(pay_request_id: bytes, payer_msisdn: str, amount_minor: int, currency: str, reference: str) -> int:
-    number = f"{_number(pay_request_id):032x}"
-    return content_hash(PaymentKind.PAY_REQUEST, payer_msisdn, number, amount_minor, currency, reference)
+    return request_payment_hash(
+        request.pay_request_id, request.payer_msisdn, amount_minor, request.currency, request.reference
+    )
 
 
 def _ids(listed: Document) -> list[bytes]:

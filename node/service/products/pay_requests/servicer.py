@@ -9,10 +9,10 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
 from node.payments.gsma import gsma_error
 from node.service.operations.operation_limits import REQUESTS_OF_BUSINESS_MAX
-from node.service.payments import pin_orders
 from node.service.payments.history import id_of, original_of, payment_id_of
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
+from node.service.products.pay_requests.orders import pin_of_merchant
 from node.service.products.pay_requests.requests import (
     EXPIRE_S_MAX,
     EXPIRE_S_MIN,
@@ -67,7 +67,7 @@ class PayRequestsServicer(payments_pb2_grpc.PayRequestsServiceServicer):
 
     async def _refused_by_pin(self, new: payments_pb2.PayRequest, pin: str) -> _Response | None:
         """Whoever holds the phone of a business must not ask in its name: people pay whom they see asking."""
-        order = pin_orders.pin_of_merchant(self._view, new)
+        order = pin_of_merchant(self._view, new)
         if isinstance(order, PaymentStatus):
             return _response(order)
         outcome = await self._pipeline.decide(order, pin)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from kibubu.business.v1.accounts_pb2 import StoredConsent
+from collections.abc import Callable
+from typing import NamedTuple
+
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_NO_CONSENT, REASON_NOT_FOUND, Party
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
 
@@ -12,15 +14,24 @@ from node.ledger.currencies import BY_NUMBER, CURRENCIES
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
-from node.service.products.mandates.store import ConsentBook
 from node.service.statements.names import NUMBER_KEYS
 
 BY_CONSENT = "consent"  # a kind of party: the account of a mandate or link in force
 
 
+class Delegation(NamedTuple):
+    """A way in which a customer lets a business name or read the customer's account."""
+
+    account_of: Callable[[LedgerView, Key, Party, str], Party | None]  # for a party of the kind BY_CONSENT
+    allows_reading: Callable[[LedgerView, Key, int], bool]
+
+
+DELEGATIONS: list[Delegation] = []  # filled by products
+
+
 def find(view: LedgerView, key: Key, party: Party, currency: str = "") -> Party | None:
     if party.kind == BY_CONSENT:
-        return _of_consent(view, key, party, currency)
+        return next(filter(None, (one.account_of(view, key, party, currency) for one in DELEGATIONS)), None)
     if (own := parties.named_account(key, party, currency)) is not None:
         currency = own.currency
     for letters in [currency] if currency else _currencies(key, party):
@@ -36,16 +47,6 @@ def _currencies(key: Key, party: Party) -> list[str]:
     digits = "".join(filter(str.isdecimal, party.number)).removeprefix("00")
     fitting = (letters for letters in abroad if normalised(party.number, letters) == digits)
     return list(dict.fromkeys([*(own.currency for own in key.accounts), *fitting]))
-
-
-def _of_consent(view: LedgerView, key: Key, party: Party, wanted_currency: str) -> Party | None:
-    book = ConsentBook(view)
-    stored = book.of_key(key, party.number)
-    account, currency = stored.consent.account.account_number, stored.consent.currency
-    agrees = wanted_currency in ("", currency) and parties.agree(view, key, party, currency, account)
-    if book.obstacle(stored) or not agrees:
-        return None
-    return parties.party_of(view, account)
 
 
 def needed(view: LedgerView, key: Key, party: Party, currency: str = "", field: str = "account") -> Party:
@@ -64,24 +65,13 @@ def own(view: LedgerView, key: Key, party: Party, currency: str, field: str) -> 
     return Party(kind=account.kind, number=account.number, name=view.parties.name_of(number), account_number=number)
 
 
-def consent(view: LedgerView, book: ConsentBook, key: Key, account: Party, consent_id: str, code: str) -> StoredConsent:
-    """One of the key's, and of that account if one is named."""
-    stored = book.of_key(key, consent_id, code)
-    names_itself = account.kind == BY_CONSENT and book.find(account.number) == stored
-    if account.number and not names_itself:
-        named = needed(view, key, account, stored.consent.currency)
-        if named.account_number != stored.consent.account.account_number:
-            raise RefusedError(REASON_NOT_FOUND, "account", "it has no such consent")
-    return stored
-
-
 def currency_of(view: LedgerView, account: int) -> str:
     return BY_NUMBER[int(view.store.columns[account, Column.LEDGER])].letters
 
 
 def may_read(view: LedgerView, key: Key, account: int) -> bool:
     is_own = parties.own_account(key, account) is not None
-    return RIGHT_READ in key.rights and (is_own or ConsentBook(view).lets_read(key, account))
+    return RIGHT_READ in key.rights and (is_own or any(one.allows_reading(view, key, account) for one in DELEGATIONS))
 
 
 def require_reading(view: LedgerView, key: Key, account: int) -> None:

@@ -18,11 +18,10 @@ from kibubu_client.phones import normalised
 from node.ledger import layout
 from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag, reference_of
-from node.service.operations import paging, parties, stored
+from node.service.operations import account_lookup, paging, parties, stored
 from node.service.operations.refusals import RefusedError
 from node.service.operations.transactions import Transactions
 from node.service.payments.view import LedgerView
-from node.service.products.business_accounts import account_lookup
 from node.service.statements.lines import Lines
 from node.service.statements.moves import Move, Moves
 from node.service.statements.names import Names

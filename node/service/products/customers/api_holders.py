@@ -10,8 +10,8 @@ from msgspec import Struct
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.usage import TIER_MASK
 from node.service.accounts.customer_records import Customer, Record, Registration, read
+from node.service.operations import account_lookup
 from node.service.operations.refusals import RefusedError
-from node.service.products.business_accounts import account_lookup
 from node.service.products.customers.registration_state import Standings
 
 

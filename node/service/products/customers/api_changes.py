@@ -11,13 +11,14 @@ from kibubu.raft.v1.raft_pb2 import ChangeFlags, Command, SetTier
 from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, Column
+from node.service.accounts.blocks import SHUT
 from node.service.accounts.customer_records import Answer, Customer, Notice, Registration, Suspension, read
 from node.service.limits import ACCOUNT_NOTE_CHARACTERS_MAX
 from node.service.operations.refusals import RefusedError
 from node.service.payments.order import OK
-from node.service.products.business_accounts.holders import Holders, Notes, Subject
+from node.service.products.customers.api_holders import Holders, Notes, Subject
 from node.service.products.customers.decisions import Decision
-from node.service.products.customers.registration_state import SHUT, Standings
+from node.service.products.customers.registration_state import Standings
 
 _NOTHING = Decision(Answer(OK))
 

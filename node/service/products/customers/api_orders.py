@@ -20,8 +20,8 @@ from node.service.operations import parties
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import OrderKind
 from node.service.operations.refusals import RefusedError
-from node.service.products.business_accounts.changes import Change
-from node.service.products.business_accounts.holders import Holders, Notes
+from node.service.products.customers.api_changes import Change
+from node.service.products.customers.api_holders import Holders, Notes
 from node.service.products.customers.decisions import Decision, DecisionLog
 from node.service.products.customers.registering import Application
 from node.service.products.customers.registration_state import Standings

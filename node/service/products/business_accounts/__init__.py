@@ -1,1 +1,0 @@
-"""Accounts as a business sees them, and what an agent may change of them."""
