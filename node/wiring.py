@@ -14,20 +14,15 @@ import grpc
 import uvloop
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
-from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
-from kibubu.audit.v1 import audit_pb2, audit_pb2_grpc
-from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
-from kibubu.business.v1 import accounts_pb2, callbacks_pb2, keys_pb2, operations_pb2
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
-from kibubu.consents.v1 import consents_pb2
-from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
-from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
-from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
-from kibubu.review.v1 import review_pb2, review_pb2_grpc
-from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
-from kibubu.staff.v1 import staff_pb2, staff_pb2_grpc
-from kibubu.streams.v1 import streams_pb2
+from kibubu.admin.v1 import admin_pb2_grpc
+from kibubu.audit.v1 import audit_pb2_grpc
+from kibubu.config.v1 import config_pb2_grpc
+from kibubu.feed.v1 import feed_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2_grpc
+from kibubu.payments.v1 import payments_pb2_grpc
+from kibubu.review.v1 import review_pb2_grpc
+from kibubu.screens.v1 import screens_pb2_grpc
+from kibubu.staff.v1 import staff_pb2_grpc
 from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, Gauge
 
 from kibubu_client.tls_source import source_of
@@ -53,6 +48,7 @@ from node.service.fraud.client import FraudClient
 from node.service.fraud.in_flight import InFlight
 from node.service.fraud.rules import rules_in_force
 from node.service.fraud.thresholds import Thresholds, thresholds_in_force
+from node.service.installed import PRODUCTS
 from node.service.jobs.archiving import Archiver
 from node.service.jobs.expiry import Expiry
 from node.service.jobs.rules import RulesRunner
@@ -71,25 +67,19 @@ from node.service.payments.health import PaymentsLook
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stop_window_job import StopRunner
 from node.service.payments.view import LedgerView
-from node.service.products.airtime.delivery import AirtimeRunner
-from node.service.products.airtime.providers import PROVIDERS
-from node.service.products.bulk.batches import Batches
-from node.service.products.bulk.servicer import BulkServicer
-from node.service.products.customers.servicer import CustomersServicer
 from node.service.products.fraud_review.labels import Labels
 from node.service.products.fraud_review.queue import ReviewQueue
 from node.service.products.fraud_review.verdicts import Verdicts
-from node.service.products.pay_requests.servicer import PayRequestsServicer
-from node.service.products.remittances.rate_ages import RateAges
 from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
-from node.service.rpc.auth import RoleChecks, server_options
+from node.service.rpc.auth import STREAMS_SERVICE, RoleChecks, server_options
 from node.service.rpc.edge_limits import EdgeWatch
 from node.service.rpc.guard import Guard
 from node.service.rpc.leadership import transfer_leadership
 from node.service.rpc.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.report_threads import ReportThreads
+from node.service.rpc.roles import ROLES_BY_SERVICE
 from node.service.rpc.tls import load_server_credentials
 from node.service.servicers.admin import AdminServicer
 from node.service.servicers.config import ConfigServicer
@@ -243,9 +233,8 @@ class Node:
         barrier = ReadBarrier(self._engine, self._leader_address)
         thresholds = thresholds_in_force(self._store)
         fraud = build_fraud_client(config, metrics, thresholds)
-        provider = PROVIDERS[config.airtime_provider]
         view = LedgerView(
-            self._store, self._tariffs, self._pin_key, time_ns, airtime_waits=provider is not None,
+            self._store, self._tariffs, self._pin_key, time_ns, airtime_waits=config.airtime_provider != "instant",
             voucher_needs_number=config.voucher_needs_number,
         )  # fmt: skip
         in_flight, rules = InFlight(), rules_in_force(self._store, config.fraud_rules)
@@ -302,16 +291,13 @@ class Node:
         self, view: LedgerView, pipeline: PaymentPipeline, admission: Admission
     ) -> list[Coroutine[Any, Any, None]]:
         engine, store = self._engine, self._store
-        work = [
+        return [
             RulesRunner(engine, store, admission, engine.rules_known, lambda: view.pin_key).run(),
             StopRunner(engine, store, admission, engine.time_ns).run(),
             PinKeyRunner(
                 engine, store, admission, self._key_watch, self._all_have_the_key, lambda: pipeline.rounds.pin_was_right
             ).run(),
         ]
-        if (provider := PROVIDERS[self._config.airtime_provider]) is not None:
-            work.append(AirtimeRunner(engine, store, view, admission, provider()).run())
-        return work
 
     def _add_payers(
         self, services: Any, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier,
@@ -321,15 +307,13 @@ class Node:
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
             PaymentsServicer(view, pipeline, barrier, guard, admission, self._pin_key), services
         )
-        requests = PayRequestsServicer(self._store, view, pipeline, admission, barrier, guard)
-        payments_pb2_grpc.add_PayRequestsServiceServicer_to_server(requests, services)
-        customers = CustomersServicer(view, pipeline, barrier, guard, admission)
-        customers_pb2_grpc.add_CustomersServiceServicer_to_server(customers, services)
-        bulk = BulkServicer(Batches(self._store, view), view, pipeline, admission, barrier, guard, view.time_ns)
-        bulk_pb2_grpc.add_BulkServiceServicer_to_server(bulk, services)
         business = Business(view, pipeline, admission, barrier, guard)
         business.add_to(services)
         self._runners += business.runners()
+        for product in PRODUCTS.values():
+            self._runners += product.jobs(business.parts, self._engine, self._config)
+            for collector in product.collectors(business.parts):
+                self._registry.register(collector)
 
     def _announce_key(self) -> None:
         self._settings.own[PIN_KEY] = self._key_watch.own
@@ -357,7 +341,6 @@ class Node:
         self._registry.register(self._key_watch)
         self._registry.register(self._archiver)
         self._registry.register(SettingsCollector(self._settings))
-        self._registry.register(RateAges(self._store, self._engine.time_ns))
         self._registry.register(
             EngineCollector(
                 self._engine.status,
@@ -379,7 +362,7 @@ class Node:
         admin_pb2_grpc.add_AdminServiceServicer_to_server(self._admin, services)
         health_pb2_grpc.add_HealthServicer_to_server(self._health, services)
         reflection_pb2_grpc.add_ServerReflectionServicer_to_server(
-            reflection.aio.ReflectionServicer(_service_names()), services
+            reflection.aio.ReflectionServicer((*ROLES_BY_SERVICE, STREAMS_SERVICE)), services
         )
 
     def _listen(self, server: grpc.aio.Server) -> None:
@@ -401,14 +384,6 @@ class Node:
         for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):
             self._registry.register(collector)
         return cast(MetricsPage, serve_metrics(host_and_port(self._config.metrics_address), self._registry).get_app())
-
-
-def _service_names() -> tuple[str, ...]:
-    files = [ledger_pb2, payments_pb2, customers_pb2, review_pb2, config_pb2, feed_pb2, bulk_pb2, admin_pb2]
-    files += [accounts_pb2, audit_pb2, callbacks_pb2, consents_pb2, keys_pb2, operations_pb2, staff_pb2]
-    files += [screens_pb2, streams_pb2]
-    names = (service.full_name for file in files for service in file.DESCRIPTOR.services_by_name.values())
-    return (*names, health.SERVICE_NAME, reflection.SERVICE_NAME)
 
 
 def run(config: NodeConfig) -> int:

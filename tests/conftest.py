@@ -7,6 +7,8 @@ import os
 import pytest
 from hypothesis import HealthCheck, settings
 
+import node.service.installed  # noqa: F401 (tests of the lower layers use the products' payment kinds and settings)
+
 _ONLY_COMPUTE = (
     "tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/", "tests/architecture/",
     "tests/kibubu_tables/", "tests/fraud/simulate/", "tests/kibubu_process/test_kernel_cache.py",

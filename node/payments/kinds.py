@@ -1,10 +1,14 @@
-"""The kinds of payment, each described in one place: who pays and gets, who enters the PIN, what the legs are called,
-what the fraud model takes it for. The stages of a payment read these descriptions and know no kind by name."""
+"""Describes each payment kind: who pays and is paid, who enters the PIN, and how the fraud model sees it.
+
+The everyday kinds are declared here. A product declares its own kinds in its folder under node/service/products.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import IntEnum
+from typing import Any, cast
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
@@ -12,11 +16,11 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 BUSINESS_KEYS = ("till", "paybill", "agent")
 
 MERCHANT_KEYS = ("till", "paybill")
-_AGENT = frozenset({int(AccountKind.AGENT)})
-_MERCHANT = frozenset({int(AccountKind.TILL), int(AccountKind.PAYBILL)})
+AGENTS = frozenset({int(AccountKind.AGENT)})
+MERCHANTS = frozenset({int(AccountKind.TILL), int(AccountKind.PAYBILL)})
 # People, and shops by their phone number. What is in an agent's float came from another agent, or from a customer who
 # paid for the cash: else deposits, for which the operator pays agents, could go round in a circle.
-_NO_AGENT = frozenset(map(int, AccountKind)) - _AGENT
+NOT_AGENTS = frozenset(map(int, AccountKind)) - AGENTS
 
 
 class Signer(IntEnum):
@@ -86,9 +90,9 @@ def _by_agent(kind: PaymentKind, payee_key: str) -> KindTerms:
     stopped. The model was never taught that agents send each other float."""
     is_deposit = kind is PaymentKind.CASH_IN
     return KindTerms(
-        kind, payee_key, payee_is_number=payee_key == "msisdn", payer_keys=("agent",), payer_kinds=_AGENT,
+        kind, payee_key, payee_is_number=payee_key == "msisdn", payer_keys=("agent",), payer_kinds=AGENTS,
         not_of_payer_kind=PaymentStatus.PAYER_IS_NO_AGENT, too_little=PaymentStatus.AGENT_HAS_NOT_ENOUGH_FLOAT,
-        payee_kinds=_NO_AGENT if is_deposit else frozenset(), stays_as_money=True,
+        payee_kinds=NOT_AGENTS if is_deposit else frozenset(), stays_as_money=True,
         agent=Agent.PAYER if is_deposit else Agent.NEITHER, scored_as=_SEND if is_deposit else 0, is_only_watched=True,
     )  # fmt: skip
 
@@ -100,13 +104,13 @@ _SEND, _TILL, _BILL, _AIRTIME = (int(k) for k in (_K.SEND_MONEY, _K.PAY_TILL, _K
 # agents and shops there, told apart by the account kinds. So that is what the model is asked about.
 _PLAIN = (
     KindTerms(
-        _K.SEND_MONEY, "msisdn", payee_is_number=True, payee_kinds=_NO_AGENT, scored_as=_SEND, stays_as_money=True
+        _K.SEND_MONEY, "msisdn", payee_is_number=True, payee_kinds=NOT_AGENTS, scored_as=_SEND, stays_as_money=True
     ),
     KindTerms(
-        _K.PAY_TILL, "till", payee_kinds=_NO_AGENT, scored_as=_TILL, hands_over_at_once=True, stays_as_money=True
+        _K.PAY_TILL, "till", payee_kinds=NOT_AGENTS, scored_as=_TILL, hands_over_at_once=True, stays_as_money=True
     ),
     KindTerms(
-        _K.PAY_BILL, "paybill", payee_kinds=_NO_AGENT, reference_needed=True, scored_as=_BILL, stays_as_money=True
+        _K.PAY_BILL, "paybill", payee_kinds=NOT_AGENTS, reference_needed=True, scored_as=_BILL, stays_as_money=True
     ),
     KindTerms(
         _K.BUY_AIRTIME, "", payee_system="airtime", payee_is_number=True, reference_is_payee=True,
@@ -116,86 +120,51 @@ _PLAIN = (
     KindTerms(_K.CASH_OUT, "agent", agent=Agent.PAYEE, scored_as=_SEND, hands_over_at_once=True, is_correctable=True),
     _by_agent(_K.AGENT_FLOAT, "agent"),
     KindTerms(
-        _K.MERCHANT_PAYOUT, "msisdn", payee_is_number=True, payer_keys=MERCHANT_KEYS, payer_kinds=_MERCHANT,
-        not_of_payer_kind=PaymentStatus.PAYER_IS_NO_MERCHANT, payee_kinds=_NO_AGENT, scored_as=_SEND,
+        _K.MERCHANT_PAYOUT, "msisdn", payee_is_number=True, payer_keys=MERCHANT_KEYS, payer_kinds=MERCHANTS,
+        not_of_payer_kind=PaymentStatus.PAYER_IS_NO_MERCHANT, payee_kinds=NOT_AGENTS, scored_as=_SEND,
         stays_as_money=True,
     ),
-    KindTerms(
-        _K.SEND_TO_UNREGISTERED, "", payee_system="vouchers", payee_is_number=True, reference_is_payee=True,
-        code=TransferCode.VOUCHER, scored_as=_SEND, waits=True,
-    ),
-    # Not scored: two persons have looked at it, and no town has paid salaries that the model could have learned from.
-    KindTerms(
-        _K.BULK_PAYOUT, "msisdn", payee_is_number=True, payer_keys=("paybill", "till"), payer_kinds=_MERCHANT,
-        not_of_payer_kind=PaymentStatus.PAYER_IS_NO_MERCHANT, payee_kinds=_NO_AGENT, signer=Signer.NOBODY,
-        only_in_batch=True, stays_as_money=True,
-    ),
 )  # fmt: skip
-_NO_MONEY = PaymentStatus.RECEIVER_HAS_NOT_THE_MONEY
-
-
 AIRTIME_WAITS_S = 7 * 24 * 3_600  # for a provider; then the payer has the money back and the operator a question
 AIRTIME_BY_PROVIDER = replace(next(terms for terms in _PLAIN if terms.kind is _K.BUY_AIRTIME), waits=True)
 
 
-def _reversal(kind: PaymentKind, signer: Signer, keys: tuple[str, ...] = ()) -> KindTerms:
-    """From the original's payee to its payer."""
-    return KindTerms(
-        kind, "msisdn", payer_keys=keys, signer=signer, code=TransferCode.REVERSAL, is_priced=False,
-        too_little=_NO_MONEY, id_is_used=PaymentStatus.ANOTHER_REVERSAL_CAME_BETWEEN, reference_is_payment=True,
-    )  # fmt: skip
-
-
-def _redemption(signer: Signer) -> KindTerms:
-    """From the operator's account for vouchers. Free: the sender has paid for it."""
-    return KindTerms(
-        _K.REDEEM_VOUCHER, "agent", payer_kinds=_AGENT, not_of_payer_kind=PaymentStatus.PAYER_IS_NO_AGENT,
-        payee_kinds=_AGENT if signer is Signer.PAYEE else _NO_AGENT, signer=signer,
-        agent=Agent.PAYEE if signer is Signer.PAYEE else Agent.NEITHER, is_priced=signer is Signer.PAYEE,
-        too_little=PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY,
-        id_is_used=PaymentStatus.VOUCHER_ALREADY_REDEEMED, reference_is_payment=True,
-        hands_over_at_once=signer is Signer.PAYEE, stays_as_money=signer is Signer.NOBODY,
-    )  # fmt: skip
-
-
-def _pay_request(priced_as: PaymentKind, payee_key: str) -> KindTerms:
-    """Paid as the merchant who asks is paid otherwise."""
-    return KindTerms(
-        _K.PAY_REQUEST, payee_key, priced_as=priced_as, scored_as=int(priced_as), payee_kinds=_NO_AGENT,
-        id_is_used=PaymentStatus.REQUEST_ALREADY_PAID, hands_over_at_once=priced_as is _K.PAY_TILL,
-        stays_as_money=True,
-    )  # fmt: skip
-
-
-PAY_REQUEST_OF_TILL, PAY_REQUEST_OF_BILLER = _pay_request(_K.PAY_TILL, "till"), _pay_request(_K.PAY_BILL, "paybill")
-REMITTANCE = KindTerms(
-    _K.REMITTANCE, "", payee_is_number=True, reference_is_payee=True, payee_kinds=_NO_AGENT, scored_as=_SEND,
-    ends_abroad=True, is_correctable=True,
-)  # fmt: skip
-VOUCHER_TO_ACCOUNT = _redemption(Signer.NOBODY)
-REVERSAL_BY_PAYER = _reversal(_K.REVERSAL, Signer.PAYEE)
-REVERSAL_BY_OPERATOR = _reversal(_K.REVERSAL, Signer.NOBODY)
 CHECK_BALANCE = KindTerms(_K.CHECK_BALANCE, "", is_priced=False, moves_money=False)
 PIN_ALONE = KindTerms(_K.CHECK_BALANCE, "", is_priced=False, moves_money=False)
 """Recorded as a balance check, and tells nothing but whether the PIN was right."""
 OF_OWN_ACCOUNT = KindTerms(_K.CHECK_BALANCE, "", is_priced=False, moves_money=False, takes_temporary_pin=True)
 """A new PIN, or blocking one's account: a command logged with the PIN's verdict, recorded as a balance check."""
 
-KINDS: dict[int, KindTerms] = {
-    int(terms.kind): terms
-    for terms in (
-        *_PLAIN,
-        _reversal(_K.REVERSAL, Signer.PAYER, ("agent", "till", "paybill")),
-        _reversal(_K.REFUND, Signer.PAYER, MERCHANT_KEYS),
-        _redemption(Signer.PAYEE),
-        PAY_REQUEST_OF_TILL,
-        REMITTANCE,
-    )
-}
-_RARE = (REVERSAL_BY_PAYER, REVERSAL_BY_OPERATOR, VOUCHER_TO_ACCOUNT)
-_OF_OTHERS = {(int(terms.kind), int(terms.signer)): terms for terms in _RARE}
+KINDS: dict[int, KindTerms] = {}
+"""The usual terms of every registered payment kind. Products add theirs when they are installed."""
+_BY_SIGNER: dict[tuple[int, int], KindTerms] = {}
+_BY_PAYEE_KEY: dict[tuple[int, str], KindTerms] = {}
+
+
+def new_kind(name: str, number: int) -> PaymentKind:
+    """Returns a payment kind that a product numbers itself. The number is stored, so it can never change."""
+    return cast("PaymentKind", cast("Any", IntEnum)("PaymentKind", {name: number})(number))
+
+
+def register(terms: KindTerms, variants: Sequence[KindTerms] = ()) -> None:
+    """Adds a payment kind. A variant is the same kind with another signer or another type of payee."""
+    if terms.kind in KINDS or terms.kind == _K.CHECK_BALANCE or not 0 < terms.kind < 1 << 16:
+        raise ValueError(f"payment kind {terms.kind.name}: the number {terms.kind:d} is in use, or not 1 to 65535")
+    KINDS[int(terms.kind)] = terms
+    for one in (terms, *variants):
+        _BY_SIGNER.setdefault((int(one.kind), int(one.signer)), one)
+        _BY_PAYEE_KEY.setdefault((int(one.kind), one.payee_key), one)
 
 
 def terms_of(kind: int, signer: int) -> KindTerms:
-    """Of a stored payment."""
-    return _OF_OTHERS.get((kind, signer)) or KINDS.get(kind, CHECK_BALANCE)
+    """Returns the terms of a stored payment."""
+    return _BY_SIGNER.get((kind, signer)) or KINDS.get(kind, CHECK_BALANCE)
+
+
+def terms_for_payee(kind: int, payee_key: str) -> KindTerms:
+    """Returns the kind's variant for this type of payee, or else its usual terms."""
+    return _BY_PAYEE_KEY.get((kind, payee_key)) or KINDS[kind]
+
+
+for _terms in _PLAIN:
+    register(_terms)

@@ -11,9 +11,6 @@ from node.ledger.statuses import PaymentKind
 from node.payments.kinds import KINDS
 
 KIND = "reversal_fees"
-# A voucher can be reversed once it has gone to an account.
-_KINDS = (*(terms.kind for terms in KINDS.values() if terms.is_reversible), PaymentKind.SEND_TO_UNREGISTERED)
-_REVERSIBLE = {kind.name.lower(): kind for kind in _KINDS}
 
 
 class FeeReturn(StrEnum):
@@ -28,12 +25,15 @@ def parse_reversal_fees(body: bytes) -> dict[int, FeeReturn]:
         table = tomllib.loads(body.decode())
     except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:
         raise ValueError(f"body: must be TOML: {error}") from error
+    # A voucher can be reversed once it has gone to an account.
+    kinds = (*(terms.kind for terms in KINDS.values() if terms.is_reversible), PaymentKind.SEND_TO_UNREGISTERED)
+    reversible = {kind.name.lower(): kind for kind in kinds}
     for name, value in table.items():
-        if name not in _REVERSIBLE:
-            raise ValueError(f"{name[:40]!r}: must be a kind that can be reversed: {', '.join(_REVERSIBLE)}")
+        if name not in reversible:
+            raise ValueError(f"{name[:40]!r}: must be a kind that can be reversed: {', '.join(reversible)}")
         if value not in tuple(FeeReturn):
             raise ValueError(f"{name}: must be one of {', '.join(FeeReturn)}")
-    return {_REVERSIBLE[name]: FeeReturn(value) for name, value in table.items()}
+    return {reversible[name]: FeeReturn(value) for name, value in table.items()}
 
 
 def check_document(key: str, body: bytes) -> str:

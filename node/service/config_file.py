@@ -13,9 +13,10 @@ from node.consensus.seams import ConsensusConfig
 from node.ledger.scoring import SCORED_CODES_MAX
 from node.ledger.statuses import TransferCode
 from node.service.fraud.rules import LISTED_MAX, NO_LISTS
-from node.service.products.airtime.providers import PROVIDERS
 from node.service.rpc.edge_limits import EdgeLimits
 from node.storage.disk.room import MAP_GIB_DEFAULT
+
+AIRTIME_PROVIDERS = ("instant", "simulated")
 
 
 def _up_to(high: int) -> Meta:
@@ -82,7 +83,9 @@ class Tariff(_Lenient, frozen=True):
 
 
 class Airtime(_Lenient, frozen=True):
-    provider: Annotated[str, one_of(PROVIDERS), "who delivers airtime; instant = the operator sells it"] = "instant"
+    provider: Annotated[str, one_of(AIRTIME_PROVIDERS), "who delivers airtime; instant = the operator sells it"] = (
+        "instant"
+    )
 
 
 class Vouchers(_Lenient, frozen=True):

@@ -44,6 +44,11 @@ STOP_S_MAX = 120
 _BEARERS = ("customer", "business", "shared")
 
 
+def add_kind(kind: PaymentKind) -> None:
+    """Lets tariffs price a product's payment kind, in a table with the kind's name in lower case."""
+    _KINDS[kind.name.lower()], KIND_NAMES[kind] = kind, kind.name.lower()
+
+
 class TariffError(Exception):
     """A tariff file breaks a rule; the message names the file and the field."""
 

@@ -1,0 +1,1 @@
+"""Facts about an account's owner that several products need: KYC records, blocks and PIN history."""

@@ -1,0 +1,1 @@
+"""The node's own background jobs. Products declare theirs."""

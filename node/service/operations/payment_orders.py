@@ -10,13 +10,12 @@ from kibubu.payments.v1.payments_pb2 import Payment
 from msgspec.structs import replace
 
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.kinds import KINDS, PAY_REQUEST_OF_BILLER, REMITTANCE, KindTerms
+from node.payments.kinds import KINDS, KindTerms, terms_for_payee
 from node.payments.plan import content_hash
+from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.long_references import beginning
 from node.service.payments.order import Order, Posting, Request
 from node.service.payments.view import LedgerView
-from node.service.products.remittances import orders
-from node.service.products.reversals import orders as reversals
 
 
 def content_hash_of(operation: Operation) -> int:
@@ -54,8 +53,7 @@ def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order |
 
 
 def terms_of_transaction(transaction: Transaction) -> KindTerms:
-    is_bill = transaction.kind == PaymentKind.PAY_REQUEST and transaction.payee.kind == "paybill"
-    return PAY_REQUEST_OF_BILLER if is_bill else KINDS[transaction.kind]
+    return terms_for_payee(transaction.kind, transaction.payee.kind)
 
 
 def _remittance(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
@@ -65,8 +63,8 @@ def _remittance(view: LedgerView, operation: Operation, payment_id: int) -> Orde
         payer=transaction.payer.number, payee=f"+{transaction.payee.number}", amount_minor=transaction.amount_minor,
         currency=transaction.currency, payee_currency=transaction.payee_currency, quote=transaction.quote,
     )  # fmt: skip
-    terms = dataclasses.replace(REMITTANCE, payer_keys=(transaction.payer.kind,))
-    order = orders.send(view, Request(payment_id, terms, payment, is_quote=not transaction.quote))
+    terms = dataclasses.replace(KINDS[transaction.kind], payer_keys=(transaction.payer.kind,))
+    order = ORDER_MAKERS[terms.kind](view, Request(payment_id, terms, payment, is_quote=not transaction.quote))
     quote = order.promise.quote if isinstance(order, Order) else None
     if quote is not None and quote.payee_account != transaction.payee.account_number:
         return PaymentStatus.PAYEE_NOT_FOUND
@@ -83,7 +81,7 @@ def _reversal(view: LedgerView, operation: Operation, payment_id: int) -> Order 
         amount_minor=transaction.amount_minor if gives_back else operation.order.reverse.amount_minor,
     )  # fmt: skip
     terms = dataclasses.replace(KINDS[transaction.kind], payer_keys=(own.kind,))
-    order = reversals.reverse(view, Request(payment_id, terms, payment))
+    order = ORDER_MAKERS[terms.kind](view, Request(payment_id, terms, payment))
     is_foreign = isinstance(order, Order) and order.signer_account != operation.account_number
     return PaymentStatus.PAYER_NOT_FOUND if is_foreign else order
 

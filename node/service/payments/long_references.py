@@ -4,13 +4,16 @@ keeps its own."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.ledger.statuses import PaymentKind
-from node.service.operations.stored import of_payment
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 KIND = "bulk-reference"
 CUT_BYTES_MIN = REFERENCE_BYTES_MAX - 3  # a character that did not fit has at most four bytes
+REFERENCE_FINDERS: list[Callable[[LedgerStore, StoredPayment], str]] = []
+"""Products that keep a payment's whole reference in a record of their own add a function that reads it."""
 
 
 def beginning(reference: str) -> str:
@@ -31,6 +34,8 @@ def whole_reference(store: LedgerStore, stored: StoredPayment) -> str:
             return whole.body.decode()
     kept = bytes(record["reference"]).rstrip(b"\0")
     text = kept.decode("utf-8", "replace")
-    operation = of_payment(store, stored) if len(kept) >= CUT_BYTES_MIN else None
-    is_cut = operation is not None and beginning(operation.transaction.reference) == text
-    return operation.transaction.reference if operation is not None and is_cut else text
+    if len(kept) >= CUT_BYTES_MIN:
+        for find in REFERENCE_FINDERS:
+            if beginning(reference := find(store, stored)) == text:
+                return reference
+    return text

@@ -40,6 +40,8 @@ class Promise(Struct, frozen=True, gc=False):
     fee_max_minor: int | None = None
     quote: Quote | None = None  # of a remittance: the rate and the exact fee
     voucher_secret: str = ""
+    rate: str = ""  # the exchange rate as people read it; only in a quote
+    requester: tuple[str, str] = ("", "")  # the name and number of a business that asks on behalf of the payee
 
 
 class Signing(Struct, frozen=True, gc=False):

@@ -80,7 +80,7 @@ class PaymentPipeline:
         self._metrics = metrics
         self._loop = asyncio.get_running_loop()
         self.reader = Reader(
-            view, lambda account: self.payee_check.may_ask(account), self.rounds.bill_notes.presents_bills
+            view, lambda account: self.payee_check.may_ask(account), self.rounds.merchant_notes.concerns
         )
         self.by_column_from = BY_COLUMN_FROM
         self._arrived = Arrived()

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from kibubu_client.phones import normalised
 from node.ledger.records import REFERENCE_BYTES_MAX
-from node.ledger.statuses import PaymentStatus
-from node.payments.kinds import AIRTIME_WAITS_S, KindTerms
+from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.payments.kinds import AIRTIME_BY_PROVIDER, AIRTIME_WAITS_S, KindTerms
 from node.payments.plan import content_hash
+from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.order import OK, Order, Posting, Request
 from node.service.payments.view import LedgerView
 
@@ -56,3 +59,14 @@ def reference_is_well_formed(terms: KindTerms, reference: str) -> bool:
     if terms.reference_needed and not reference.strip():
         return False
     return len(reference.encode()) <= REFERENCE_BYTES_MAX and reference.isprintable()
+
+
+def buy_airtime(view: LedgerView, request: Request) -> Order | PaymentStatus:
+    """Returns the order for airtime. If a provider is configured, the money is reserved until the provider answers."""
+    order = pay(view, request)
+    if isinstance(order, PaymentStatus) or not view.airtime_waits:
+        return order
+    return replace(order, terms=AIRTIME_BY_PROVIDER, posting=RESERVED_AIRTIME)
+
+
+ORDER_MAKERS[PaymentKind.BUY_AIRTIME] = buy_airtime

@@ -16,11 +16,11 @@ from node.payments.by_column import FIRST_TRANSFER
 from node.payments.plan import derived_id
 from node.service.accounts.notices import notice_command
 from node.service.accounts.pin_origin import note_of_change
+from node.service.payments.extensions import AllMerchantNotes
 from node.service.payments.order import OK
 from node.service.payments.stages.clearance import Clearance
 from node.service.payments.stages.legs import NOT_LOGGED, Chain, command_of, record_of
 from node.service.payments.stages.risk import NOT_SCORED, Risk
-from node.service.products.bills.keys import BillNotes
 from node.storage.books.ledger_store import LedgerStore
 
 NO_CHAIN, _NO_LEGS = Chain(OK), slice(0, 0)
@@ -40,8 +40,8 @@ class Staged:
 
 
 class Proposal:
-    def __init__(self, store: LedgerStore, bill_notes: BillNotes) -> None:
-        self._store, self._bill_notes = store, bill_notes
+    def __init__(self, store: LedgerStore, merchant_notes: AllMerchantNotes) -> None:
+        self._store, self._merchant_notes = store, merchant_notes
         self.records, self.transfers = bytearray(), bytearray()
         self.commands: list[raft_pb2.Command] = []
 
@@ -68,7 +68,7 @@ class Proposal:
         if order.posting.command is not None and chain.transfers:
             commands.append(order.posting.command)
         if order.terms.payee_key == "paybill" and chain.transfers:
-            commands += self._bill_notes.of(order)
+            commands += self._merchant_notes.of(order)
 
     def add_with_columns(
         self, staged: Sequence[Staged], places: Int64s, records: Int64s, legs: Int64s, firsts: Int64s

@@ -7,10 +7,9 @@ from dataclasses import replace
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.phones import normalised
-from node.ledger.statuses import PaymentStatus
+from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.gsma import gsma_error
-from node.payments.kinds import REVERSAL_BY_PAYER
-from node.service.operations import stored
+from node.payments.kinds import Signer
 from node.service.payments.order import OK, Order
 from node.service.payments.stages.clearance import refusal_before_pin
 from node.service.payments.stages.outcome import add_request_kind
@@ -18,7 +17,6 @@ from node.service.payments.stages.price import price_all
 from node.service.payments.stages.who import order_to_quote
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
-from node.service.products.remittances.orders import rate_text
 
 
 def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
@@ -31,6 +29,7 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
     (price,) = price_all(view, [order], now_ns)
     status = refusal_before_pin(view, order, price, now_ns)
     error, fee, payer_name = gsma_error(status), price.fee, view.parties.name_of(order.payer_account)
+    asks_back = order.terms.code is TransferCode.REVERSAL and order.terms.signer is Signer.PAYEE
     response = payments_pb2.QuotePaymentResponse(
         status=status,
         status_name=status.name.lower(),
@@ -46,14 +45,15 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
         amount_minor=order.amount_minor,
         stop_s=price.stop_s,
         request_kind=payments_pb2.PaymentKind.ValueType(order.shown_as),
-        asked_name=payer_name if order.terms is REVERSAL_BY_PAYER else "",
-        asked_number=view.parties.shown(order.payer_account)[1] if order.terms is REVERSAL_BY_PAYER else "",
+        asked_name=payer_name if asks_back else "",
+        asked_number=view.parties.shown(order.payer_account)[1] if asks_back else "",
         payee_number=_payee_number(view, order, payment),
         payee_account=order.payee_account if order.terms.payee_key and payment.payee else 0,
         earlier=view.repeats.to_quote(order, payment, now_ns) if order.refusal is OK else None,
     )
     if payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST:
-        _add_request(view, response, order)
+        add_request_kind(response, order)
+        response.requester_name, response.requester_number = order.promise.requester
     if status is not OK:
         add_limit(response, view.store.columns[order.payer_account], view.store.tiers, now_ns)
         if possible_minor := _possible_minor(view, order, status, now_ns):
@@ -61,15 +61,8 @@ def quote_of(view: LedgerView, payment: payments_pb2.Payment) -> payments_pb2.Qu
     elif (quote := order.promise.quote) is not None:
         response.quote = replace(quote, fee_minor=fee.fee_minor).sealed(view.pin_key)
         response.payee_amount_minor, response.expire_time_ns = quote.payee_amount_minor, quote.expires_ns
-        response.payee_currency, response.rate = payment.payee_currency, rate_text(view, payment)
+        response.payee_currency, response.rate = payment.payee_currency, order.promise.rate
     return response
-
-
-def _add_request(view: LedgerView, response: payments_pb2.QuotePaymentResponse, order: Order) -> None:
-    add_request_kind(response, order)
-    if (operation := stored.read(view.store, order.posting.first_id.to_bytes(stored.ID_BYTES, "big"))) is not None:
-        requester = operation.transaction.requester
-        response.requester_name, response.requester_number = requester.name, requester.number
 
 
 def _payee_number(view: LedgerView, order: Order, payment: payments_pb2.Payment) -> str:

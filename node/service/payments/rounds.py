@@ -21,6 +21,7 @@ from node.service.fraud.client import SCORED_STEPS
 from node.service.fraud.in_flight import InFlight
 from node.service.limits import PINS_LOOKED_AT
 from node.service.payments.challenges import without_second_guess
+from node.service.payments.extensions import AllMerchantNotes
 from node.service.payments.fast_path.cleared import Packed
 from node.service.payments.order import OK, Order
 from node.service.payments.proposal import NO_CHAIN, Proposal, Staged
@@ -34,7 +35,6 @@ from node.service.payments.tracing import Steps
 from node.service.payments.turn import NO_ROWS, Columns, Turn, in_order, to_score
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
-from node.service.products.bills.keys import BillNotes
 from node.service.rpc.admission import Admission, Applied
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.revocations import Watch
@@ -61,7 +61,7 @@ class Rounds:
         self._admission = admission
         self._metrics = metrics
         self._stored = StoredPayments(view)
-        self.bill_notes = BillNotes(view.store)
+        self.merchant_notes = AllMerchantNotes(view.store)
         self.steps = Steps()
         self.last_pins: deque[PinVerdict] = deque(maxlen=PINS_LOOKED_AT)
         self.pin_was_right = False  # since the node started: its key fits the ledger
@@ -154,7 +154,7 @@ class Rounds:
                 one.chain = chain_of(self._view.parties, one.clearance, risk)
 
     async def _propose(self, staged: list[Staged], columns: Columns | None, size: int, term: int) -> list[Decided]:
-        proposal, numbers = Proposal(self._view.store, self.bill_notes), NO_ROWS
+        proposal, numbers = Proposal(self._view.store, self.merchant_notes), NO_ROWS
         if columns is None:
             for one in staged:
                 proposal.add(one)

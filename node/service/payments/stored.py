@@ -15,6 +15,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCod
 from node.payments.kinds import KINDS, Agent, KindTerms, Signer, terms_of
 from node.payments.pin_tries import PIN_TRIES_MAX
 from node.payments.receipts import Place
+from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.history import id_of, original_of, reference_text
 from node.service.payments.long_references import whole_reference
 from node.service.payments.order import Order
@@ -32,7 +33,6 @@ from node.service.payments.stages.outcome import (
 from node.service.payments.stops import PaymentStops
 from node.service.payments.usage import add_limit
 from node.service.payments.view import LedgerView
-from node.service.products.pay_requests.requests import PayRequests
 from node.storage.books.ledger_store import StoredPayment
 
 _ENDS = {
@@ -59,7 +59,7 @@ class StoredPayments:
         self._tariffs = view.tariffs
         self._repeats = view.repeats
         self._stops = PaymentStops(view)
-        self._requests = PayRequests(view)
+        self._view = view
 
     def known(self, orders: Iterable[Order]) -> set[int]:
         """The ids that were used before."""
@@ -167,8 +167,8 @@ class StoredPayments:
         kind, payer_account = int(record["kind"]), int(record["payer_account"])
         ledger = int(record["ledger"])  # a remittance is reversed in the receiver's currency, which may have no tariff
         terms, reference = KINDS.get(kind), whole_reference(self._store, stored)
-        if kind == PaymentKind.PAY_REQUEST:
-            original = self._requests.paid_by(stored)
+        if (find_original := ORIGINAL_FINDERS.get(kind)) is not None:
+            original = find_original(self._view, stored)
         else:
             is_about_another = terms is not None and terms.reference_is_payment
             original = original_of(self._store, reference.encode()) if is_about_another else b""

@@ -1,0 +1,1 @@
+"""The products. Each is one folder, and declares itself in its product.py."""

@@ -1,0 +1,1 @@
+"""What every gRPC call passes through: authorisation, audit, admission to the log, and errors."""

@@ -25,7 +25,7 @@ from node.ledger.records import BATCH_TRANSFERS_MAX, TRANSFER
 from node.service.rpc.actors import Actor, write_for
 from node.service.rpc.edge_limits import EdgeWatch
 from node.service.rpc.errors import NOT_APPLIED_KEY
-from node.service.rpc.roles import BUSINESS, ROLES_BY_METHOD, STAFF
+from node.service.rpc.roles import BUSINESS, STAFF, roles_allowed
 
 _log = logging.getLogger("kibubu.service")
 SPIFFE_PREFIX = "spiffe://kibubu/"
@@ -34,44 +34,13 @@ STREAMS_PER_CONNECTION_MAX = 1_024
 # Calls of all connections that have arrived and wait for a busy loop; gRPC cancels further ones. Left to itself it
 # begins to do so at random from 1,000 on, fewer than one connection may send.
 CALLS_ARRIVED_MAX = 3 * STREAMS_PER_CONNECTION_MAX
-_ALLOWED: Mapping[str, frozenset[str]] = {
-    "kibubu.ledger.v1.LedgerService": frozenset({"operator"}),
-    "kibubu.payments.v1.PaymentsService": frozenset({"operator", "edge"}),
-    "kibubu.payments.v1.PayRequestsService": frozenset({"operator", "edge"}),
-    "kibubu.screens.v1.ScreenReadsService": frozenset({"operator", "edge"}),
-    "kibubu.customers.v1.CustomersService": frozenset({"operator", "edge"}),
-    "kibubu.consents.v1.ConsentsService": frozenset({"operator", "edge"}),
-    "kibubu.review.v1.ReviewService": frozenset({"operator"}),
-    "kibubu.config.v1.ConfigService": frozenset({"operator"}),
-    "kibubu.bulk.v1.BulkService": frozenset({"operator"}),
-    "kibubu.business.v1.OperationsService": frozenset({"operator", "api"}),
-    "kibubu.business.v1.AccountsService": frozenset({"operator", "api"}),
-    "kibubu.business.v1.CredentialsService": frozenset({"operator", "api"}),
-    "kibubu.business.v1.KeysService": frozenset({"operator"}),
-    "kibubu.business.v1.CallbacksService": frozenset({"operator", "api"}),
-    "kibubu.business.v1.CourierService": frozenset({"api"}),
-    "kibubu.feed.v1.FeedService": frozenset({"operator", "auditor", "outbox"}),
-    "kibubu.feed.v1.OutboxService": frozenset({"outbox"}),
-    "kibubu.staff.v1.StaffService": frozenset({"operator"}),
-    "kibubu.audit.v1.AuditService": frozenset({"operator", "auditor"}),
-    "kibubu.admin.v1.AdminService": frozenset({"operator"}),
-    "grpc.health.v1.Health": frozenset({"operator", "edge", "api", "node", "prometheus"}),
-    "grpc.reflection.v1alpha.ServerReflection": frozenset({"operator"}),
-}
-
-
-_CUSTOMERS = "/kibubu.customers.v1.CustomersService/"
-# Some methods have fewer callers than their service. The console's people are added from staff/roles.py.
-_ALLOWED_BY_METHOD: Mapping[str, frozenset[str]] = {
-    _CUSTOMERS + "GetRegistration": frozenset({"operator"}),
-    _CUSTOMERS + "RecordId": frozenset({"operator"}),
-}
 PERSONS = STAFF | {"operator", "auditor", BUSINESS}  # the other roles belong to processes
 # These act on one node and write no log entry, so the node's own log names the person.
 NODE_ACTIONS = frozenset({"Begin", "MoveToArchive", "TransferLeadership"})
 
 
-_STREAMS = "/kibubu.streams.v1.StreamsService/"
+STREAMS_SERVICE = "kibubu.streams.v1.StreamsService"
+_STREAMS = f"/{STREAMS_SERVICE}/"
 # A stream that repeats a unary method. It has no handler or roles of its own: each request goes through that method's.
 STREAMED: Mapping[str, str] = {
     _STREAMS + "CreateTransfersPacked": "/kibubu.ledger.v1.LedgerService/CreateTransfersPacked",
@@ -158,9 +127,7 @@ class _Checked(grpc.GenericRpcHandler):
             handler = self._inner.service(handler_call_details if method == path else _Details(method))
             if handler is None:
                 return None  # another service's; gRPC answers UNIMPLEMENTED where it is nobody's
-            service = method.lstrip("/").partition("/")[0]
-            allowed = _ALLOWED_BY_METHOD.get(method) or _ALLOWED.get(service, frozenset())
-            allowed |= ROLES_BY_METHOD.get(method, frozenset())
+            allowed = roles_allowed(method)
             door = _Door(method.lstrip("/"), allowed, self._is_refused)
             wrapped = _with_check(handler, door, self._edges)
             wrapped = self._wrapped[path] = wrapped if method == path else _repeated(wrapped, door)

@@ -1,53 +1,78 @@
-"""The roles in the certificates of the console's people, and which methods each may call besides those of its own."""
+"""The roles that certificates carry, and which role may call which method.
+
+A method that no table names is refused to everybody. Products add their permissions when they are installed.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 
 CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS = "care", "analyst", "finance", "operations", "business"
-CONSOLE = "review"  # the process itself, which only reads
+CONSOLE = "review"  # the console's own process, which only reads
 STAFF = frozenset({CARE, ANALYST, FINANCE, OPERATIONS})
-_SECOND_PERSONS = frozenset({FINANCE, OPERATIONS})
+APPROVERS = frozenset({FINANCE, OPERATIONS})
+ALL_METHODS = "*"
 
-_BY_SERVICE: Mapping[str, Mapping[str, frozenset[str] | set[str]]] = {
-    "ledger.v1.LedgerService": {
+Permissions = Mapping[str, Mapping[str, Set[str]]]
+"""By a service's full name, then by method names with spaces between them: the roles that may call those methods."""
+
+ROLES_BY_SERVICE: dict[str, frozenset[str]] = {}
+ROLES_BY_METHOD: dict[str, frozenset[str]] = {}
+
+
+def grant(permissions: Permissions) -> None:
+    for service, table in permissions.items():
+        for methods, roles in table.items():
+            for method in methods.split():
+                granted, key = (
+                    (ROLES_BY_SERVICE, service) if method == ALL_METHODS else (ROLES_BY_METHOD, f"/{service}/{method}")
+                )
+                granted[key] = granted.get(key, frozenset()) | frozenset(roles)
+
+
+def roles_allowed(path: str) -> frozenset[str]:
+    """Returns the roles that may call the method with this path, /SERVICE/METHOD."""
+    service = path.lstrip("/").partition("/")[0]
+    return ROLES_BY_SERVICE.get(service, frozenset()) | ROLES_BY_METHOD.get(path, frozenset())
+
+
+grant({
+    "kibubu.ledger.v1.LedgerService": {
+        ALL_METHODS: {"operator"},
         "LookupAccounts": STAFF | {CONSOLE},
         "GetCustomerStatement": STAFF,
         "GetTrialBalance": {FINANCE},
         "UpdateAccounts": {CARE, ANALYST},
         "CreateAccounts": {OPERATIONS},
     },
-    "payments.v1.PaymentsService": {"LookupPayment": STAFF},
-    "customers.v1.CustomersService": {"GetRegistration": {CARE}},
-    "feed.v1.FeedService": {"Follow": {CONSOLE}},
-    "review.v1.ReviewService": {
-        "ListHeldPayments GetHeldPayment": {ANALYST, CONSOLE},
-        "ListLabels": {CONSOLE},
-        "DecideHeldPayment": {ANALYST},
-        "ListReversals": STAFF,
-        "ProposeReversal": {CARE},
-        "DecideReversal": {CARE, FINANCE},
-    },
-    "config.v1.ConfigService": {
+    "kibubu.payments.v1.PaymentsService": {ALL_METHODS: {"operator", "edge"}, "LookupPayment": STAFF},
+    "kibubu.screens.v1.ScreenReadsService": {ALL_METHODS: {"operator", "edge"}},
+    "kibubu.feed.v1.FeedService": {ALL_METHODS: {"operator", "auditor", "outbox"}, "Follow": {CONSOLE}},
+    "kibubu.feed.v1.OutboxService": {ALL_METHODS: {"outbox"}},
+    "kibubu.review.v1.ReviewService": {ALL_METHODS: {"operator"}},
+    "kibubu.config.v1.ConfigService": {
+        ALL_METHODS: {"operator"},
         "PutDocument": {FINANCE},
-        "PreviewDocument GetTariff QuoteTariff ListDocuments": _SECOND_PERSONS,
-        "GetDocument ListProposals GetProposal DecideProposal": _SECOND_PERSONS | {CARE},
+        "PreviewDocument GetTariff QuoteTariff ListDocuments": APPROVERS,
+        "GetDocument ListProposals GetProposal DecideProposal": APPROVERS | {CARE},
     },
-    "bulk.v1.BulkService": {"SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches": _SECOND_PERSONS},
-    "staff.v1.StaffService": {"MoveFloat PayInterest": {FINANCE}, "TextAgain": {CARE}},
-    "admin.v1.AdminService": {"GetStatus TransferLeadership": {OPERATIONS}},
-    "business.v1.KeysService": {"PutKey ListKeys": {OPERATIONS, BUSINESS}, "GetBusinessAccount": STAFF},
-    "business.v1.CredentialsService": {"CheckCredential": {BUSINESS}},
-    "business.v1.AccountsService": {"GetAccount": {BUSINESS}},
-    "business.v1.OperationsService": {"SubmitOperations GetOperations ListOperations DecideOperation": {BUSINESS}},
-    "business.v1.CallbacksService": {
+    "kibubu.staff.v1.StaffService": {ALL_METHODS: {"operator"}, "TextAgain": {CARE}},
+    "kibubu.audit.v1.AuditService": {ALL_METHODS: {"operator", "auditor"}},
+    "kibubu.admin.v1.AdminService": {ALL_METHODS: {"operator"}, "GetStatus TransferLeadership": {OPERATIONS}},
+    "kibubu.business.v1.KeysService": {
+        ALL_METHODS: {"operator"}, "PutKey ListKeys": {OPERATIONS, BUSINESS}, "GetBusinessAccount": STAFF,
+    },
+    "kibubu.business.v1.CredentialsService": {ALL_METHODS: {"operator", "api"}, "CheckCredential": {BUSINESS}},
+    "kibubu.business.v1.AccountsService": {ALL_METHODS: {"operator", "api"}, "GetAccount": {BUSINESS}},
+    "kibubu.business.v1.OperationsService": {
+        ALL_METHODS: {"operator", "api"}, "SubmitOperations GetOperations ListOperations DecideOperation": {BUSINESS},
+    },
+    "kibubu.business.v1.CallbacksService": {
+        ALL_METHODS: {"operator", "api"},
         "ListDeliveries": STAFF | {BUSINESS},
         "GetAddresses RegisterAddresses ResendDeliveries SwitchAddressOn": {BUSINESS},
     },
-}
-ROLES_BY_METHOD = {
-    f"/kibubu.{service}/{method}": frozenset(roles)
-    for service, table in _BY_SERVICE.items()
-    for methods, roles in table.items()
-    for method in methods.split()
-}
+    "kibubu.business.v1.CourierService": {ALL_METHODS: {"api"}},
+    "grpc.health.v1.Health": {ALL_METHODS: {"operator", "edge", "api", "node", "prometheus"}},
+    "grpc.reflection.v1alpha.ServerReflection": {ALL_METHODS: {"operator"}},
+})  # fmt: skip

@@ -1,0 +1,1 @@
+"""Dated configuration that is stored in the ledger, with its validators."""

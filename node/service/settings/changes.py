@@ -13,25 +13,22 @@ from typing import Any
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import tiers, usage
-from node.ledger.currencies import BY_NUMBER, CURRENCIES
+from node.ledger.currencies import BY_NUMBER
 from node.ledger.ruleset import RELATIONS, RETURNS_AND_NUMBERS
 from node.ledger.tiers import parse_tiers
-from node.payments import billers
-from node.payments.rates import PERCENT_UNUSUAL, Rate, parse_rate
 from node.payments.tariff_changes import Changes, compare_clocks, jumps, tariff_changes
 from node.payments.tariffs import Tariff, tariff_of
-from node.service.accounts import customer_settings
 from node.service.fraud import mode, thresholds
 from node.service.fraud import rules as fraud_rules
 from node.service.fraud.rules import FraudRules, Listed, rules_of
-from node.service.products.fraud_review import labels as review_labels
-from node.service.products.treasury import interest
 from node.service.settings import revoked_certificates
 from node.service.settings.tariffs import KIND as TARIFF
 from node.service.settings.tariffs import TariffsInForce
 from node.storage.books.ledger_store import LedgerStore
 
-RATES = "rates"
+Describer = Callable[["DocumentChanges", raft_pb2.PutDocument], Changes]
+DESCRIBERS: dict[str, Describer] = {}
+"""By kind of document. Products add theirs when they are installed."""
 _AHEAD_NS_MAX = 2 * 366 * 86_400 * 1_000_000_000
 _LIMITS = (
     "payment_minimum_minor", "payment_maximum_minor", "day_minor", "week_minor", "month_minor", "balance_maximum_minor",
@@ -44,44 +41,41 @@ class DocumentChanges:
     def __init__(
         self, store: LedgerStore, tariffs: TariffsInForce, time_ns: Callable[[], int], configured: FraudRules
     ) -> None:
-        self._store, self._tariffs, self._time_ns = store, tariffs, time_ns
+        self.store, self._tariffs, self.time_ns = store, tariffs, time_ns
         self._configured = configured
         self._of_kind: Mapping[str, Callable[[raft_pb2.PutDocument], Changes]] = {
             TARIFF: self._of_tariff,
-            RATES: self._of_rate,
             tiers.KIND: self._of_tiers,
             fraud_rules.KIND: self._of_fraud_rules,
             mode.KIND: self._of_fraud_mode,
             thresholds.KIND: self._of_thresholds,
             revoked_certificates.KIND: self._of_certificates,
-            customer_settings.KIND: self._of_customers,
-            billers.KIND: self._of_biller,
-            review_labels.KIND: self._of_label,
-            interest.KIND: self._of_interest,
         }
 
     def of(self, put: raft_pb2.PutDocument) -> Changes:
         """Raises ValueError where it cannot be in force in this cluster yet."""
-        return self._of_kind.get(put.kind, self._of_table)(put)
+        if (describe := DESCRIBERS.get(put.kind)) is not None:
+            return describe(self, put)
+        return self._of_kind.get(put.kind, self.of_table)(put)
 
     def begins(self, put: raft_pb2.PutDocument) -> tuple[str, str]:
         """The day from which it counts, "" = at once; and the document that counts in its place, "" = none."""
         if put.kind != TARIFF:
             return "", ""
         tariff = tariff_of(put.body, put.key)
-        if _begins_ns(tariff) > self._time_ns():
+        if _begins_ns(tariff) > self.time_ns():
             return tariff.effective.isoformat(), ""
-        now = self._tariffs.with_document(tariff).in_force(tariff.ledger, self._time_ns())
+        now = self._tariffs.with_document(tariff).in_force(tariff.ledger, self.time_ns())
         return "", f"{now.currency}/{now.effective}" if now is not None and now.version != tariff.version else ""
 
     # --- by kind ------------------------------------------------------------------------------------------------------
 
     def _of_tariff(self, put: raft_pb2.PutDocument) -> Changes:
-        tariff, now_ns = tariff_of(put.body, put.key), self._time_ns()
+        tariff, now_ns = tariff_of(put.body, put.key), self.time_ns()
         with_it = self._tariffs.with_document(tariff)
         now = with_it.in_force(tariff.ledger, now_ns)
         is_of_file = now is not None and now is not tariff and not self._tariffs.is_agreed(now)
-        if is_of_file and self._store.rules < RETURNS_AND_NUMBERS:
+        if is_of_file and self.store.rules < RETURNS_AND_NUMBERS:
             raise ValueError(
                 f"effective_date: some node still runs an older release, which would have no price in "
                 f"{tariff.currency} until {tariff.effective}: upgrade it first, or load the tariff of today before this"
@@ -94,25 +88,8 @@ class DocumentChanges:
             return Changes([f"nothing: a later tariff in {tariff.currency} is in force"])
         return tariff_changes(self._tariffs.in_force(tariff.ledger, first_ns), tariff)
 
-    def _of_rate(self, put: raft_pb2.PutDocument) -> Changes:
-        rate = parse_rate(tomllib.loads(put.body.decode()))
-        if rate.age_s_max and self._store.rules < RETURNS_AND_NUMBERS:
-            raise ValueError("age_s_max: some node still runs an older release, which cannot read it: upgrade it first")
-        changes = self._of_table(put)
-        opposite = "/".join(reversed(put.key.split("/")))
-        last, turned = self._rate(put.key), self._rate(opposite)
-        if last is not None and rate.is_far_from(last):
-            changes.add(f"rate: more than {PERCENT_UNUSUAL} % from the last one, {last.text}", unusual=True)
-        elif last is None and turned is not None and rate.is_far_from(turned.turned_round()):
-            changes.add(f"rate: does not fit that of {opposite}, {turned.text}", unusual=True)
-        return changes
-
-    def _rate(self, key: str) -> Rate | None:
-        stored = self._store.document(RATES, key)
-        return parse_rate(tomllib.loads(stored.body.decode())) if stored is not None else None
-
     def _of_tiers(self, put: raft_pb2.PutDocument) -> Changes:
-        changes, before = Changes(), self._store.tiers
+        changes, before = Changes(), self.store.tiers
         for number, tier in parse_tiers(put.body, before).by_number.items():
             old, currency = before.by_number.get(number), BY_NUMBER[tier.ledger].letters
             old_clock = old.clock if old is not None else None
@@ -136,9 +113,9 @@ class DocumentChanges:
         return changes
 
     def _of_fraud_rules(self, put: raft_pb2.PutDocument) -> Changes:
-        stored = self._store.document(put.kind, put.key)
+        stored = self.store.document(put.kind, put.key)
         before = rules_of(stored.body) if stored is not None else self._configured
-        after, now_ns, changes = rules_of(put.body), self._time_ns(), Changes()
+        after, now_ns, changes = rules_of(put.body), self.time_ns(), Changes()
         _compare(changes, _numbers(before), _numbers(after))
         running = [one for one in before.lists if one.until_ns > now_ns]
         for one in running:
@@ -154,18 +131,18 @@ class DocumentChanges:
         return changes
 
     def _of_fraud_mode(self, put: raft_pb2.PutDocument) -> Changes:
-        if mode.is_watching(put.body) and self._store.accounts_total and self._store.rules < RELATIONS:
+        if mode.is_watching(put.body) and self.store.accounts_total and self.store.rules < RELATIONS:
             raise ValueError("mode: some node runs an older release, which would go on deciding: upgrade it first")
-        return self._of_table(put)
+        return self.of_table(put)
 
     def _of_thresholds(self, put: raft_pb2.PutDocument) -> Changes:
         for name in tomllib.loads(put.body.decode()):
-            if name in thresholds.LATER_FIELDS and self._store.rules < RELATIONS:
+            if name in thresholds.LATER_FIELDS and self.store.rules < RELATIONS:
                 raise ValueError(f"{name}: some node runs an older release, which cannot read it: upgrade it first")
-        return self._of_table(put)
+        return self.of_table(put)
 
     def _of_certificates(self, put: raft_pb2.PutDocument) -> Changes:
-        stored, now_s = self._store.document(put.kind, put.key), self._time_ns() / 1e9
+        stored, now_s = self.store.document(put.kind, put.key), self.time_ns() / 1e9
         before = revoked_certificates.refused_from(stored.body, stored.timestamp_ns / 1e9) if stored is not None else {}
         after, changes = revoked_certificates.refused_from(put.body, now_s), Changes()
         for name, good_from_s in before.items():
@@ -178,35 +155,9 @@ class DocumentChanges:
             changes.add("more than one node at once: without a majority nobody can take it back", unusual=True)
         return changes
 
-    def _of_biller(self, put: raft_pb2.PutDocument) -> Changes:
-        changes, (letters, handle, number) = self._of_table(put), put.key.split("/", 2)
-        currency = CURRENCIES.get(letters)
-        if currency is None or not self._store.account_by_handle(currency.number, handle, number):
-            changes.add(f"there is no {handle} {number} in {letters} yet, so nobody is meant by it")
-        return changes
-
-    def _of_customers(self, put: raft_pb2.PutDocument) -> Changes:
-        customer_settings.check_tiers(customer_settings.settings_from(put.body), self._store.tiers)
-        return self._of_table(put)
-
-    def _of_label(self, put: raft_pb2.PutDocument) -> Changes:
-        changes = self._of_table(put)
-        if self._store.lookup_payment(int(put.key, 16)) is None:
-            changes.add("no payment has this id, so the label counts for nothing")
-        return changes
-
-    def _of_interest(self, put: raft_pb2.PutDocument) -> Changes:
-        agreed, currency = interest.interest_from(put.body), CURRENCIES[put.key.partition("/")[0]]
-        if agreed.last_day >= currency.clock.date_of(max(self._time_ns(), self._store.last_timestamp_ns)):
-            raise ValueError("last_day: must be over")  # a slip of the year would use up those days for ever
-        if other := interest.paying_key(self._store, put.key, agreed):
-            raise ValueError(f"key: {other} pays for some of the same days")
-        total = currency.text(sum(total for _, total in agreed.pages))
-        return Changes([f"{total} to {agreed.holders:,} holders, up to {agreed.last_day}"])
-
-    def _of_table(self, put: raft_pb2.PutDocument) -> Changes:
+    def of_table(self, put: raft_pb2.PutDocument) -> Changes:
         """Line by line, of kinds that are a plain table."""
-        stored, changes = self._store.document(put.kind, put.key), Changes()
+        stored, changes = self.store.document(put.kind, put.key), Changes()
         before = tomllib.loads(stored.body.decode()) if stored is not None else {}
         _compare(changes, before, tomllib.loads(put.body.decode()))
         return changes

@@ -20,22 +20,15 @@ from node.service.statements.moves import Move
 from node.service.statements.names import Names, Party
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-WORDS: dict[int, tuple[str, str]] = {  # for its payer, and for its payee
+WORDS: dict[int, tuple[str, str]] = {  # for the payer and for the payee; products add their kinds
     PaymentKind.SEND_MONEY: ("Money sent", "Money received"),
     PaymentKind.PAY_TILL: ("Goods paid", "Payment for goods"),
     PaymentKind.PAY_BILL: ("Bill paid", "Payment of a bill"),
     PaymentKind.BUY_AIRTIME: ("Airtime bought", "Airtime sold"),
-    PaymentKind.SEND_TO_UNREGISTERED: ("Voucher sent", "Voucher received"),
     PaymentKind.CASH_IN: ("Customer's deposit", "Cash deposited"),
     PaymentKind.CASH_OUT: ("Cash withdrawn", "Customer's withdrawal"),
     PaymentKind.AGENT_FLOAT: ("Float sent", "Float received"),
     PaymentKind.MERCHANT_PAYOUT: ("Pay-out sent", "Pay-out received"),
-    PaymentKind.REDEEM_VOUCHER: ("Voucher redeemed", "Voucher redeemed"),
-    PaymentKind.REVERSAL: ("Reversal", "Reversal"),
-    PaymentKind.REFUND: ("Refund given", "Refund received"),
-    PaymentKind.REMITTANCE: ("Sent abroad", "Received from abroad"),
-    PaymentKind.PAY_REQUEST: ("Request paid", "Payment of a request"),
-    PaymentKind.BULK_PAYOUT: ("Bulk payment sent", "Business payment received"),
 }
 _OF_TRANSFER, _OF_ISSUE = ("Transfer out", "Transfer in"), ("Money taken out", "Money paid in")
 _FEE_CODES = frozenset({

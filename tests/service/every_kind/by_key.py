@@ -5,6 +5,7 @@ from __future__ import annotations
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.consents.v1.consents_pb2 import ApproveConsentRequest
+from kibubu.consents.v1.consents_pb2_grpc import add_ConsentsServiceServicer_to_server
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
@@ -73,7 +74,9 @@ class KeyHolders:
             request_id=raw(number), msisdn=payer.phone, currency=CURRENCY[payer.ledger], pin=PIN,
             number=waiting.request.number,
         )  # fmt: skip
-        approval = await self._business.consents.ApproveConsent(request, Context("edge"))
+        approval = await self._business.servicers[add_ConsentsServiceServicer_to_server].ApproveConsent(
+            request, Context("edge")
+        )
         await self._business.operations.rounds.settle()
         if approval.status:
             return {}

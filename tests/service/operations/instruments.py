@@ -8,6 +8,7 @@ from typing import Any
 from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1.operations_pb2 import Operation, Order
 from kibubu.consents.v1 import consents_pb2 as pb
+from kibubu.consents.v1.consents_pb2_grpc import add_ConsentsServiceServicer_to_server
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind
@@ -36,7 +37,7 @@ async def read(shop: Shop, method: str, **fields: Any) -> Any:
 async def phone(shop: Shop, method: str, **fields: Any) -> Any:
     """A call of the customer's."""
     usual = {"msisdn": shop.customer.phone, "currency": CURRENCY[shop.customer.ledger]}
-    return await getattr(shop.business.consents, method)(
+    return await getattr(shop.business.servicers[add_ConsentsServiceServicer_to_server], method)(
         getattr(pb, f"{method}Request")(**(usual | fields)), Context("edge")
     )
 

@@ -10,7 +10,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.payments.tariff_changes import Changes
 from node.payments.tariffs import SAMPLE_FOLDER, load_tariffs
 from node.service.fraud.rules import FraudRules, rules_of
-from node.service.settings.changes import DocumentChanges
+from node.service.settings.changes import DESCRIBERS, DocumentChanges
 from node.service.settings.kinds import KINDS
 from node.service.settings.tariffs import TariffsInForce
 from tests.service.one_node import START_NS, OneNode
@@ -118,7 +118,7 @@ def test_every_kind_is_looked_at(node: OneNode) -> None:
     """The plain comparison is for tables of plain values."""
     plain = {"statements", "reversal_fees", "two_persons", "fraud_thresholds", "allowances"}
     judge = DocumentChanges(node.store, TariffsInForce(node.store, load_tariffs()), lambda: START_NS, FraudRules())
-    assert set(judge._of_kind) | plain == set(KINDS)
+    assert {*judge._of_kind, *DESCRIBERS, *plain} == set(KINDS)
 
 
 def test_a_document_with_the_clock_of_another_country_is_taken_for_a_slip(node: OneNode) -> None:

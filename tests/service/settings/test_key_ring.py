@@ -44,7 +44,7 @@ def key_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> KeyFile:
     """Every leader of these tests holds two successors, of which none is in force at first."""
     write_secret(tmp_path / "keys" / "pin.key", content_of([PIN_KEY, SECOND, THIRD]))
     file = KeyFile(tmp_path / "keys" / "pin.key")
-    for module in ("leader", "customers.counter", "keys.test_servicer"):
+    for module in ("leader", "products.customers.counter", "api_keys.test_servicer"):
         monkeypatch.setattr(f"tests.service.{module}.PIN_KEY", file)
     return file
 

@@ -79,5 +79,9 @@ async def test_no_other_process_calls_what_is_for_staff(role: str, methods: list
 
 def test_the_command_uses_the_same_words() -> None:
     assert set(vocabulary.CONSOLE_ROLES) == roles.STAFF | {roles.BUSINESS}
-    assert set().union(*roles.ROLES_BY_METHOD.values()) == {*vocabulary.CONSOLE_ROLES, roles.CONSOLE} == set(RIGHTS)
+    assert (
+        set().union(*roles.ROLES_BY_METHOD.values()) - {"edge"}
+        == {*vocabulary.CONSOLE_ROLES, roles.CONSOLE}
+        == set(RIGHTS)
+    )
     assert interest.CODE == vocabulary.CODE_INTEREST

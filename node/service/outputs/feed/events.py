@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from typing import Any
 
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
@@ -26,7 +27,7 @@ from node.service.payments.history import id_of
 from node.service.payments.stops import number_of
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
-from node.service.products.reversals.orders import decide_by_ns
+from node.service.products.reversals.public import decide_by_ns
 from node.service.rpc.codec import stored_message
 from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
@@ -201,33 +202,18 @@ class FeedReader:
         for offset, notice in enumerate(entry_notices, base):
             if offset < first:
                 continue
-            if isinstance(notice, feed_pb2.AccountEvent) and notice.change >= feed_pb2.ACCOUNT_CHANGE_REGISTERED:
-                event = _event(opened.batch, offset)
-                event.customer.CopyFrom(notice)
-                yield event
-            elif isinstance(notice, feed_pb2.AccountEvent):
-                yield _event(opened.batch, offset, account=notice)
-            elif isinstance(notice, feed_pb2.ConsentEvent):
-                event = _event(opened.batch, offset)
-                event.consent.CopyFrom(notice)
-                yield event
-            elif isinstance(notice, feed_pb2.TextCopy):
-                event = _event(opened.batch, offset)
-                event.copy.CopyFrom(notice)
-                if original := self.payment_at(notice.original.position, notice.original.offset):
-                    event.copy.original.CopyFrom(original)
-                yield event
-            elif isinstance(notice, manual_debits.ManualDebit):
-                event = _event(opened.batch, offset)
+            event = _event(opened.batch, offset)
+            if isinstance(notice, manual_debits.ManualDebit):
                 event.manual_debit.CopyFrom(manual_debits.event_of(self._view, notice))
-                yield event
             elif isinstance(notice, StoredPayment):
-                event = _event(opened.batch, offset)
                 event.dispute.CopyFrom(self._payment(notice))
                 event.dispute.state = feed_pb2.PAYMENT_STATE_HELD
-                yield event
             else:
-                yield _event(opened.batch, offset, pay_request=notice)
+                event.MergeFrom(notice)
+                place = notice.copy.original
+                if notice.HasField("copy") and (original := self.payment_at(place.position, place.offset)):
+                    event.copy.original.CopyFrom(original)
+            yield event
 
     def _add_allowance(self, event: feed_pb2.PaymentEvent, batch: AppliedBatch) -> None:
         if event.state in _PAID:
@@ -319,18 +305,5 @@ def _ended_in(opened: OpenBatch) -> Iterator[_Ended]:
         yield _Ended(reference, -1, feed_pb2.PAYMENT_STATE_EXPIRED)
 
 
-def _event(
-    batch: AppliedBatch, offset: int, *, payment: feed_pb2.PaymentEvent | None = None, transfer: object = None,
-    pay_request: feed_pb2.PayRequestEvent | None = None, account: feed_pb2.AccountEvent | None = None,
-    customer: feed_pb2.AccountEvent | None = None,
-) -> feed_pb2.Event:  # fmt: skip
-    return feed_pb2.Event(
-        position=batch.position,
-        offset=offset,
-        timestamp_ns=batch.timestamp_ns,
-        payment=payment,
-        transfer=transfer,  # type: ignore[arg-type]
-        pay_request=pay_request,
-        account=account,
-        customer=customer,
-    )
+def _event(batch: AppliedBatch, offset: int, **content: Any) -> feed_pb2.Event:
+    return feed_pb2.Event(position=batch.position, offset=offset, timestamp_ns=batch.timestamp_ns, **content)

@@ -6,32 +6,21 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kibubu.feed.v1 import feed_pb2
-from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import CommandStatus
 from node.service.accounts.customer_records import Answer, decoded
-from node.service.operations import stored
+from node.service.installed import PRODUCTS
 from node.service.payments.manual_debits import ManualDebit, debits_in
 from node.service.payments.view import LedgerView
-from node.service.products.mandates.notices import CONSENT, consent_notice
-from node.service.products.pay_requests.requests import REQUEST, PayRequests, request_of
-from node.service.products.reversals import disputes
+from node.service.product import Notification
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 TEXT_COPY = "text_copy"  # a document without a body, whose key is the text's id: position.offset.party
-Notice = (
-    StoredPayment
-    | ManualDebit
-    | feed_pb2.PayRequestEvent
-    | feed_pb2.AccountEvent
-    | feed_pb2.ConsentEvent
-    | feed_pb2.TextCopy
-)
-_LATER = {Answer.KIND: 1, disputes.KIND: 1, stored.KIND: 2, CONSENT: 2, TEXT_COPY: 3}
+Notice = StoredPayment | ManualDebit | feed_pb2.Event
 
 
 def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Iterator[Notice]:
@@ -41,7 +30,7 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Itera
     by_pin = {high << 64 | low for high, low in ids}
     commands = raft_pb2.Commands.FromString(opened.entry.commands).commands
     # Those that older nodes do not tell come last, so that all nodes give the others the same offsets.
-    for command in sorted(commands, key=lambda one: _LATER.get(one.put_document.kind, 0)):
+    for command in sorted(commands, key=lambda one: _RANKS.get(one.put_document.kind, 0)):
         notice = _notice(command, view, by_owner=int.from_bytes(command.request_id, "big") in by_pin)
         if notice is not None:
             remembered = store.remembered(command.request_id)
@@ -53,22 +42,8 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView) -> Itera
 
 def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> Notice | None:
     """`by_owner`: logged with the verdict on a PIN. An operator's that is not temporary is an account's first."""
-    if (disputed := disputes.reversal_of(view.store, command.put_document)) is not None:
-        return disputed
-    if (request := _request_in(command.put_document)) is not None:
-        request.merchant_name = PayRequests(view).merchant_name(request)
-        payer = PayRequests(view).account_of(request)
-        return feed_pb2.PayRequestEvent(
-            request=request, payer_language=view.parties.language_of(payer), payer_account=payer
-        )
-    if command.put_document.kind == Answer.KIND:
-        return customer_notice(command.put_document, view)
-    if command.put_document.kind == CONSENT:
-        return consent_notice(command.put_document.body, view)
-    if command.put_document.kind == TEXT_COPY:
-        position, offset, party = command.put_document.key.split(".")
-        original = feed_pb2.Event(position=int(position), offset=int(offset))
-        return feed_pb2.TextCopy(original=original, party=party, author=command.put_document.author)
+    if (notification := _NOTIFICATIONS.get(command.put_document.kind)) is not None:
+        return notification.build(view, command.put_document)
     is_temporary = command.set_pin_verifier.temporary
     if command.HasField("set_pin_verifier") and (by_owner or is_temporary):
         change = feed_pb2.ACCOUNT_CHANGE_PIN_RESET if is_temporary else feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED
@@ -78,19 +53,26 @@ def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> N
     return None
 
 
-def _request_in(put: raft_pb2.PutDocument) -> payments_pb2.PayRequest | None:
-    if put.kind == stored.KIND and not put.replaces_version:
-        operation = stored.decoded(put.body)
-        return request_of(operation) if operation.request_number and not stored.is_final(operation) else None
-    return payments_pb2.PayRequest.FromString(put.body) if put.kind == REQUEST else None
+def _text_copy(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
+    position, offset, party = put.key.split(".")
+    original = feed_pb2.Event(position=int(position), offset=int(offset))
+    return feed_pb2.Event(copy=feed_pb2.TextCopy(original=original, party=party, author=put.author))
 
 
-def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: LedgerView) -> feed_pb2.AccountEvent:
+def _customer_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
+    notice = customer_notice(put, view)
+    if notice is None:
+        return None
+    is_new_change = notice.change >= feed_pb2.ACCOUNT_CHANGE_REGISTERED  # older readers of `account` do not know these
+    return feed_pb2.Event(customer=notice) if is_new_change else feed_pb2.Event(account=notice)
+
+
+def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: LedgerView) -> feed_pb2.Event:
     msisdn, language = view.parties.handle_of(number, "msisdn"), view.parties.language_of(number)
     event = feed_pb2.AccountEvent(account_number=number, change=change, msisdn=msisdn, language=language)
     if msisdn and (currency := BY_NUMBER.get(int(view.store.columns[number, Column.LEDGER]))):
         event.currency = currency.letters
-    return event
+    return feed_pb2.Event(account=event)
 
 
 def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.AccountEvent | None:
@@ -107,3 +89,14 @@ def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.Acc
         due_time_ns=notice.due_time_ns,
         currency=notice.currency,
     )
+
+
+_NOTIFICATIONS = {
+    one.record_name: one
+    for one in (
+        Notification(Answer.KIND, _customer_event, rank=1),
+        Notification(TEXT_COPY, _text_copy, rank=3),
+        *(one for product in PRODUCTS.values() for one in product.notifications),
+    )
+}
+_RANKS = {name: one.rank for name, one in _NOTIFICATIONS.items()}

@@ -54,9 +54,9 @@ def find_parties(
 class Reader:
     """Payments to an account that wants to be asked first, or that presents bills, are left to the stages."""
 
-    def __init__(self, view: LedgerView, may_ask: Callable[[int], bool], presents_bills: Callable[[int], bool]) -> None:
+    def __init__(self, view: LedgerView, may_ask: Callable[[int], bool], needs_notes: Callable[[int], bool]) -> None:
         self._view = view
-        self._may_ask, self._presents_bills = may_ask, presents_bills
+        self._may_ask, self._needs_notes = may_ask, needs_notes
         self._bands = Bands()
 
     def read(
@@ -95,7 +95,7 @@ class Reader:
             if payment.quoted_payee_account not in (0, payee_account) or (payer_account, payee_account) in probed:
                 continue
             terms, kind, currency, reference = table.terms, payment.kind, payment.currency, payment.reference
-            if terms.kind in BEARER_IS_CHOSEN and (payment.save_biller or self._presents_bills(payee_account)):
+            if terms.kind in BEARER_IS_CHOSEN and (payment.save_biller or self._needs_notes(payee_account)):
                 continue
             amount_minor, is_top_up = payment.amount_minor, terms.reference_is_payee
             packed.append(

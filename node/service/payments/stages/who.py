@@ -5,38 +5,22 @@ A status comes instead of an order where there is no account with which the refu
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
 
 from node.ledger.records import answered_id
-from node.ledger.statuses import PaymentKind, PaymentStatus
+from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import KINDS
 from node.service.payments import challenges, plain_orders
+from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.history import id_of
 from node.service.payments.order import Order, Request, Signing
 from node.service.payments.payees import saved_billers
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
-from node.service.products.airtime import orders
-from node.service.products.pay_requests import orders as pay_requests
-from node.service.products.remittances import orders as remittances
-from node.service.products.reversals import orders as reversals
-from node.service.products.vouchers import orders as vouchers
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
 
-_MAKERS: dict[PaymentKind, Callable[[LedgerView, Request], Order | PaymentStatus]] = {
-    PaymentKind.BUY_AIRTIME: orders.buy,
-    PaymentKind.SEND_TO_UNREGISTERED: vouchers.issue,
-    PaymentKind.REDEEM_VOUCHER: vouchers.redeem,
-    PaymentKind.REMITTANCE: remittances.send,
-    PaymentKind.PAY_REQUEST: pay_requests.pay,
-    PaymentKind.REVERSAL: reversals.reverse,
-    PaymentKind.REFUND: reversals.reverse,
-}
-"""All other kinds are plain."""
 _FOR_EVER_NS = 1 << 63
 
 
@@ -88,7 +72,7 @@ def _by_kind(
         return PaymentStatus.KIND_UNKNOWN
     if terms.only_in_batch:
         return PaymentStatus.PAYMENT_ONLY_IN_A_BATCH
-    return _MAKERS.get(terms.kind, plain_orders.pay)(view, Request(payment_id, terms, payment, secret, is_quote))
+    return ORDER_MAKERS.get(terms.kind, plain_orders.pay)(view, Request(payment_id, terms, payment, secret, is_quote))
 
 
 def _answered(view: LedgerView, payment_id: int, payment: payments_pb2.Payment, answer: str) -> Order | PaymentStatus:

@@ -1,0 +1,1 @@
+"""Delivers airtime through a provider, while the customer's money is reserved."""

@@ -1,1 +1,1 @@
-"""Bills that a paybill presents to its customers, and their payments."""
+"""Lets a paybill present bills to its customers, and records which payments settle them."""

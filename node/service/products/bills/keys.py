@@ -38,7 +38,7 @@ class BillNotes:
 
     def of(self, order: Order) -> list[raft_pb2.Command]:
         """To be logged with the legs of a payment to a paybill."""
-        if not self.presents_bills(order.payee_account):
+        if not self.concerns(order.payee_account):
             return []
         key = bill_key(order.payee_account, order.reference)
         if self._store.document(BILL, key) is None:
@@ -46,11 +46,11 @@ class BillNotes:
         put = raft_pb2.PutDocument(kind=PAYMENTS, key=key, body=order.payment_id.to_bytes(16, "big"), author=AUTHOR)
         return [raft_pb2.Command(request_id=derived_id(order.payment_id, "bill").to_bytes(16, "big"), put_document=put)]
 
-    def presents_bills(self, account: int) -> bool:
+    def concerns(self, payee_account: int) -> bool:
         """Most paybills do not, and their payments need no look at the disk."""
         version = self._store.kind_version(BILLS)
         if version != self._version or len(self._has_bills) >= NAMES_REMEMBERED_MAX:
             self._version, self._has_bills = version, {}
-        if account not in self._has_bills:
-            self._has_bills[account] = self._store.document(BILLS, str(account)) is not None
-        return self._has_bills[account]
+        if payee_account not in self._has_bills:
+            self._has_bills[payee_account] = self._store.document(BILLS, str(payee_account)) is not None
+        return self._has_bills[payee_account]

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from node.ledger.history import Document
 from node.ledger.records import split_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.kinds import KINDS
+from node.payments.kinds import MERCHANTS, NOT_AGENTS, KindTerms, Signer
 from node.payments.plan import content_hash
 from node.service.limits import BULK_ROWS_REMEMBERED_MAX
 from node.service.payments import long_references, plain_orders
@@ -36,7 +36,12 @@ from node.service.products.bulk.time_slices import Turns
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 from node.storage.books.memtable import id_key, id_words
 
-TERMS = KINDS[int(PaymentKind.BULK_PAYOUT)]
+# Bulk payments are not scored: two persons have approved them, and the model was not trained on salaries.
+TERMS = KindTerms(
+    PaymentKind.BULK_PAYOUT, "msisdn", payee_is_number=True, payer_keys=("paybill", "till"), payer_kinds=MERCHANTS,
+    not_of_payer_kind=PaymentStatus.PAYER_IS_NO_MERCHANT, payee_kinds=NOT_AGENTS, signer=Signer.NOBODY,
+    only_in_batch=True, stays_as_money=True,
+)  # fmt: skip
 ID_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,31}", re.ASCII)
 _STATES = {"approve": bulk_pb2.BATCH_STATE_APPROVED, "reject": bulk_pb2.BATCH_STATE_REJECTED}
 # A till and a paybill may have the same number: a batch is paid by the one that it names.

@@ -1,1 +1,1 @@
-"""The kinds of order that make, price or take back one payment."""
+"""Carries out the API orders that make, quote or reverse a single payment."""

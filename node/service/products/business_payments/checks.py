@@ -15,7 +15,7 @@ from node.service.operations.checks import check_currency, with_plain_spaces
 from node.service.operations.operation_limits import REFERENCE_CHARACTERS_MAX
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.view import LedgerView
-from node.service.products.pay_requests.requests import EXPIRE_S_MAX
+from node.service.products.pay_requests.public import EXPIRE_S_MAX
 
 _FROM_OWN = (pb.PURPOSE_PAY_OUT, pb.PURPOSE_DEPOSIT)
 _OF_PURPOSE = {

@@ -19,8 +19,7 @@ from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.view import LedgerView
 from node.service.products.business_payments import checks, quotations
 from node.service.products.business_payments.paying import Paying, valid_order
-from node.service.products.pay_requests import from_operations
-from node.service.products.pay_requests.requests import PayRequests
+from node.service.products.pay_requests.public import PayRequests, ask
 
 
 class PayKind(OrderKind):
@@ -54,7 +53,7 @@ class PayKind(OrderKind):
             quotations.use(draft, operation)
         if is_asked:
             self._name_phone(transaction.payer)
-            from_operations.ask(draft, self._requests, operation)
+            ask(draft, self._requests, operation)
             return self._await_phone(operation)
         if transaction.kind == PaymentKind.PAY_BILL and not pay.reference.strip():
             transaction.reference = transaction.payer.number  # a biller needs something to book it by

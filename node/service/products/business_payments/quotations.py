@@ -8,7 +8,6 @@ from dataclasses import replace
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import Key
-from kibubu.payments.v1.payments_pb2 import Payment
 
 from node.ledger.currencies import CURRENCIES
 from node.service.operations import parties
@@ -20,7 +19,6 @@ from node.service.payments.stages.price import price_all
 from node.service.payments.view import LedgerView
 from node.service.products.business_payments import checks
 from node.service.products.business_payments.paying import valid_order
-from node.service.products.remittances.orders import rate_text
 
 USED = "quotation-used"  # by quotation: the ID of the operation that uses it, or nothing once that has failed
 
@@ -46,7 +44,7 @@ class QuotationKind(OrderKind):
         if (quote := order.promise.quote) is not None:
             transaction.quote = replace(quote, fee_minor=price.fee.fee_minor).sealed(view.pin_key)
             transaction.payee_amount_minor, operation.expire_time_ns = quote.payee_amount_minor, quote.expires_ns
-            transaction.rate = rate_text(view, Payment(currency=pay.currency, payee_currency=pay.payee_currency))
+            transaction.rate = order.promise.rate
         operation.state = pb.STATE_COMPLETED
 
 

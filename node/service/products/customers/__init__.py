@@ -1,0 +1,1 @@
+"""Registers customers, and lets them set or reset their PIN."""

@@ -33,9 +33,7 @@ from node.service.payments.history import PaymentPast, id_of, original_of, recei
 from node.service.products.fraud_review.links import letters_of, links_around
 from node.service.products.fraud_review.opinions import KIND as OPINIONS
 from node.service.products.fraud_review.opinions import REFUSE, RELEASE, key_of, opinions_in
-from node.service.products.reversals import disputes
-from node.service.products.reversals.orders import decide_by_ns
-from node.service.products.reversals.sent_back import sent_back
+from node.service.products.reversals.public import decide_by_ns, disputes, sent_back
 from node.storage.books.held_chains import HeldChain
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 

@@ -1,1 +1,1 @@
-"""Mandates, links and codes: what the holder of an account has allowed a business with the PIN."""
+"""Keeps the consents that a customer gives a business in advance: mandates, account links and one-time codes."""

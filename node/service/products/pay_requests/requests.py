@@ -22,12 +22,13 @@ from node.ledger.columns import AccountKind
 from node.ledger.history import Document
 from node.ledger.records import REFERENCE_BYTES_MAX, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.kinds import MERCHANT_KEYS, PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL, KindTerms
+from node.payments.kinds import MERCHANT_KEYS, KindTerms
 from node.payments.plan import derived_id
 from node.service.operations import stored as operations
 from node.service.operations.payment_orders import request_payment_hash
 from node.service.payments.long_references import beginning
 from node.service.payments.view import LedgerView
+from node.service.products.pay_requests.terms import PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL
 from node.storage.books.ledger_store import StoredPayment
 
 REQUEST, OPEN, REFUSED = "pay-request", "pay-requests-open", "pay-request-refused"  # kinds of documents

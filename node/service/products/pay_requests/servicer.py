@@ -21,7 +21,7 @@ from node.service.products.pay_requests.requests import (
     list_claim,
     problem_of,
 )
-from node.service.products.reversals.orders import RESERVED_S
+from node.service.products.reversals.public import RESERVED_S
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import role_of
 from node.service.rpc.codec import id_from_bytes

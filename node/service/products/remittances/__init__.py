@@ -1,0 +1,1 @@
+"""Sends money to an account in another currency, at a quoted exchange rate."""

@@ -15,12 +15,17 @@ from msgspec.structs import replace
 from kibubu_client.phones import normalised
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.currencies import CURRENCIES
-from node.ledger.statuses import PaymentStatus, TransferCode
-from node.payments.kinds import REMITTANCE
+from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.payments.kinds import NOT_AGENTS, KindTerms
 from node.payments.plan import Leg, content_hash
 from node.payments.rates import VALID_S_MAX, Quote, Rate, converted_minor, opened, parse_rate
 from node.service.payments.order import NOT_PRICED, Order, Posting, Promise, Request
 from node.service.payments.view import LedgerView
+
+REMITTANCE = KindTerms(
+    PaymentKind.REMITTANCE, "", payee_is_number=True, reference_is_payee=True, payee_kinds=NOT_AGENTS,
+    scored_as=int(PaymentKind.SEND_MONEY), ends_abroad=True, is_correctable=True,
+)  # fmt: skip
 
 RATES = "rates"  # the kind of document
 
@@ -86,12 +91,6 @@ def _rate(view: LedgerView, payment: payments_pb2.Payment) -> tuple[Rate, int] |
     return None if rate.is_too_old(view.time_ns() - stored.timestamp_ns) else (rate, stored.version)
 
 
-def rate_text(view: LedgerView, payment: payments_pb2.Payment) -> str:
-    """Of today, as people read it; "" = there is none."""
-    found = _rate(view, payment)
-    return found[0].text if found is not None else ""
-
-
 def _offered(view: LedgerView, order: Order, payment: payments_pb2.Payment, receiver: int) -> Order:
     found = _rate(view, payment)
     if found is None:
@@ -104,7 +103,7 @@ def _offered(view: LedgerView, order: Order, payment: payments_pb2.Payment, rece
         source.number, target.number, order.payer_account, receiver, order.amount_minor, minor, NOT_PRICED, version,
         expires_ns,
     )  # fmt: skip
-    return _converted(view, order, payment, quote)
+    return _converted(view, order, payment, quote, rate.text)
 
 
 def _promised(view: LedgerView, order: Order, payment: payments_pb2.Payment, receiver: int) -> Order:
@@ -121,7 +120,7 @@ def _promised(view: LedgerView, order: Order, payment: payments_pb2.Payment, rec
     return _converted(view, order, payment, quote)
 
 
-def _converted(view: LedgerView, order: Order, payment: payments_pb2.Payment, quote: Quote) -> Order:
+def _converted(view: LedgerView, order: Order, payment: payments_pb2.Payment, quote: Quote, rate: str = "") -> Order:
     """What goes on in the other currency."""
     liquidity, minor = _liquidity(view, payment.payee_currency), quote.payee_amount_minor
     if minor <= 0:
@@ -129,4 +128,4 @@ def _converted(view: LedgerView, order: Order, payment: payments_pb2.Payment, qu
     if view.past.available_minor(liquidity) < minor:
         order = order.refused(PaymentStatus.RATE_MISSING)
     leg = Leg(liquidity, quote.payee_account, minor, TransferCode.CONVERTED, quote.to_ledger)
-    return replace(order, promise=Promise(quote=quote), posting=Posting(more_legs=[leg]))
+    return replace(order, promise=Promise(quote=quote, rate=rate), posting=Posting(more_legs=[leg]))

@@ -1,0 +1,1 @@
+"""Returns a payment, in whole or in part: reversals, refunds and disputes."""

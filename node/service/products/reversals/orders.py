@@ -22,14 +22,7 @@ from node.ledger import layout
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import Records, TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
-from node.payments.kinds import (
-    MERCHANT_KEYS,
-    REVERSAL_BY_OPERATOR,
-    REVERSAL_BY_PAYER,
-    Agent,
-    KindTerms,
-    terms_of,
-)
+from node.payments.kinds import MERCHANT_KEYS, Agent, KindTerms, terms_of
 from node.payments.plan import Leg, content_hash, derived_id
 from node.payments.reversal_fees import FeeReturn
 from node.service.payments.history import REVERSALS_OF_A_PAYMENT_MAX, id_as_reference, id_of, reference_text
@@ -37,6 +30,7 @@ from node.service.payments.order import OK, Order, Posting, Request
 from node.service.payments.view import LedgerView
 from node.service.products.reversals import returned_fees
 from node.service.products.reversals.sent_back import sent_back
+from node.service.products.reversals.terms import REVERSAL_BY_OPERATOR, REVERSAL_BY_PAYER
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import StoredPayment
 

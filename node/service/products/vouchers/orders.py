@@ -23,7 +23,7 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentStatus, TransferCode
 from node.ledger.tiers import NS
-from node.payments.kinds import VOUCHER_TO_ACCOUNT, KindTerms
+from node.payments.kinds import KindTerms
 from node.payments.plan import Leg, content_hash, derived_id
 from node.service.accounts.notices import notice_command
 from node.service.limits import VOUCHERS_SHOWN_MAX
@@ -33,6 +33,7 @@ from node.service.payments.number_types import is_abroad
 from node.service.payments.order import OK, Order, Posting, Promise, Request, Signing
 from node.service.payments.view import LedgerView
 from node.service.products.vouchers import wrong_secrets
+from node.service.products.vouchers.terms import VOUCHER_TO_ACCOUNT
 from node.service.settings.key_ring import ON_ITS_WAY_S
 from node.storage.books.ledger_store import StoredPayment
 

@@ -24,7 +24,7 @@ from node.service.business_wiring import Business
 from node.service.outputs.audit.servicer import AuditServicer
 from node.service.products.customers.servicer import CustomersServicer
 from node.service.products.pay_requests.servicer import PayRequestsServicer
-from node.service.rpc import auth
+from node.service.rpc import auth, roles
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
 from node.service.rpc.report_threads import ReportThreads
@@ -48,9 +48,9 @@ def methods_of_persons() -> dict[str, Any]:
     import node.wiring  # noqa: F401  registers the descriptors of all services
 
     pool, found = descriptor_pool.Default(), {}
-    for service, roles in auth._ALLOWED.items():
+    for service in roles.ROLES_BY_SERVICE:
         for method in pool.FindServiceByName(service).methods if service.startswith("kibubu.") else ():
-            if (roles | auth.ROLES_BY_METHOD.get(f"/{service}/{method.name}", frozenset())) & auth.PERSONS:
+            if roles.roles_allowed(f"/{service}/{method.name}") & auth.PERSONS:
                 assert found.setdefault(method.name, method) is method, "audit records name no service"
     return found
 

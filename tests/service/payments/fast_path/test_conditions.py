@@ -92,7 +92,7 @@ async def test_references(ways: Ways) -> None:
         assert await ways.pay(**changes) == (STAGES, "reference_malformed")
 
 
-async def test_a_biller_that_is_saved_presents_bills_or_validates(ways: Ways) -> None:
+async def test_a_biller_that_is_saved_needs_notes_or_validates(ways: Ways) -> None:
     assert await ways.pay(**bill(ways, save_biller=True)) == (STAGES, "ok")
     ways.pipeline.payee_check = PickyPayee(ways.till.account)
     assert await ways.pay(kind=p.PAYMENT_KIND_PAY_TILL, payee=ways.till.number) == (STAGES, "provider_refused")

@@ -58,7 +58,7 @@ class Office:
         store = self.node.store
         batches = store.export(1, store.applied_position, 1 << 30)
         found = [one for batch in batches for one in notices_in(open_batch(batch), store, self.leader.view)]
-        return [one.change for one in found if one.account_number == self.people["wanjiku"]]
+        return [one.customer.change for one in found if one.customer.account_number == self.people["wanjiku"]]
 
     def later(self, seconds: int) -> None:
         self.leader.now_ns += seconds * 1_000_000_000

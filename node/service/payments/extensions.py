@@ -1,0 +1,49 @@
+"""The points at which products extend the payment core. Installing a product fills these tables."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.statuses import PaymentStatus
+from node.service.payments.order import Order, Request
+from node.service.payments.view import LedgerView
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+OrderMaker = Callable[[LedgerView, Request], Order | PaymentStatus]
+OriginalFinder = Callable[[LedgerView, StoredPayment], bytes]
+
+
+class MerchantNotes(Protocol):
+    """Writes a product's records in the same log entry as a payment to a paybill."""
+
+    def concerns(self, payee_account: int) -> bool:
+        """Returns whether payments to this account may need a record. They then leave the fast path."""
+
+    def of(self, order: Order) -> list[raft_pb2.Command]:
+        """Returns the commands to log with this order's transfers."""
+
+
+ORDER_MAKERS: dict[int, OrderMaker] = {}
+"""By payment kind. A kind without an entry is described in full by its terms."""
+ORIGINAL_FINDERS: dict[int, OriginalFinder] = {}
+"""By payment kind: finds the ID of what a stored payment answers, if its record has no room for that ID."""
+MERCHANT_NOTES: list[Callable[[LedgerStore], MerchantNotes]] = []
+
+
+class AllMerchantNotes:
+    """Combines the `MerchantNotes` of all installed products."""
+
+    def __init__(self, store: LedgerStore) -> None:
+        self._notes = [build(store) for build in MERCHANT_NOTES]
+
+    def concerns(self, payee_account: int) -> bool:
+        for notes in self._notes:  # noqa: SIM110 (every merchant payment asks, and a generator costs more)
+            if notes.concerns(payee_account):
+                return True
+        return False
+
+    def of(self, order: Order) -> list[raft_pb2.Command]:
+        return [command for notes in self._notes for command in notes.of(order)]

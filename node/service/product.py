@@ -1,0 +1,98 @@
+"""The declaration by which a product plugs into the node. Each folder under products/ has one, in its product.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from kibubu.feed.v1 import feed_pb2
+from kibubu.raft.v1 import raft_pb2
+from prometheus_client.registry import Collector
+
+from node.consensus.contract import Consensus
+from node.payments.kinds import KindTerms
+from node.service.api_keys.keys import Keys
+from node.service.config import NodeConfig
+from node.service.operations.account_lookup import Delegation
+from node.service.operations.kinds import OrderKind
+from node.service.operations.operations import Operations
+from node.service.payments.extensions import MerchantNotes, OrderMaker, OriginalFinder
+from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.view import LedgerView
+from node.service.rpc.admission import Admission
+from node.service.rpc.guard import Guard
+from node.service.rpc.read_barrier import ReadBarrier
+from node.service.rpc.roles import Permissions
+from node.service.settings.changes import Describer
+from node.service.settings.kinds import Rule
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+Job = Coroutine[Any, Any, None]
+
+
+class NodeParts(NamedTuple):
+    """The running parts of a node, from which a product builds its own."""
+
+    view: LedgerView
+    pipeline: PaymentPipeline
+    admission: Admission
+    barrier: ReadBarrier
+    guard: Guard
+    keys: Keys
+    operations: Operations
+
+
+class PaymentType(NamedTuple):
+    """A payment kind, with everything that the node needs to make, price and list such payments."""
+
+    terms: KindTerms
+    statement_texts: tuple[str, str]  # the line in the payer's statement, and in the payee's
+    make_order: OrderMaker | None = None  # None if the terms describe the payment in full
+    variants: Sequence[KindTerms] = ()
+    find_original: OriginalFinder | None = None
+
+
+class Setting(NamedTuple):
+    """A kind of configuration document, which operators load with `kibubu document put`."""
+
+    kind: str
+    validate: Rule
+    describe_change: Describer | None = None  # None compares the two TOML tables key by key
+
+
+class Notification(NamedTuple):
+    """Turns a written record into an event of the change feed, from which customers get their SMS.
+
+    `build` returns None for no event, or a payment for an event that reports that payment as disputed. Within a log
+    entry, events are ordered by `rank`. A new notification keeps the default, so that it comes after those that older
+    nodes know, and all nodes give those the same offsets.
+    """
+
+    record_name: str
+    build: Callable[[LedgerView, raft_pb2.PutDocument], feed_pb2.Event | StoredPayment | None]
+    rank: int = 4
+
+
+class Service(NamedTuple):
+    """A gRPC service that belongs to one product."""
+
+    add_to_server: Callable[[Any, Any], None]  # the generated add_..._to_server function
+    build: Callable[[NodeParts], object]
+
+
+@dataclass(frozen=True)
+class Product:
+    """Everything that a product adds to the node. docs/internals/adding-a-product.md explains the fields."""
+
+    payment_types: Sequence[PaymentType] = ()
+    settings: Sequence[Setting] = ()
+    notifications: Sequence[Notification] = ()
+    services: Sequence[Service] = ()
+    permissions: Permissions = field(default_factory=dict)
+    api_orders: Callable[[NodeParts], Mapping[str, OrderKind]] = lambda parts: {}  # by their field in Order
+    jobs: Callable[[NodeParts, Consensus, NodeConfig], Iterable[Job]] = lambda parts, consensus, config: ()
+    collectors: Callable[[NodeParts], Iterable[Collector]] = lambda parts: ()
+    merchant_notes: Sequence[Callable[[LedgerStore], MerchantNotes]] = ()
+    reference_finders: Sequence[Callable[[LedgerStore, StoredPayment], str]] = ()
+    delegations: Sequence[Delegation] = ()

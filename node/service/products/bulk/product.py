@@ -1,0 +1,33 @@
+"""Declares the bulk product."""
+
+from __future__ import annotations
+
+from kibubu.bulk.v1 import bulk_pb2_grpc
+
+from node.service.product import NodeParts, PaymentType, Product, Service
+from node.service.products.bulk.api_orders import DecideBatchKind, SubmitBatchKind
+from node.service.products.bulk.batches import TERMS, Batches
+from node.service.products.bulk.servicer import BulkServicer
+from node.service.rpc.roles import ALL_METHODS, APPROVERS
+
+
+def _servicer(parts: NodeParts) -> BulkServicer:
+    view = parts.view
+    batches = Batches(view.store, view)
+    return BulkServicer(batches, view, parts.pipeline, parts.admission, parts.barrier, parts.guard, view.time_ns)
+
+
+PRODUCT = Product(
+    payment_types=[PaymentType(TERMS, ("Bulk payment sent", "Business payment received"))],
+    services=[Service(bulk_pb2_grpc.add_BulkServiceServicer_to_server, _servicer)],
+    permissions={
+        "kibubu.bulk.v1.BulkService": {
+            ALL_METHODS: {"operator"},
+            "SubmitBatch SubmitBatchPage DecideBatch PayRows GetBatch ListBatches": APPROVERS,
+        }
+    },
+    api_orders=lambda parts: {
+        "submit_batch": SubmitBatchKind(parts.view, parts.pipeline, parts.operations, parts.keys),
+        "decide_batch": DecideBatchKind(parts.operations),
+    },
+)

@@ -1,0 +1,35 @@
+"""Declares the business payments product."""
+
+from __future__ import annotations
+
+from node.service.operations import stored
+from node.service.operations.kinds import OrderKind
+from node.service.operations.reading import Reading
+from node.service.product import NodeParts, Product
+from node.service.products.business_payments.notices import NoticeKind, RefusedKind
+from node.service.products.business_payments.pay import PayKind
+from node.service.products.business_payments.paying import Paying
+from node.service.products.business_payments.quotations import QuotationKind
+from node.service.products.business_payments.reverse import ReverseKind
+from node.service.products.mandates.public import Drawing
+from node.storage.books.ledger_store import LedgerStore, StoredPayment
+
+
+def _api_orders(parts: NodeParts) -> dict[str, OrderKind]:
+    view = parts.view
+    paying = Paying(view, parts.pipeline, parts.keys)
+    return {
+        "pay": PayKind(view, paying, parts.keys, Drawing(view)),
+        "reverse": ReverseKind(view, paying, Reading(view)),
+        "quotation": QuotationKind(view),
+        "notice": NoticeKind(),
+        "refused": RefusedKind(),
+    }
+
+
+def _whole_reference(store: LedgerStore, payment: StoredPayment) -> str:
+    operation = stored.of_payment(store, payment)
+    return operation.transaction.reference if operation is not None else ""
+
+
+PRODUCT = Product(api_orders=_api_orders, reference_finders=[_whole_reference])

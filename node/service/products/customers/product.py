@@ -1,0 +1,48 @@
+"""Declares the customers product."""
+
+from __future__ import annotations
+
+from kibubu.customers.v1 import customers_pb2_grpc
+from kibubu.raft.v1 import raft_pb2
+
+from node.payments.tariff_changes import Changes
+from node.service.accounts import customer_settings
+from node.service.operations.kinds import OrderKind
+from node.service.product import NodeParts, Product, Service, Setting
+from node.service.products.customers.api_orders import ChangeAccountKind, RegisterCustomerKind
+from node.service.products.customers.decisions import DecisionLog
+from node.service.products.customers.registration_state import Standings
+from node.service.products.customers.servicer import CustomersServicer
+from node.service.rpc.roles import ALL_METHODS, CARE
+from node.service.settings.changes import DocumentChanges
+
+
+def _servicer(parts: NodeParts) -> CustomersServicer:
+    return CustomersServicer(parts.view, parts.pipeline, parts.barrier, parts.guard, parts.admission)
+
+
+def _api_orders(parts: NodeParts) -> dict[str, OrderKind]:
+    standings, decisions = Standings(parts.view), DecisionLog(parts.view, parts.admission, parts.guard)
+    return {
+        "register_customer": RegisterCustomerKind(standings, decisions),
+        "change_account": ChangeAccountKind(standings, decisions),
+    }
+
+
+def _describe_settings(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
+    customer_settings.check_tiers(customer_settings.settings_from(put.body), present.store.tiers)
+    return present.of_table(put)
+
+
+PRODUCT = Product(
+    settings=[Setting(customer_settings.KIND, customer_settings.check_document, _describe_settings)],
+    services=[Service(customers_pb2_grpc.add_CustomersServiceServicer_to_server, _servicer)],
+    permissions={
+        "kibubu.customers.v1.CustomersService": {
+            ALL_METHODS: {"operator"},
+            "GetStanding Register CheckPin CheckIdNumber SetPin Cancel": {"edge"},
+            "GetRegistration": {CARE},
+        }
+    },
+    api_orders=_api_orders,
+)

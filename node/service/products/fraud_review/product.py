@@ -1,0 +1,30 @@
+"""Declares the fraud review product."""
+
+from __future__ import annotations
+
+from kibubu.raft.v1 import raft_pb2
+
+from node.payments.tariff_changes import Changes
+from node.service.product import Product, Setting
+from node.service.products.fraud_review import labels
+from node.service.rpc.roles import ANALYST, CONSOLE
+from node.service.settings.changes import DocumentChanges
+
+
+def _describe_label(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
+    changes = present.of_table(put)
+    if present.store.lookup_payment(int(put.key, 16)) is None:
+        changes.add("no payment has this id, so the label counts for nothing")
+    return changes
+
+
+PRODUCT = Product(
+    settings=[Setting(labels.KIND, labels.check_document, _describe_label)],
+    permissions={
+        "kibubu.review.v1.ReviewService": {
+            "ListHeldPayments GetHeldPayment": {ANALYST, CONSOLE},
+            "ListLabels": {CONSOLE},
+            "DecideHeldPayment": {ANALYST},
+        }
+    },
+)

@@ -1,0 +1,13 @@
+"""Declares the remittances product."""
+
+from __future__ import annotations
+
+from node.service.product import PaymentType, Product, Setting
+from node.service.products.remittances import orders, rate_settings
+from node.service.products.remittances.rate_ages import RateAges
+
+PRODUCT = Product(
+    payment_types=[PaymentType(orders.REMITTANCE, ("Sent abroad", "Received from abroad"), orders.send)],
+    settings=[Setting(orders.RATES, rate_settings.check_document, rate_settings.describe_change)],
+    collectors=lambda parts: [RateAges(parts.view.store, parts.view.time_ns)],
+)

@@ -1,0 +1,27 @@
+"""Declares the reversals product."""
+
+from __future__ import annotations
+
+from node.payments import reversal_fees
+from node.service.product import Notification, PaymentType, Product, Setting
+from node.service.products.reversals import disputes, orders
+from node.service.products.reversals.terms import REFUND, REVERSAL_BY_OPERATOR, REVERSAL_BY_PAYEE, REVERSAL_BY_PAYER
+from node.service.rpc.roles import CARE, FINANCE, STAFF
+
+PRODUCT = Product(
+    payment_types=[
+        PaymentType(
+            REVERSAL_BY_PAYEE, ("Reversal", "Reversal"), orders.reverse, [REVERSAL_BY_PAYER, REVERSAL_BY_OPERATOR]
+        ),
+        PaymentType(REFUND, ("Refund given", "Refund received"), orders.reverse),
+    ],
+    settings=[Setting(reversal_fees.KIND, reversal_fees.check_document)],
+    notifications=[Notification(disputes.KIND, lambda view, put: disputes.reversal_of(view.store, put), rank=1)],
+    permissions={
+        "kibubu.review.v1.ReviewService": {
+            "ListReversals": STAFF,
+            "ProposeReversal": {CARE},
+            "DecideReversal": {CARE, FINANCE},
+        }
+    },
+)

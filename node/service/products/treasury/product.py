@@ -1,0 +1,28 @@
+"""Declares the treasury product."""
+
+from __future__ import annotations
+
+from kibubu.raft.v1 import raft_pb2
+
+from node.ledger.currencies import CURRENCIES
+from node.payments.tariff_changes import Changes
+from node.service.product import Product, Setting
+from node.service.products.treasury import interest
+from node.service.rpc.roles import FINANCE
+from node.service.settings.changes import DocumentChanges
+
+
+def _describe_interest(present: DocumentChanges, put: raft_pb2.PutDocument) -> Changes:
+    agreed, currency = interest.interest_from(put.body), CURRENCIES[put.key.partition("/")[0]]
+    if agreed.last_day >= currency.clock.date_of(max(present.time_ns(), present.store.last_timestamp_ns)):
+        raise ValueError("last_day: must be over")  # a slip of the year would use up those days for ever
+    if other := interest.paying_key(present.store, put.key, agreed):
+        raise ValueError(f"key: {other} pays for some of the same days")
+    total = currency.text(sum(total for _, total in agreed.pages))
+    return Changes([f"{total} to {agreed.holders:,} holders, up to {agreed.last_day}"])
+
+
+PRODUCT = Product(
+    settings=[Setting(interest.KIND, interest.check_document, _describe_interest)],
+    permissions={"kibubu.staff.v1.StaffService": {"MoveFloat PayInterest": {FINANCE}}},
+)
