@@ -120,7 +120,7 @@ def verify(
     """Each node recomputes its books; then the nodes' hashes are compared at a position that all of them have. That
     slows a node down, so they go one by one, unless nobody pays and they may go `together`."""
     verdict = Verification(say)
-    _wait_for_late_ones(layout, caller)
+    wait_for_followers(layout, caller)
     answers = verdict.answers
     ask, addresses = partial(_verified, caller), [layout.api_address(node_id) for node_id in layout.node_ids]
     found = _in_threads(ask, addresses) if together else map(ask, addresses)
@@ -162,7 +162,7 @@ def _in_threads(ask: Callable[[str], _Verified], addresses: list[str]) -> Iterat
     return answers
 
 
-def _wait_for_late_ones(layout: Layout, caller: Caller) -> None:
+def wait_for_followers(layout: Layout, caller: Caller) -> None:
     """Until every node that answers has applied what was committed when this began."""
     committed, end_s = 0, time.monotonic() + CATCH_UP_S
     while time.monotonic() < end_s:

@@ -24,7 +24,7 @@ from kibubu_admin.layout import NODE_IDS, Layout
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import find_leader
 from kibubu_admin.vocabulary import AccountKind
-from tests.cluster.phone import dial, pay, wait_for
+from tests.cluster.phone import dial_now, pay, wait_for
 from ussd_edge.menu import texts
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
@@ -61,7 +61,9 @@ class Cluster:
 
     def walk(self, msisdn, session, *inputs):
         """Dial, enter each input in its own request, and return the last screen."""
-        return [dial(self.layout, msisdn, "*".join(inputs[:count]), session) for count in range(len(inputs) + 1)][-1]
+        return [dial_now(self.layout, msisdn, "*".join(inputs[:count]), session) for count in range(len(inputs) + 1)][
+            -1
+        ]
 
     def calls(self):
         found = Counter()
@@ -161,12 +163,12 @@ def test_a_faulty_follower_causes_no_wrong_payment_and_no_false_statement(world,
         assert "not paid" not in (redial := world.walk(dropped, "b").lower())
         assert "nothing was paid" not in redial
 
-        assert texts.PAYEE_CHANGED in dial(world.layout, early, f"1*{number}*70*{DEMO_PIN}", "a")
-        ended = dial(world.layout, late, f"1*{number}*90*{DEMO_PIN}", "a")
+        assert texts.PAYEE_CHANGED in dial_now(world.layout, early, f"1*{number}*70*{DEMO_PIN}", "a")
+        ended = dial_now(world.layout, late, f"1*{number}*90*{DEMO_PIN}", "a")
         assert (texts.PAYEE_CHANGED if "Old Holder" in quoted else "Sent KES 90.00 to New Holder") in ended
         assert (world.credited_minor(old), world.credited_minor(new)) == (0, 0 if "Old Holder" in quoted else 9_000)
         assert repeated.startswith("CON")
-        assert dial(world.layout, twice, f"1*{shop}*80*{DEMO_PIN}", "a").startswith(
+        assert dial_now(world.layout, twice, f"1*{shop}*80*{DEMO_PIN}", "a").startswith(
             "CON"
         )  # it asks before paying again
         assert find_account(world.operator, shop).balance_minor == 1_000_000 + 6_000 + 8_000

@@ -11,9 +11,10 @@ import pytest
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 
 from cluster.operations.accounts import find_account
+from cluster.operations.inspection import wait_for_followers
 from cluster.setup.config_files import SERVICE_CODE
 from cluster.setup.demo import DEMO_PIN
-from kibubu_admin.calls import Caller
+from kibubu_admin.calls import Caller, operator_caller
 from kibubu_admin.ids import new_id
 from kibubu_admin.layout import Layout
 
@@ -22,6 +23,15 @@ _TLS = httpx.create_ssl_context()  # else each request reads all authorities ane
 
 
 def dial(layout: Layout, msisdn: str, text: str, session: str = "s1", code: str = SERVICE_CODE) -> str:
+    """Sends one USSD request. Followers answer the reads for screens and may be some milliseconds behind the leader, so
+    it first lets them apply what the test has done so far."""
+    with operator_caller(layout) as caller:
+        wait_for_followers(layout, caller)
+    return dial_now(layout, msisdn, text, session, code)
+
+
+def dial_now(layout: Layout, msisdn: str, text: str, session: str = "s1", code: str = SERVICE_CODE) -> str:
+    """For tests in which nodes are stopped or cut off on purpose."""
     form = {
         "sessionId": session,
         "serviceCode": code,

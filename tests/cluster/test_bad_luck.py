@@ -20,7 +20,7 @@ from kibubu_admin.layout import EDGE, Layout
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import find_leader
 from kibubu_admin.nodes.services import start_service
-from tests.cluster.phone import Customer, balance_minor, dial, wait_for
+from tests.cluster.phone import Customer, balance_minor, dial_now, wait_for
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel, Wire, replay
 from ussd_edge.menu import texts
 
@@ -122,7 +122,7 @@ def test_two_phones_drain_one_account(cluster: Layout, operator: Caller, custome
     payer, first, second = trusted(1_000_000), customer(), customer()
 
     def draw(number: int) -> str:
-        return dial(cluster, payer, f"1*{(first, second)[number % 2]}*2000*{DEMO_PIN}", session())
+        return dial_now(cluster, payer, f"1*{(first, second)[number % 2]}*2000*{DEMO_PIN}", session())
 
     with ThreadPoolExecutor(12) as both:
         screens = list(both.map(draw, range(12)))
@@ -141,13 +141,13 @@ def test_a_reversal_raced_with_the_receivers_cash_out(
     cluster: Layout, operator: Caller, customer: Customer, trusted: Customer, order: str
 ) -> None:
     payer, receiver = customer(), trusted(0)
-    sent = dial(cluster, payer, f"1*{receiver}*1000*{DEMO_PIN}", session())
+    sent = dial_now(cluster, payer, f"1*{receiver}*1000*{DEMO_PIN}", session())
     receipt = re.search(r"\b[A-Z0-9]{10}\b", sent)
     assert receipt is not None, sent
     steps = [(payer, f"9*2*{receipt[0]}*{DEMO_PIN}"), (receiver, f"7*{AGENT}*900*{DEMO_PIN}")]
     way = -1 if order == "cash first" else 1
     with ThreadPoolExecutor(2 if order.startswith("race") else 1) as both:
-        told = list(both.map(lambda step: dial(cluster, *step, session()), steps[::way]))[::way]
+        told = list(both.map(lambda step: dial_now(cluster, *step, session()), steps[::way]))[::way]
     reserved = told[0].startswith("END The money is reserved.")
     left_minor = balance_minor(operator, receiver)
     if told[1].startswith("END Take KES 900.00 in cash"):
@@ -157,7 +157,7 @@ def test_a_reversal_raced_with_the_receivers_cash_out(
         assert reserved, told
         assert left_minor == 100_000
         assert find_account(operator, receiver).available_minor < 10_000
-    again = dial(cluster, receiver, f"7*{AGENT}*900*{DEMO_PIN}", session())
+    again = dial_now(cluster, receiver, f"7*{AGENT}*900*{DEMO_PIN}", session())
     assert not again.startswith("END Take"), (told, again)
 
 
@@ -165,9 +165,9 @@ def test_numbers_in_every_form_reach_the_same_account(cluster: Layout, operator:
     payer, payee = customer(), customer(name="Njeri")
     national = payee[3:]
     for form in (f"0{national}", national, f"+{payee}", payee):
-        shown = dial(cluster, payer, f"1*{form}*100", session())
+        shown = dial_now(cluster, payer, f"1*{form}*100", session())
         assert shown.startswith(f"CON Send KES 100.00 to Njeri 0{national}?"), (form, shown)
-    foreign = dial(cluster, payer, "1*+256772000001*100", session())
+    foreign = dial_now(cluster, payer, "1*+256772000001*100", session())
     assert foreign.startswith("CON Send KES 100.00 to Nakato +256772000001? Gets UGX")
 
 
@@ -176,18 +176,18 @@ def test_what_is_no_amount_is_asked_for_again(
     cluster: Layout, operator: Caller, customer: Customer, amount: str
 ) -> None:
     payer, payee = customer(), customer()
-    shown = dial(cluster, payer, f"1*{payee}*{amount}", session())
+    shown = dial_now(cluster, payer, f"1*{payee}*{amount}", session())
     assert shown.startswith("CON Amount like 500 or 500.50."), shown
     assert balance_minor(operator, payer) == 1_000_000
-    assert "Send KES 250.50" in dial(cluster, payer, f"1*{payee}* 250.5 ", session())
+    assert "Send KES 250.50" in dial_now(cluster, payer, f"1*{payee}* 250.5 ", session())
 
 
 def test_the_same_id_says_so_long_after(cluster: Layout, operator: Caller, customer: Customer) -> None:
     """The store of sessions is gone, the payment is not: the path alone leads to its outcome."""
     payer, payee, number = customer(), customer(name="Njeri"), session()
     path = f"1*{payee}*500*{DEMO_PIN}"
-    first = dial(cluster, payer, path, number)
+    first = dial_now(cluster, payer, path, number)
     processes.kill(cluster.pid_file(EDGE))
     start_edge(cluster)
-    assert dial(cluster, payer, path, number) == first
+    assert dial_now(cluster, payer, path, number) == first
     assert balance_minor(operator, payee) == 1_050_000

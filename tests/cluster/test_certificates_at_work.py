@@ -24,7 +24,7 @@ from kibubu_admin.layout import API, EDGE, FRAUD, NODE_IDS, REVIEW, SMS, Layout,
 from kibubu_admin.nodes import processes, rolling_restart
 from kibubu_admin.nodes.health import find_leader, node_status
 from tests.cluster.command import kibubu
-from tests.cluster.phone import balance_minor, dial, wait_for
+from tests.cluster.phone import balance_minor, dial_now, wait_for
 from tests.cluster.test_rolling_restart import Load
 from tests.kibubu_client import released_certificates
 
@@ -48,7 +48,9 @@ def test_an_edge_and_a_node_get_others_without_a_stop(cluster: Layout, operator:
     for name in ("edge/edge", f"node/{followers[0]}"):
         kibubu(cluster, "certificate", "withdraw", name, "--replace")
     before = balance_minor(operator, "254712000002")
-    assert dial(cluster, "254712000001", "1*0712000002*500*2468", session="withdrawn").startswith("END Sent KES 500.00")
+    assert dial_now(cluster, "254712000001", "1*0712000002*500*2468", session="withdrawn").startswith(
+        "END Sent KES 500.00"
+    )
     assert balance_minor(operator, "254712000002") == before + 50_000
 
     def all_are_linked() -> bool:
@@ -102,7 +104,7 @@ async def test_a_released_cluster_takes_up_certificates_with_roles_and_no_call_f
         assert "from now on, each process checks the role" in said
         with operator_caller(released) as caller:
             await asyncio.to_thread(rolling_restart.restart, released, caller, NODE_IDS, lambda _: None)
-            shown = await asyncio.to_thread(dial, released, "254712000001", "1*0712000002*500*2468")
+            shown = await asyncio.to_thread(dial_now, released, "254712000001", "1*0712000002*500*2468")
             assert shown.startswith("END Sent KES 500.00")
         load.stopping = True
         await running

@@ -17,7 +17,7 @@ from kibubu_admin.layout import EDGE, NODE_IDS, Layout
 from kibubu_admin.nodes import processes
 from kibubu_admin.nodes.health import find_leader
 from kibubu_admin.nodes.services import start_service
-from tests.cluster.phone import Customer, balance_minor, dial, wait_for
+from tests.cluster.phone import Customer, balance_minor, dial_now, wait_for
 from tests.cluster.test_sms import texts_to
 from tests.ussd_edge.wires import LAST_INPUT, WIRES, Hubtel, Shown, Wire, replay
 from ussd_edge.menu import texts
@@ -80,7 +80,9 @@ def leads(layout: Layout, operator: Caller) -> bool:
 def nothing_else_is_told(layout: Layout, customer: Customer, payee: str) -> None:
     """The feed is in order: once a later payment was told, those before it were."""
     last = customer(OPENING_MINOR)
-    assert dial(layout, last, f"1*{payee}*{AMOUNT}*{DEMO_PIN}", secrets.token_hex(8)).startswith("END Sent KES 500.00")
+    assert dial_now(layout, last, f"1*{payee}*{AMOUNT}*{DEMO_PIN}", secrets.token_hex(8)).startswith(
+        "END Sent KES 500.00"
+    )
     wait_for(lambda: texts_to(layout, last))
 
 
