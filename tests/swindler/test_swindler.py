@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.service.operations import stored
+from node.service.operations.stored import OPERATION
 from node.warm_up import warm_up
 from tests.swindler import working_time
 from tests.swindler.__main__ import story
@@ -71,7 +71,7 @@ def test_a_story_may_pay_by_key_mandate_and_code(tmp_path: Path) -> None:
     async def play() -> tuple[Played, int]:
         country = Country(tmp_path)
         (played,) = await play_all(country, [acts], read_texts=True)
-        operations = len(country.node.store.documents(stored.KIND))
+        operations = len(country.node.store.documents(OPERATION.name))
         country.node.store.close()
         return played, operations
 

@@ -1,21 +1,11 @@
-"""What the ledger keeps of customers: documents in JSON, of kinds that ConfigService does not take. Nodes of every
-release apply documents alike, so none of this is a rule of the ledger. Fields are only ever added, with a default."""
+"""The records that the ledger keeps about customers. ConfigService cannot write them."""
 
 from __future__ import annotations
 
-from typing import ClassVar, TypeVar
-
-import msgspec
 from msgspec import Struct
 
-from node.storage.books.ledger_store import LedgerStore
-
-FORMAT = 1
-
-
-class Record(Struct, frozen=True, kw_only=True):
-    KIND: ClassVar[str]
-    format: int = FORMAT
+from node.service.records.codecs import BYTES_KEY, NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType
 
 
 class Identity(Struct, frozen=True):
@@ -31,10 +21,9 @@ class Identity(Struct, frozen=True):
         return f"{currency}/{self.id_kind}/{self.id_number}"
 
 
-class Customer(Record, frozen=True):
+class Customer(JsonRecord, frozen=True):
     """By account number, never by phone: whoever gets the number next gets nothing of it."""
 
-    KIND = "customer"
     registration_id: bytes  # also the request id under which its account is opened
     msisdn: str
     name: str
@@ -51,10 +40,9 @@ class Customer(Record, frozen=True):
         return bool(self.agent_account or self.operator)
 
 
-class Registration(Record, frozen=True):
+class Registration(JsonRecord, frozen=True):
     """By currency and phone: it waits for the first PIN."""
 
-    KIND = "customer_registration"
     customer: Customer
     expire_time_ns: int  # 0 = cancelled
     wrong_tries: int = 0
@@ -68,17 +56,15 @@ class Claim(Struct, frozen=True):
     account: int = 0
 
 
-class IdClaims(Record, frozen=True):
+class IdClaims(JsonRecord, frozen=True):
     """By Identity.key: where to look for an ID's holder. Which of them count now, the accounts say."""
 
-    KIND = "customer_id"
     claims: tuple[Claim, ...] = ()
 
 
-class PinReset(Record, frozen=True):
+class PinReset(JsonRecord, frozen=True):
     """By account number. It counts only while the PIN and the recorded ID are those that it names."""
 
-    KIND = "customer_pin_reset"
     pin_set_ns: int
     registration_id: bytes
     wrong_tries: int = 0
@@ -86,25 +72,22 @@ class PinReset(Record, frozen=True):
     cancel_time_ns: int = 0
 
 
-class PinChange(Record, frozen=True):
+class PinChange(JsonRecord, frozen=True):
     """By account number. It counts only for the PIN that was set in the same entry."""
 
-    KIND = "customer_pin_change"
     last_reset_ns: int
 
 
-class Tally(Record, frozen=True):
+class Tally(JsonRecord, frozen=True):
     """Registrations of one local day, by who made them."""
 
-    KIND = "customer_tally"
     day: int
     count: int
 
 
-class Suspension(Record, frozen=True):
+class Suspension(JsonRecord, frozen=True):
     """By account number: the business that froze it, and so may thaw it. Empty = only the operator may."""
 
-    KIND = "account_suspension"
     business: str = ""
     key_ids: tuple[str, ...] = ()  # the first two API keys that froze it; release 0.2.0 recorded none
 
@@ -120,10 +103,9 @@ class Notice(Struct, frozen=True):
     language: str = ""  # while there is no account that says it
 
 
-class Answer(Record, frozen=True):
+class Answer(JsonRecord, frozen=True):
     """By request id: what a retry hears."""
 
-    KIND = "customer_answer"
     status: int
     tries_left: int = 0
     grant: bytes = b""  # a permit without its signature, so that the log holds nothing that sets a PIN
@@ -136,22 +118,11 @@ class Answer(Record, frozen=True):
     answer_time_ns: int = 0
 
 
-Kept = TypeVar("Kept", bound=Record)
-
-
-def read(store: LedgerStore, kind: type[Kept], key: str | int) -> Kept | None:
-    document = store.document(kind.KIND, str(key))
-    return decoded(document.body, kind) if document is not None else None
-
-
-def decoded(body: bytes, kind: type[Kept]) -> Kept:
-    record = msgspec.json.decode(body, type=kind)
-    if record.format != FORMAT:
-        raise ValueError(f"{kind.KIND}: format {record.format} is that of a newer release")
-    return record
-
-
-def encoded(record: Record) -> bytes:
-    """A customer with a line for each field: a second person compares two versions of it."""
-    body = msgspec.json.encode(record)
-    return msgspec.json.format(body, indent=1) + b"\n" if isinstance(record, Customer) else body
+CUSTOMER = RecordType("customer", NUMBER_KEY, versioned_json(Customer, indented=True))
+REGISTRATION = RecordType("customer_registration", TEXT_KEY, versioned_json(Registration))
+ID_CLAIMS = RecordType("customer_id", TEXT_KEY, versioned_json(IdClaims))
+PIN_RESET = RecordType("customer_pin_reset", NUMBER_KEY, versioned_json(PinReset))
+PIN_CHANGE = RecordType("customer_pin_change", NUMBER_KEY, versioned_json(PinChange))
+TALLY = RecordType("customer_tally", TEXT_KEY, versioned_json(Tally))
+SUSPENSION = RecordType("account_suspension", NUMBER_KEY, versioned_json(Suspension))
+ANSWER = RecordType("customer_answer", BYTES_KEY, versioned_json(Answer))

@@ -10,8 +10,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountFlag
 from node.payments.plan import derived_id
 from node.service.accounts.blocks import account_of
-from node.service.accounts.customer_records import Suspension
-from node.service.products.customers.decisions import putting
+from node.service.accounts.customer_records import SUSPENSION, Suspension
 from node.storage.books.ledger_store import LedgerStore
 
 
@@ -20,7 +19,6 @@ def takeovers(store: LedgerStore, commands: Iterable[raft_pb2.Command]) -> Itera
     for command in commands:
         change, account = command.change_flags, account_of(command)
         is_touched = command.HasField("set_flags") or (change.add | change.remove) & AccountFlag.FROZEN
-        if is_touched and store.document(Suspension.KIND, str(account)) is not None:
-            takeover = putting(account, Suspension())
-            takeover.request_id = derived_id(int.from_bytes(command.request_id, "big"), "takeover").to_bytes(16, "big")
-            yield takeover
+        if is_touched and SUSPENSION.version(store, account):
+            request_id = derived_id(int.from_bytes(command.request_id, "big"), "takeover")
+            yield SUSPENSION.put(account, Suspension(), request_id=request_id)

@@ -16,10 +16,9 @@ from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import Key, Repeats, Right
 
 from node.ledger.currencies import CURRENCIES
-from node.ledger.history import Document
-from node.service.accounts.customer_records import decoded, read
 from node.service.api_keys.limits import CREDENTIALS_REMEMBERED_MAX, KEY_ID_FORM, TOKEN_LIFETIME_S
-from node.service.api_keys.records import BusinessAccount, SecretOwner, StoredKey, hash_of
+from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT, SECRET_OWNER, BusinessAccount, StoredKey, hash_of
+from node.service.records.record_type import RecordVersion
 from node.service.settings.key_ring import KIND as PIN_KEY_KIND
 from node.service.settings.key_ring import KeyRing, KeySource
 from node.storage.books.ledger_store import LedgerStore
@@ -63,22 +62,22 @@ class Keys:
         self._forget_if_stale()
         key = self._keys.get(key_id)
         if key is None:
-            document = self.document(key_id)
-            if document is None:
+            record = self.record(key_id)
+            if record is None:
                 return None
-            key = self._keys[key_id] = self.described(document)
+            key = self._keys[key_id] = self.described(record)
         return None if key.withdrawn else key
 
     def business_of(self, account_number: int) -> str:
         """Empty if the account belongs to none."""
-        owned = read(self._store, BusinessAccount, account_number)
+        owned = BUSINESS_ACCOUNT.read(self._store, account_number)
         return owned.business if owned is not None else ""
 
     def business_account(self, account_number: int) -> BusinessAccount | None:
-        return read(self._store, BusinessAccount, account_number)
+        return BUSINESS_ACCOUNT.read(self._store, account_number)
 
     def secret_makers(self, key_id: str) -> tuple[str, ...]:
-        stored = read(self._store, StoredKey, key_id)
+        stored = API_KEY.read(self._store, key_id)
         return stored.secret_makers if stored is not None else ()
 
     def hands_on(self, key_id: str) -> set[str]:
@@ -90,21 +89,21 @@ class Keys:
         """For a secret that `check` has accepted."""
         return _token(self.key_ring.current, key_id, self._time_ns() // _NS + TOKEN_LIFETIME_S, hash_of(secret))
 
-    def document(self, key_id: str) -> Document | None:
-        return self._store.document(StoredKey.KIND, key_id) if KEY_ID_FORM.fullmatch(key_id) else None
+    def record(self, key_id: str) -> RecordVersion[StoredKey] | None:
+        return API_KEY.newest(self._store, key_id) if KEY_ID_FORM.fullmatch(key_id) else None
 
-    def described(self, document: Document) -> Key:
+    def described(self, record: RecordVersion[StoredKey]) -> Key:
         """Without the accounts that have since gone to another business, or lost their number."""
-        stored = decoded(document.body, StoredKey)
+        stored = record.value
         key = Key(
-            key_id=document.key, business=stored.business, holder=stored.holder, withdrawn=stored.withdrawn,
+            key_id=record.key, business=stored.business, holder=stored.holder, withdrawn=stored.withdrawn,
             rights=[right for name, right in Right.items() if name in stored.rights],
             daily_max_minor=stored.daily_max_minor, requests_per_s_max=stored.requests_per_s_max,
-            version=document.version, author=document.author, update_time_ns=document.timestamp_ns,
+            version=record.version, author=record.author, update_time_ns=record.timestamp_ns,
             repeats=Repeats.Value(stored.repeats), collects_from_own_accounts=stored.collects_from_own_accounts,
         )  # fmt: skip
         for bound in stored.accounts:
-            owned = read(self._store, BusinessAccount, bound.account_number)
+            owned = BUSINESS_ACCOUNT.read(self._store, bound.account_number)
             numbered = self._store.account_by_handle(CURRENCIES[bound.currency].number, bound.kind, bound.number)
             if owned is not None and owned.business == stored.business and numbered == bound.account_number:
                 key.accounts.add(**msgspec.structs.asdict(bound), approval_above_minor=owned.approval_above_minor)
@@ -113,7 +112,7 @@ class Keys:
     def _forget_if_stale(self) -> None:
         of_kind = self._store.kind_version
         versions = (
-            of_kind(StoredKey.KIND) + of_kind(BusinessAccount.KIND) + of_kind(PIN_KEY_KIND),
+            of_kind(API_KEY.name) + of_kind(BUSINESS_ACCOUNT.name) + of_kind(PIN_KEY_KIND),
             self._store.handles_version,
         )
         if versions != self._versions or len(self._proofs) + len(self._keys) >= CREDENTIALS_REMEMBERED_MAX:
@@ -121,7 +120,7 @@ class Keys:
 
     def _of_secret(self, credential: Credential) -> _Proof | None:
         secret_hash = hash_of(credential.secret)
-        owner = read(self._store, SecretOwner, secret_hash)
+        owner = SECRET_OWNER.read(self._store, secret_hash)
         if owner is None or credential.key_id not in ("", owner.key_id) or (key := self.find(owner.key_id)) is None:
             return None
         return _Proof(key, self._secret_ends_ns(key.key_id).get(secret_hash, 0))
@@ -139,12 +138,12 @@ class Keys:
 
     def _secret_ends_ns(self, key_id: str) -> dict[str, int]:
         """By the hashes of the key's secrets."""
-        stored = read(self._store, StoredKey, key_id)
+        stored = API_KEY.read(self._store, key_id)
         if stored is None:
             return {}
         ends_ns = {stored.secret_hash: _NEVER_NS}
         if stored.former_secret_hash:
-            (rotation,) = self._store.document_versions(StoredKey.KIND, key_id, stored.secret_version + 1, 1)
+            rotation = API_KEY.at(self._store, key_id, stored.secret_version)
             ends_ns[stored.former_secret_hash] = rotation.timestamp_ns + stored.former_secret_lifetime_s * _NS
         return ends_ns
 

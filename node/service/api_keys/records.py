@@ -1,14 +1,13 @@
-"""What the ledger keeps of keys: documents in JSON, of kinds that ConfigService does not take."""
+"""The records that the ledger keeps about API keys. ConfigService cannot write them."""
 
 from __future__ import annotations
 
 import hashlib
 
-import msgspec
-from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
 
-from node.service.accounts.customer_records import Record
+from node.service.records.codecs import NUMBER_KEY, TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType
 
 
 class BoundAccount(Struct, frozen=True):
@@ -18,10 +17,9 @@ class BoundAccount(Struct, frozen=True):
     account_number: int
 
 
-class StoredKey(Record, frozen=True):
+class StoredKey(JsonRecord, frozen=True):
     """By key id."""
 
-    KIND = "api_key"
     business: str
     holder: str
     accounts: tuple[BoundAccount, ...]
@@ -39,17 +37,15 @@ class StoredKey(Record, frozen=True):
     collects_from_own_accounts: bool = True
 
 
-class SecretOwner(Record, frozen=True):
+class SecretOwner(JsonRecord, frozen=True):
     """By the hash of a secret, so that a secret alone finds its key. Whether it still counts, the key says."""
 
-    KIND = "api_secret"
     key_id: str
 
 
-class BusinessAccount(Record, frozen=True):
+class BusinessAccount(JsonRecord, frozen=True):
     """By account number, so that an account has one business."""
 
-    KIND = "api_account"
     account: BoundAccount
     business: str
     approval_above_minor: int | None = None
@@ -58,16 +54,11 @@ class BusinessAccount(Record, frozen=True):
     has_validation: bool | None = None
 
 
+API_KEY = RecordType("api_key", TEXT_KEY, versioned_json(StoredKey, indented=True, sorts_maps=True))
+SECRET_OWNER = RecordType("api_secret", TEXT_KEY, versioned_json(SecretOwner, indented=True))
+BUSINESS_ACCOUNT = RecordType("api_account", NUMBER_KEY, versioned_json(BusinessAccount, indented=True))
+
+
 def hash_of(secret: str) -> str:
     """Secrets are long and random, so a slow hash would add nothing."""
     return hashlib.sha256(b"kibubu api key\x1f" + secret.encode()).hexdigest()
-
-
-def putting(key: str | int, record: Record, author: str, replaces_version: int) -> raft_pb2.Command:
-    """The body has a line for each field, because a second person compares two versions of it."""
-    body = msgspec.json.format(msgspec.json.encode(record, order="deterministic"), indent=1) + b"\n"
-    put = raft_pb2.PutDocument(
-        kind=record.KIND, key=str(key), body=body, author=author, replaces_version=replaces_version
-    )
-    request_id = hashlib.blake2b(put.SerializeToString(deterministic=True), digest_size=16).digest()
-    return raft_pb2.Command(request_id=request_id, put_document=put)

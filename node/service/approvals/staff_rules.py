@@ -11,7 +11,7 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.ruleset import RELATIONS
-from node.service.api_keys.records import BusinessAccount, StoredKey
+from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
 from node.service.approvals.maker_checker_rules import TwoPersonRules
 from node.service.records.puts import Puts
 from node.service.rpc.errors import InvalidRequestError
@@ -19,7 +19,7 @@ from node.service.rpc.roles import CARE, STAFF
 from node.storage.books.ledger_store import LedgerStore
 
 DOCUMENTS = ("tariff", "tiers", "rates", "allowances", "interest")  # that they read, and put with a second person
-_OF_KEYS = (StoredKey.KIND, BusinessAccount.KIND)
+_OF_KEYS = (API_KEY.name, BUSINESS_ACCOUNT.name)
 CHANGES = "staff_changes"
 OUTLETS = (AccountKind.TILL, AccountKind.PAYBILL, AccountKind.AGENT)
 HOLDERS = (AccountKind.CUSTOMER, *OUTLETS)

@@ -18,6 +18,8 @@ from node.payments import keyed_receipts
 from node.payments.plan import derived_id
 from node.service.background import repeat
 from node.service.fraud import mode
+from node.service.records.codecs import BYTES, DECIMAL, TEXT_KEY
+from node.service.records.record_type import RecordType
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
 from node.storage.books.ledger_store import LedgerStore
@@ -25,6 +27,9 @@ from node.storage.books.ledger_store import LedgerStore
 _log = logging.getLogger("kibubu.service")
 POLL_S = 1.0
 AUTHOR = "kibubu"
+_RULES = RecordType(ruleset.KIND, TEXT_KEY, DECIMAL)
+_RECEIPT_KEY = RecordType(keyed_receipts.KIND, TEXT_KEY, BYTES)
+_FRAUD_MODE = RecordType(mode.KIND, TEXT_KEY, BYTES)  # operators change it through ConfigService
 
 
 class RulesRunner:
@@ -50,15 +55,14 @@ class RulesRunner:
         store, version = self._store, self._store.rules + 1
         if not self._consensus.status().ready:
             return False
-        if store.rules >= ruleset.SAFEGUARDS and store.document(keyed_receipts.KIND, keyed_receipts.KEY) is None:
+        if store.rules >= ruleset.SAFEGUARDS and not _RECEIPT_KEY.version(store, keyed_receipts.KEY):
             return await self._write([receipt_key_command(store, self._pin_key())], "the key of the receipts")
         if version > self._known():
             return False
-        put = raft_pb2.PutDocument(kind=ruleset.KIND, key=ruleset.KEY, body=str(version).encode(), author=AUTHOR)
         # Every leader uses the same ID for a version, and skips IDs that other commands have taken.
         ids = (derived_id(version, "rules", number).to_bytes(16, "big") for number in count())
         request_id = next(one for one in ids if store.remembered(one) is None)
-        commands = [raft_pb2.Command(request_id=request_id, put_document=put)]
+        commands = [_RULES.put(ruleset.KEY, version, request_id=request_id, author=AUTHOR)]
         if not self._store.accounts_total:
             commands.append(_begin_by_watching())
         return await self._write(commands, f"version {version} of the ledger's rules")
@@ -84,13 +88,11 @@ def receipt_key_command(store: LedgerStore, pin_key: bytes) -> raft_pb2.Command:
     key = hmac.digest(pin_key, b"kibubu receipts", "sha256")
     unkeyed_from = store.position_at(max(store.last_timestamp_ns - keyed_receipts.DATE_LASTS_NS, 0))
     body = keyed_receipts.key_body(key, unkeyed_from)
-    put = raft_pb2.PutDocument(
-        kind=keyed_receipts.KIND, key=keyed_receipts.KEY, body=body, author=AUTHOR, replaces_version=0
-    )
-    return raft_pb2.Command(request_id=hmac.digest(key, body, "sha256")[:16], put_document=put)
+    request_id = hmac.digest(key, body, "sha256")[:16]
+    return _RECEIPT_KEY.put(keyed_receipts.KEY, body, request_id=request_id, author=AUTHOR, replaces_version=0)
 
 
 def _begin_by_watching() -> raft_pb2.Command:
     """A ledger without accounts is a new operator's, whose customers no model has seen. What was set already stays."""
-    put = raft_pb2.PutDocument(kind=mode.KIND, key=mode.KEY, body=mode.WATCH, author=AUTHOR, replaces_version=0)
-    return raft_pb2.Command(request_id=derived_id(1, "fraud mode").to_bytes(16, "big"), put_document=put)
+    request_id = derived_id(1, "fraud mode")
+    return _FRAUD_MODE.put(mode.KEY, mode.WATCH, request_id=request_id, author=AUTHOR, replaces_version=0)

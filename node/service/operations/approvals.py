@@ -14,11 +14,12 @@ from node.service.operations.operation_limits import APPROVAL_S, AWAITING_APPROV
 from node.service.operations.parties import CREDENTIAL, own_account, require
 from node.service.operations.refusals import RefusedError
 from node.service.operations.stored import ID_BYTES
-from node.service.records.pages import pages_of
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
 from node.service.rpc.auth import is_same_person
 from node.storage.books.ledger_store import LedgerStore
 
-KIND = "operations-awaiting-approval"
+_AWAITING = RecordType("operations-awaiting-approval", TEXT_KEY, BYTES)  # operation IDs, by business
 _RETRY_S = 60
 
 
@@ -30,25 +31,24 @@ def is_needed(key: Key, operation: Operation) -> bool:
 
 
 def add(draft: Draft, operation: Operation) -> None:
-    listed = draft.read(KIND, operation.business) or b""
+    listed = draft.read_or_empty(_AWAITING, operation.business)
     if len(listed) >= AWAITING_APPROVAL_MAX * ID_BYTES:
         sentence = f"{AWAITING_APPROVAL_MAX} payments of this business wait for a second person already"
         raise RefusedError(REASON_RATE_LIMITED, "amount_minor", sentence, retry_after_s=_RETRY_S)
-    draft.put(KIND, operation.business, listed + operation.operation_id)
+    draft.put(_AWAITING, operation.business, listed + operation.operation_id)
     operation.wait, operation.expire_time_ns = WAIT_APPROVAL, draft.now_ns + APPROVAL_S * NS
 
 
 def remove(draft: Draft, operation: Operation) -> None:
-    ids = _ids(draft.read(KIND, operation.business) or b"")
-    draft.put(KIND, operation.business, b"".join(one for one in ids if one != operation.operation_id))
+    ids = _ids(draft.read_or_empty(_AWAITING, operation.business))
+    draft.put(_AWAITING, operation.business, b"".join(one for one in ids if one != operation.operation_id))
 
 
 def waiting(store: LedgerStore, business: str) -> list[bytes]:
     """Of all businesses where none is named."""
     if business:
-        document = store.document(KIND, business)
-        return _ids(document.body) if document is not None else []
-    return [one for page in pages_of(store, KIND) for document in page for one in _ids(document.body)]
+        return _ids(_AWAITING.read_or_empty(store, business))
+    return [one for page in _AWAITING.pages(store) for listed in page for one in _ids(listed.value)]
 
 
 def _ids(body: bytes) -> list[bytes]:

@@ -14,6 +14,7 @@ from node.service.operations import approvals, parties, spending, stored
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.refusals import RefusedError
+from node.service.operations.stored import OPERATION
 from node.storage.books.ledger_store import LedgerStore
 
 _NOTHING = Next()
@@ -46,20 +47,20 @@ class Life:
     def create(self, draft: Round, key: Key, operation: Operation, *, keeps_refusals: bool) -> None:
         """Raises RefusedError where nothing is stored, so that the idempotency key stays free."""
         operation.create_time_ns, operation.state = draft.now_ns, pb.STATE_PENDING
-        mark, step = draft.mark(), _NOTHING
+        savepoint, step = draft.savepoint(), _NOTHING
         try:
             step = self._begin(draft, key, operation)
         except RefusedError as error:
             reason, is_of_key = error.refusal.reason, error.refusal.field == parties.CREDENTIAL
             if is_of_key or reason in _PASSING or (reason in _MALFORMED and not keeps_refusals):
                 raise
-            draft.undo(mark)
+            draft.rollback(savepoint)
             error.record(draft)
             _fail(operation, error)
         operation_id, is_final = operation.operation_id, stored.is_final(operation)
         if is_final:
             operation.ended_at_once, operation.end_time_ns, operation.wait = True, draft.now_ns, pb.WAIT_UNSPECIFIED
-        draft.put(stored.KIND, operation_id.hex(), operation.SerializeToString())
+        draft.put(OPERATION, operation_id, operation)
         draft.created.setdefault((key.business, operation.account_number), []).append(operation_id)
         if not is_final:
             draft.opened[operation_id] = None
@@ -80,7 +81,7 @@ class Life:
 
     def advance(self, draft: Round, operation: Operation) -> None:
         """Of a pending operation whose payment is not being decided."""
-        mark, counted_minor = draft.mark(), operation.spending.amount_minor
+        savepoint, counted_minor = draft.savepoint(), operation.spending.amount_minor
         try:
             if operation.wait != pb.WAIT_APPROVAL:
                 step = self.kind_of(operation).advance(draft, operation) or _NOTHING
@@ -89,7 +90,7 @@ class Life:
             else:
                 raise RefusedError(common.REASON_EXPIRED, "", "no second person decided in time")
         except RefusedError as error:
-            draft.undo(mark)
+            draft.rollback(savepoint)
             self._end_as_failed(draft, operation, error, counted_minor)
         else:
             _save(draft, operation, step, counted_minor)
@@ -133,8 +134,7 @@ def _save(draft: Round, operation: Operation, step: Next, counted_minor: int) ->
         spending.give_back(draft, operation, unspent_minor)
     if is_final:
         operation.end_time_ns, operation.wait = draft.now_ns, pb.WAIT_UNSPECIFIED
-    if (body := operation.SerializeToString()) != draft.read(stored.KIND, operation_id.hex()):
-        draft.put(stored.KIND, operation_id.hex(), body)
+    draft.put_if_changed(OPERATION, operation_id, operation)
     if is_final:
         draft.claim(stored.number_of(operation_id))  # nobody begins to pay it while its end is on the way to the log
         draft.ended.add(operation_id)

@@ -9,9 +9,11 @@ from collections.abc import Sequence
 from kibubu.business.v1.operations_pb2 import AccountOperationsPage as Page
 
 from node.service.operations.draft import Draft
+from node.service.records.codecs import TEXT_KEY, plain_proto
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 
-KIND = "operations-of-account"
+_PAGES = RecordType("operations-of-account", TEXT_KEY, plain_proto(Page))
 
 
 def _total(page: Page) -> int:
@@ -20,17 +22,16 @@ def _total(page: Page) -> int:
 
 def add(draft: Draft, business: str, account: int, operation_ids: Sequence[bytes]) -> None:
     key = f"{business}/{account}"
-    last = Page.FromString(draft.read(KIND, key) or b"")
+    last = draft.read_or_empty(_PAGES, key)
     time_ns = max(draft.now_ns, last.create_time_ns)  # a new leader's clock may be a little behind
     page = Page(operation_ids=operation_ids, earlier=_total(last), create_time_ns=time_ns)
-    draft.append(KIND, key, page.SerializeToString())
+    draft.append(_PAGES, key, page)
 
 
 class Listing:
     def __init__(self, store: LedgerStore, business: str, account: int) -> None:
         self._store, self._key = store, f"{business}/{account}"
-        newest = store.document(KIND, self._key)
-        self._versions = range(1, newest.version + 1 if newest is not None else 1)
+        self._versions = range(1, _PAGES.version(store, self._key) + 1)
 
     def between(self, from_ns: int, to_ns: int, offset: int, count: int) -> tuple[list[bytes], int]:
         """Ids, newest first, and how many there are in that time."""
@@ -50,4 +51,4 @@ class Listing:
         return _total(self._page(version)) if version else 0
 
     def _page(self, version: int) -> Page:
-        return Page.FromString(self._store.document_versions(KIND, self._key, version + 1, 1)[0].body)
+        return _PAGES.at(self._store, self._key, version).value

@@ -12,9 +12,12 @@ from collections.abc import Collection, Iterator, Sequence
 from kibubu.business.v1.operations_pb2 import OpenOperationsPage
 
 from node.service.operations.draft import Draft
+from node.service.records.codecs import TEXT_KEY, plain_proto
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 
-KIND, KEY = "operations-open", "all"
+_PAGES = RecordType("operations-open", TEXT_KEY, plain_proto(OpenOperationsPage))
+KEY = "all"
 SPAN_FACTOR, SPAN_MIN = 4, 1_024  # ids in the pages to read: so many for each open one, and so many in any case
 _PAGES_READ_AT_ONCE = 256
 
@@ -27,12 +30,12 @@ class OpenOperations:
 
     @classmethod
     def load(cls, store: LedgerStore) -> OpenOperations:
-        loaded, newest = cls(), store.document(KIND, KEY)
+        loaded, newest = cls(), _PAGES.newest(store, KEY)
         if newest is not None:
-            loaded._version = OpenOperationsPage.FromString(newest.body).first_version - 1
+            loaded._version = newest.value.first_version - 1
             while count := min(newest.version - loaded._version, _PAGES_READ_AT_ONCE):
-                for document in reversed(store.document_versions(KIND, KEY, loaded._version + count + 1, count)):
-                    loaded.apply(OpenOperationsPage.FromString(document.body))
+                for page in reversed(_PAGES.versions(store, KEY, loaded._version + count + 1, count)):
+                    loaded.apply(page.value)
         return loaded
 
     def __contains__(self, operation_id: object) -> bool:
@@ -54,7 +57,7 @@ class OpenOperations:
                 break
             page.opened_ids.append(operation_id)
             room -= 1
-        draft.put(KIND, KEY, page.SerializeToString())
+        draft.put(_PAGES, KEY, page)
         return page
 
     def apply(self, page: OpenOperationsPage) -> None:

@@ -12,20 +12,24 @@ from __future__ import annotations
 import os
 
 from node.ledger.ruleset import SAFEGUARDS
-from node.service.accounts.customer_records import Record, encoded, read
 from node.service.operations import stored
 from node.service.operations.draft import Draft
+from node.service.operations.stored import OPERATION
+from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 
 KEY = "all"
 
 
-class IdSecret(Record, frozen=True):
+class IdSecret(JsonRecord, frozen=True):
     """Written once and never changed."""
 
-    KIND = "operation_id_secret"
     secret: bytes
     has_unkeyed_ids: bool  # without any, a new operation saves one look-up
+
+
+ID_SECRET = RecordType("operation_id_secret", TEXT_KEY, versioned_json(IdSecret))
 
 
 class OperationIds:
@@ -34,7 +38,7 @@ class OperationIds:
         self._secret: IdSecret | None = None
 
     def secret(self) -> IdSecret | None:
-        self._secret = self._secret or read(self._store, IdSecret, KEY)
+        self._secret = self._secret or ID_SECRET.read(self._store, KEY)
         return self._secret
 
     def of(self, business: str, dialect: str, idempotency_key: str) -> bytes:
@@ -42,7 +46,7 @@ class OperationIds:
         keyed = self.secret()
         if keyed is None or keyed.has_unkeyed_ids:
             unkeyed_id = stored.operation_id_of(business, dialect, idempotency_key)
-            if keyed is None or self._store.document(stored.KIND, unkeyed_id.hex()) is not None:
+            if keyed is None or OPERATION.version(self._store, unkeyed_id):
                 return unkeyed_id
         return stored.operation_id_of(business, dialect, idempotency_key, keyed.secret)
 
@@ -51,10 +55,10 @@ class OperationIds:
 
     def make_secret(self, draft: Draft) -> None:
         if not has_secret(draft):
-            # A mark above zero means that this round may have created an operation already.
-            has_unkeyed_ids = bool(draft.mark() or self._store.documents(stored.KIND, limit=1))
-            draft.put(IdSecret.KIND, KEY, encoded(IdSecret(os.urandom(32), has_unkeyed_ids)))
+            # A savepoint above zero means that this round may have created an operation already.
+            has_unkeyed_ids = bool(draft.savepoint() or OPERATION.page(self._store, limit=1))
+            draft.put(ID_SECRET, KEY, IdSecret(os.urandom(32), has_unkeyed_ids))
 
 
 def has_secret(draft: Draft) -> bool:
-    return draft.read(IdSecret.KIND, KEY) is not None
+    return draft.version(ID_SECRET, KEY) > 0

@@ -20,6 +20,7 @@ from node.service.operations.operation_ids import OperationIds, has_secret
 from node.service.operations.parties import shown_to
 from node.service.operations.refusals import RefusedError
 from node.service.operations.rounds import Rounds
+from node.service.operations.stored import OPERATION
 from node.service.payments.claims import Claims
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
@@ -99,7 +100,8 @@ class Operations:
         new = answer.operation
         new.operation_id = self._ids.of(key.business, dialect, idempotency_key)
         new.content_hash = content_hash_of(submission, self._key_ring.current)
-        new.business, new.key_id, new.maker, new.format = key.business, key.key_id, key.holder, stored.FORMAT
+        new.business, new.key_id, new.maker = key.business, key.key_id, key.holder
+        new.format = OPERATION.codec.format_version
         new.dialect, new.idempotency_key = dialect, idempotency_key
         new.callback_url, new.context = submission.callback_url, submission.context
         new.attempt_id, new.short_code = submission.attempt_id, submission.short_code

@@ -11,9 +11,9 @@ from typing import TypedDict, TypeVar
 from kibubu.business.v1.accounts_pb2 import Window
 from kibubu.business.v1.common_pb2 import REASON_INVALID
 
-from node.ledger.history import Document
 from node.service.limits import WINDOW_COUNTED_MAX, WINDOW_DEFAULT, WINDOW_MAX, WINDOW_WALK_MAX
 from node.service.operations.refusals import RefusedError
+from node.service.records.record_type import K, RecordType, RecordVersion
 from node.storage.books.ledger_store import LedgerStore
 
 T = TypeVar("T")
@@ -60,18 +60,14 @@ def is_within(window: Window, time_ns: int) -> bool:
     return window.from_time_ns <= time_ns and (not window.to_time_ns or time_ns < window.to_time_ns)
 
 
-def appended(store: LedgerStore, kind: str, key: str, window: Window) -> Iterator[Document]:
-    """A list that is kept as the versions of one document: those of the window's time, newest first."""
-    newest = store.document(kind, key)
-    version = newest.version if newest is not None else 0
+def appended(store: LedgerStore, record_type: RecordType[K, T], key: K, window: Window) -> Iterator[RecordVersion[T]]:
+    """Yield a record's versions from the window's period, newest first. Some lists have a version for each item."""
+    version = record_type.version(store, key)
     if window.to_time_ns:
-        version = bisect_left(
-            range(1, version + 1),
-            window.to_time_ns,
-            key=lambda number: store.document_versions(kind, key, number + 1, 1)[0].timestamp_ns,
-        )
+        versions = range(1, version + 1)
+        version = bisect_left(versions, window.to_time_ns, key=lambda one: record_type.at(store, key, one).timestamp_ns)
     for before in range(version + 1, 1, -STEP_ITEMS):
-        for document in store.document_versions(kind, key, before, STEP_ITEMS):
-            if document.timestamp_ns < window.from_time_ns:
+        for item in record_type.versions(store, key, before, STEP_ITEMS):
+            if item.timestamp_ns < window.from_time_ns:
                 return
-            yield document
+            yield item

@@ -148,13 +148,13 @@ class Rounds:
                 return
             if operation_id not in self._open or self.is_busy(draft, operation_id):
                 continue
-            mark = draft.mark()
+            savepoint = draft.savepoint()
             try:
                 operation = draft.operation(operation_id)
                 if operation is not None and not stored.is_final(operation):
                     self._life.advance(draft, operation)
             except Exception as error:  # one operation that this program cannot go on with must not stop the others
-                draft.undo(mark)
+                draft.rollback(savepoint)
                 self._report(error)
                 draft.steps[operation_id] = "", Next(draft.now_ns + _AFTER_FAULT_S * NS)
 
@@ -162,21 +162,21 @@ class Rounds:
         taken, room = list[_Call](), ROUND_CHANGES_MAX
         for call in self._calls:
             taken.append(call)
-            mark, call.has_written = draft.mark(), False
+            savepoint, call.has_written = draft.savepoint(), False
             for change in () if call.future.done() else call.changes[len(call.results) :]:
                 if not room or draft.size_bytes >= ROUND_BYTES_MAX:
                     return taken
                 call.results.append(self._tried(draft, change))
-                call.has_written = draft.mark() > mark
+                call.has_written = draft.savepoint() > savepoint
                 room -= 1
         return taken
 
     def _tried(self, draft: Round, change: Callable[[Round], T]) -> T | Exception:
-        mark = draft.mark()
+        savepoint = draft.savepoint()
         try:
             return change(draft)
         except Exception as error:
-            draft.undo(mark)
+            draft.rollback(savepoint)
             if not isinstance(error, RefusedError | ServiceError):
                 self._report(error)
             return error

@@ -13,8 +13,10 @@ from kibubu_process.country_clock import clock_of
 from node.ledger.tiers import NS
 from node.service.operations.draft import Draft
 from node.service.operations.refusals import RefusedError
+from node.service.records.codecs import DECIMAL, TEXT_KEY
+from node.service.records.record_type import RecordType
 
-KIND = "api-key-spending"
+SPENDING = RecordType("api-key-spending", TEXT_KEY, DECIMAL)  # in minor units
 
 
 def _key_of(operation: Operation) -> str:
@@ -25,15 +27,15 @@ def _key_of(operation: Operation) -> str:
 
 def count(draft: Draft, key: Key, operation: Operation) -> None:
     name, currency = _key_of(operation), operation.spending.currency
-    sum_minor = int(draft.read(KIND, name) or 0) + operation.spending.amount_minor
+    sum_minor = draft.read_or_empty(SPENDING, name) + operation.spending.amount_minor
     if currency in key.daily_max_minor and sum_minor > key.daily_max_minor[currency]:
         wait_ns = clock_of(currency).midnight_ns(draft.now_ns, 1) - draft.now_ns
         sentence = "it is more than is left of this key's amount a day"
         raise RefusedError(REASON_RATE_LIMITED, "amount_minor", sentence, retry_after_s=-(-wait_ns // NS))
-    draft.put(KIND, name, b"%d" % sum_minor)
+    draft.put(SPENDING, name, sum_minor)
 
 
 def give_back(draft: Draft, operation: Operation, amount_minor: int) -> None:
     """To the day on which it was counted."""
     name = _key_of(operation)
-    draft.put(KIND, name, b"%d" % (int(draft.read(KIND, name) or 0) - amount_minor))
+    draft.put(SPENDING, name, draft.read_or_empty(SPENDING, name) - amount_minor)

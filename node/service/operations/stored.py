@@ -1,5 +1,7 @@
-"""How an operation is named and kept. Its document gets a version when it is created, when what it waits for changes,
-and a last one when it ends."""
+"""Stores operations and derives their IDs.
+
+An operation's record gets a version when it is created, when the reason for its wait changes, and when it ends.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +9,11 @@ import hashlib
 
 from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation
 
+from node.service.records.codecs import BYTES_KEY, versioned_proto
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-KIND = "operation"
-FORMAT = 1
+OPERATION = RecordType("operation", BYTES_KEY, versioned_proto(Operation))
 ID_BYTES = 16
 
 
@@ -25,16 +28,17 @@ def number_of(operation_id: bytes) -> int:
     return int.from_bytes(operation_id, "big")
 
 
-def decoded(body: bytes) -> Operation:
-    operation = Operation.FromString(body)
-    if operation.format > FORMAT:
-        raise ValueError(f"{KIND}: format {operation.format} is that of a newer release")
-    return operation
+def id_in(text: str) -> bytes:
+    """Return the operation ID that a consent ID or a batch ID stands for, or empty bytes if the text is malformed."""
+    try:
+        operation_id = bytes.fromhex(text.replace("-", ""))
+    except ValueError:
+        return b""
+    return operation_id if len(operation_id) == ID_BYTES else b""
 
 
 def read(store: LedgerStore, operation_id: bytes) -> Operation | None:
-    document = store.document(KIND, operation_id.hex()) if len(operation_id) == ID_BYTES else None
-    return decoded(document.body) if document is not None else None
+    return OPERATION.read(store, operation_id) if len(operation_id) == ID_BYTES else None
 
 
 def is_final(operation: Operation) -> bool:

@@ -11,7 +11,7 @@ from node.ledger.features import FIRST_PIN_NS, HOUR_NS
 from node.ledger.ruleset import RELATIONS
 from node.ledger.statuses import PaymentKind, Question, TransferCode
 from node.payments.questions import DIGITS
-from node.service.accounts import customer_records
+from node.service.accounts.customer_records import CUSTOMER
 from node.service.accounts.pin_origin import last_reset_ns
 from node.service.limits import PROOF_NUMBERS_MAX, RECENT_WALK_MAX
 from node.service.payments.history import reference_text
@@ -43,7 +43,7 @@ def proof_for(view: LedgerView, order: Order, now_ns: int) -> Proof:
 
 
 def id_endings(view: LedgerView, order: Order) -> list[str]:
-    customer = customer_records.read(view.store, customer_records.Customer, order.payer_account)
+    customer = CUSTOMER.read(view.store, order.payer_account)
     digits = "".join(filter(str.isdecimal, customer.identity.id_number)) if customer is not None else ""
     return [digits[-DIGITS:]] if len(digits) >= DIGITS else []
 

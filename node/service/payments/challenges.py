@@ -22,11 +22,13 @@ from node.service.fraud.thresholds import Thresholds
 from node.service.payments.challenge_secrets import id_endings, payee_endings
 from node.service.payments.order import Order
 from node.service.payments.view import LedgerView
+from node.service.records.codecs import ID_KEY, TEXT
+from node.service.records.record_type import RecordType
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import StoredPayment
 
 CUSTOMER = "customer"  # the author of a label that an answer made
-LABEL_KIND = "fraud_label"
+_LABEL = RecordType("fraud_label", ID_KEY, TEXT, CUSTOMER)  # TOML, as analysts write it through ConfigService
 _MILD = frozenset({
     FraudDecision.NOT_SCORED, FraudDecision.ALLOW, FraudDecision.ALLOW_UNSCORED, FraudDecision.CHALLENGE,
 })  # fmt: skip
@@ -90,12 +92,8 @@ def fraud_report(order: Order) -> raft_pb2.Command:
     """The customer's word that it was fraud, unless somebody has labelled the payment before."""
     payment_id, question = answered_id(order.payment_id), order.signing.question
     rows = {"label": "fraud", "source": "customer_report", "comment": f"yes to the question {question.name.lower()}"}
-    body = "".join(f"{name} = {json.dumps(text)}\n" for name, text in rows.items()).encode()
-    put = raft_pb2.PutDocument(
-        kind=LABEL_KIND, key=f"{payment_id:032x}", body=body, author=CUSTOMER, replaces_version=0
-    )
-    request_id = derived_id(payment_id, "answered yes").to_bytes(16, "big")
-    return raft_pb2.Command(request_id=request_id, put_document=put)
+    body = "".join(f"{name} = {json.dumps(text)}\n" for name, text in rows.items())
+    return _LABEL.put(payment_id, body, request_id=derived_id(payment_id, "answered yes"), replaces_version=0)
 
 
 def _form(question: Question) -> str:

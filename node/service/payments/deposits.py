@@ -20,7 +20,7 @@ from node.ledger.statuses import TransferCode
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_IN
 from node.payments.tariffs import Fee, Tariff
-from node.service.accounts.customer_records import Customer, read
+from node.service.accounts.customer_records import CUSTOMER
 from node.service.payments.history import payment_id_of
 from node.service.payments.order import Order
 from node.service.payments.view import LedgerView
@@ -46,7 +46,7 @@ def paid_as_one(view: LedgerView, order: Order, fee: Fee, tariff: Tariff, now_ns
 
 def _is_unproven(view: LedgerView, agent: int, now_ns: int, account: int) -> bool:
     """Returns whether this agent could have made the account's holder up."""
-    customer = read(view.store, Customer, account)
+    customer = CUSTOMER.read(view.store, account)
     if customer is None:  # an operator has opened it
         return False
     is_new = now_ns < customer.register_time_ns + NEW_CUSTOMER_DAYS * DAY_S * NS

@@ -8,9 +8,11 @@ from collections.abc import Callable
 
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.ledger.statuses import PaymentKind
+from node.service.records.codecs import TEXT
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-KIND = "bulk-reference"
+LONG_REFERENCE = RecordType("bulk-reference", "{:016x}".format, TEXT)  # by the payment's content hash
 CUT_BYTES_MIN = REFERENCE_BYTES_MAX - 3  # a character that did not fit has at most four bytes
 REFERENCE_FINDERS: list[Callable[[LedgerStore, StoredPayment], str]] = []
 """Products that keep a payment's whole reference in a record of their own add a function that reads it."""
@@ -21,17 +23,13 @@ def beginning(reference: str) -> str:
     return reference.encode()[:REFERENCE_BYTES_MAX].decode(errors="ignore")
 
 
-def key_of(content_hash: int) -> str:
-    return f"{content_hash:016x}"
-
-
 def whole_reference(store: LedgerStore, stored: StoredPayment) -> str:
     """Of a payment of any kind."""
     record = stored.record
     if int(record["kind"]) == PaymentKind.BULK_PAYOUT:
-        whole = store.document(KIND, key_of(int(record["content_hash"])))
+        whole = LONG_REFERENCE.read(store, int(record["content_hash"]))
         if whole is not None:
-            return whole.body.decode()
+            return whole
     kept = bytes(record["reference"]).rstrip(b"\0")
     text = kept.decode("utf-8", "replace")
     if len(kept) >= CUT_BYTES_MIN:

@@ -10,24 +10,25 @@ from __future__ import annotations
 from array import array
 from collections.abc import Callable
 
-import msgspec
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.phones import normalised
 from kibubu_process.country_clock import HOME
 from node.ledger.columns import AccountFlag, AccountKind, Column
-from node.ledger.statuses import CommandStatus
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_OUT
 from node.payments.kinds import KINDS, KindTerms
 from node.payments.tariffs import Tariffs
 from node.service.limits import NAME_LOOKUPS_DAY_MAX, NAME_LOOKUPS_OF_BUSINESS_DAY_MAX, RECENT_WALK_MAX
 from node.service.payments.parties import PaymentParties
-from node.service.records.puts import Puts
+from node.service.records.codecs import NUMBER_KEY, plain_json
+from node.service.records.record_type import RecordType
+from node.service.records.transaction import Transaction
 from node.service.rpc.admission import Admission
 from node.storage.books.ledger_store import LedgerStore
 
-KIND = "name-lookups"  # a record for each payer's account: JSON of the time of each look-up, by phone number
+# For each payer, the time of each look-up by phone number.
+_LOOKUPS = RecordType("name-lookups", NUMBER_KEY, plain_json(dict[str, int]))
 _DAY_NS = DAY_S * NS
 _GROWTH = 1 << 16  # accounts
 
@@ -71,11 +72,10 @@ class NameLookups:
         if store.columns.item(payer, Column.FLAGS) & AccountFlag.PIN_LOCKED:
             return False
         paid = {debit.payee for debit in store.debits(payer, store.newest_move(payer)[1], RECENT_WALK_MAX)}
-        document = store.document(KIND, str(payer))
-        before = msgspec.json.decode(document.body, type=dict[str, int]) if document is not None else {}
+        transaction = Transaction(store, now_ns, "payments")
         unpaid = {
             one: at_ns
-            for one, at_ns in before.items()
+            for one, at_ns in transaction.read_or_empty(_LOOKUPS, payer).items()
             if now_ns - at_ns < _DAY_NS and self._parties.customer(payment.currency, one) not in paid
         }
         if number in unpaid or self._parties.customer(payment.currency, number) in paid:
@@ -84,10 +84,8 @@ class NameLookups:
         if len(unpaid) >= (NAME_LOOKUPS_DAY_MAX if is_customer else NAME_LOOKUPS_OF_BUSINESS_DAY_MAX):
             return False
         # Of two look-ups that race, only one replaces this version of the record; the other shows no name.
-        puts = Puts("payments", now_ns)
-        puts.add(KIND, str(payer), msgspec.json.encode(unpaid | {number: now_ns}), document.version if document else 0)
-        (outcome,) = (await admission.submit(commands=puts.commands)).commands
-        return bool(outcome.status == CommandStatus.OK)
+        transaction.put(_LOOKUPS, payer, unpaid | {number: now_ns})
+        return await transaction.commit(admission)
 
     def _payer_and_number(self, payment: payments_pb2.Payment) -> tuple[int, str]:
         ledger = self._tariffs.ledger_of(payment.currency)

@@ -11,7 +11,6 @@ from functools import cached_property
 from itertools import islice
 
 from kibubu.payments.v1 import payments_pb2
-from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import layout
 from node.ledger.columns import AccountKind, Column
@@ -25,10 +24,12 @@ from node.service.payments.history import PaymentPast, id_of, receipt_text
 from node.service.payments.long_references import whole_reference
 from node.service.payments.order import Order
 from node.service.payments.repeat_index import RepeatIndex
+from node.service.records.codecs import DECIMAL, NUMBER_KEY
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 RepeatKey = tuple[int, int, int]  # payer, payee and amount
-RULE = "repeat-rule"  # the kind of document: under an account's number, seconds in digits
+REPEAT_RULE = RecordType("repeat-rule", NUMBER_KEY, DECIMAL)  # an account's duplicate window, in seconds
 REPEATED = PaymentStatus.SAME_PAYMENT_WAS_JUST_MADE
 RECORDED_AS = PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT
 """What the log has for REPEATED. Nodes of earlier releases read the same records, and know this refusal, which has the
@@ -41,11 +42,6 @@ _NOT_CHECKED = frozenset({PaymentKind.REVERSAL, PaymentKind.REDEEM_VOUCHER, Paym
 def bill_account(reference: str) -> str:
     """In the one form in which two are compared."""
     return "".join(reference.split()).casefold()
-
-
-def rule_command(request_id: bytes, account: int, window_s: int, author: str) -> raft_pb2.Command:
-    put = raft_pb2.PutDocument(kind=RULE, key=str(account), body=b"%d" % window_s, author=author)
-    return raft_pb2.Command(request_id=request_id, put_document=put)
 
 
 class Repeats:
@@ -63,11 +59,13 @@ class Repeats:
         """For how long a business has its repeats refused; 0 = it has no rule."""
         if account_kind == _CUSTOMER:
             return 0
-        if self._rules_version != self._store.kind_version(RULE) or len(self._rules_s) >= NAMES_REMEMBERED_MAX:
-            self._rules_s, self._rules_version = {}, self._store.kind_version(RULE)
+        if (
+            self._rules_version != self._store.kind_version(REPEAT_RULE.name)
+            or len(self._rules_s) >= NAMES_REMEMBERED_MAX
+        ):
+            self._rules_s, self._rules_version = {}, self._store.kind_version(REPEAT_RULE.name)
         if account not in self._rules_s:
-            document = self._store.document(RULE, str(account))
-            self._rules_s[account] = int(document.body) if document is not None else 0
+            self._rules_s[account] = REPEAT_RULE.read_or_empty(self._store, account)
         return self._rules_s[account]
 
     def key_of(self, order: Order) -> RepeatKey | None:

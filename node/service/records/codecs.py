@@ -27,6 +27,7 @@ BYTES_KEY: Callable[[bytes], str] = bytes.hex
 class Codec(Generic[V]):
     encode: Callable[[V], bytes]
     decode: Callable[[bytes], V]
+    empty: Callable[[], V]  # makes the value that stands for a missing record
     format_version: int = 0  # 0 if the body carries none
 
 
@@ -36,19 +37,19 @@ class JsonRecord(msgspec.Struct, frozen=True, kw_only=True):
     format: int = 1
 
 
-BYTES: Codec[bytes] = Codec(bytes, bytes)
-TEXT: Codec[str] = Codec(str.encode, bytes.decode)
-DECIMAL: Codec[int] = Codec(b"%d".__mod__, int)
+BYTES: Codec[bytes] = Codec(bytes, bytes, bytes)
+TEXT: Codec[str] = Codec(str.encode, bytes.decode, str)
+DECIMAL: Codec[int] = Codec(b"%d".__mod__, int, int)
 
 
 def plain_json(value_type: type[V]) -> Codec[V]:
     """Compact JSON without a format version."""
-    return Codec(msgspec.json.encode, msgspec.json.Decoder(value_type).decode)
+    return Codec(msgspec.json.encode, msgspec.json.Decoder(value_type).decode, value_type)
 
 
 def plain_proto(message_type: type[M]) -> Codec[M]:
     """A protobuf message without a format version."""
-    return Codec(message_type.SerializeToString, message_type.FromString)
+    return Codec(message_type.SerializeToString, message_type.FromString, message_type)
 
 
 def versioned_json(
@@ -67,7 +68,7 @@ def versioned_json(
             raise _newer_format(record_type, record.format)
         return record
 
-    return Codec(encode, decode, format_version)
+    return Codec(encode, decode, record_type, format_version)
 
 
 def versioned_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:
@@ -84,7 +85,7 @@ def versioned_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:
             raise _newer_format(message_type, message.format)
         return message
 
-    return Codec(encode, decode, format_version)
+    return Codec(encode, decode, message_type, format_version)
 
 
 def prefixed_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:
@@ -96,7 +97,7 @@ def prefixed_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:
             raise _newer_format(message_type, body[0])
         return message_type.FromString(body[1:])
 
-    return Codec(lambda message: prefix + message.SerializeToString(), decode, format_version)
+    return Codec(lambda message: prefix + message.SerializeToString(), decode, message_type, format_version)
 
 
 def _newer_format(value_type: type, found: int) -> ValueError:

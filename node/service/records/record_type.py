@@ -12,6 +12,7 @@ name to tests/architecture/record_names.txt.
 from __future__ import annotations
 
 import hashlib
+import os
 from collections.abc import Callable, Iterator
 from typing import Generic, TypeVar
 
@@ -57,6 +58,11 @@ class RecordType(Generic[K, V]):
         document = store.document(self.name, self.key(key))
         return None if document is None else self.decode(document.body)
 
+    def read_or_empty(self, store: LedgerReader, key: K) -> V:
+        """Return the current value, or the codec's empty value if the record does not exist."""
+        document = store.document(self.name, self.key(key))
+        return self.codec.empty() if document is None else self.decode(document.body)
+
     def version(self, store: LedgerReader, key: K) -> int:
         """Return the current version number, or 0 if the record does not exist."""
         document = store.document(self.name, self.key(key))
@@ -98,21 +104,34 @@ class RecordType(Generic[K, V]):
     ) -> raft_pb2.Command:
         """Return the command that writes one record, for a log entry that the caller builds.
 
-        The request ID makes the write idempotent. By default it is a hash of the write, so the ledger applies identical
-        writes once. The ledger refuses the write if `replaces_version` is given and is not the current version.
+        The ledger refuses the write if `replaces_version` is given and is not the current version. The request ID makes
+        a retry harmless. By default it is a hash of the write if `replaces_version` is given, and otherwise random.
         """
-        author = self.author if author is None else author
-        command = put_command(self.name, self.key(key), self.encode(value), author, replaces_version)
-        if request_id is None:
+        command = self.command(key, value, author, replaces_version)
+        if request_id is None and replaces_version is not None:
             content = command.put_document.SerializeToString(deterministic=True)
             request_id = hashlib.blake2b(content, digest_size=16).digest()
-        command.request_id = request_id.to_bytes(16, "big") if isinstance(request_id, int) else request_id
+        elif isinstance(request_id, int):
+            request_id = request_id.to_bytes(16, "big")
+        command.request_id = os.urandom(16) if request_id is None else request_id
         return command
+
+    def command(
+        self, key: K, value: V, author: str | None = None, replaces_version: int | None = None
+    ) -> raft_pb2.Command:
+        """Return the command of `put` without a request ID, which the caller must then assign."""
+        author = self.author if author is None else author
+        return put_command(self.name, self.key(key), self.encode(value), author, replaces_version)
 
     def written_by(self, command: raft_pb2.Command) -> V | None:
         """Return the value that a command writes, or None if it writes no record of this type."""
         put = command.put_document
         return self.decode(put.body) if put.kind == self.name else None
+
+    @property
+    def wire_name(self) -> bytes:
+        """The bytes that occur in every log entry that writes this type, for skipping other entries unparsed."""
+        return raft_pb2.PutDocument(kind=self.name).SerializeToString()
 
     def _typed(self, one: Document) -> RecordVersion[V]:
         return RecordVersion(one.key, one.version, one.body, one.author, one.position, one.timestamp_ns, self.codec)

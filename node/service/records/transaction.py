@@ -19,23 +19,27 @@ class Transaction:
     """Reads see the transaction's own writes. The ledger refuses a write if the record has changed since it was read.
 
     The ledger checks each write separately, and still applies the others. Several writes are therefore atomic only if
-    nothing else writes those records meanwhile, which a `Writer` ensures. With `checks_versions=False`, writes are
-    unconditional and need no read.
+    nothing else writes those records meanwhile, which a `Writer` ensures.
     """
 
     COMMAND_BYTES = 160  # the most that a command adds to its body
 
-    def __init__(self, store: LedgerReader, now_ns: int, author: str, *, checks_versions: bool = True) -> None:
+    def __init__(self, store: LedgerReader, now_ns: int, author: str) -> None:
         self.now_ns = now_ns
         self.size_bytes = 0
-        self._store, self._author, self._checks_versions = store, author, checks_versions
+        self._store, self._author = store, author
         self._newest: dict[_Name, _Version | None] = {}
-        self._writes: list[tuple[_Name, _Version | None, int, bytes]] = []  # name, what it replaced, version, body
+        # Name, replaced version, new version and body. An overwrite has a unique version of 0 or less.
+        self._writes: list[tuple[_Name, _Version | None, int, bytes]] = []
         self._written: set[_Name] = set()
 
     def read(self, record_type: RecordType[K, V], key: K) -> V | None:
         body = self._current((record_type.name, record_type.key(key)))[1]
         return None if body is None else record_type.decode(body)
+
+    def read_or_empty(self, record_type: RecordType[K, V], key: K) -> V:
+        body = self._current((record_type.name, record_type.key(key)))[1]
+        return record_type.codec.empty() if body is None else record_type.decode(body)
 
     def version(self, record_type: RecordType[K, V], key: K) -> int:
         """Return the record's version including this transaction's writes, or 0 if it does not exist."""
@@ -55,6 +59,11 @@ class Transaction:
         """Write a new version of a record, even if this transaction has written one already."""
         self._write((record_type.name, record_type.key(key)), record_type.encode(value), True)
 
+    def overwrite(self, record_type: RecordType[K, V], key: K, value: V) -> None:
+        """Write a new version unconditionally, which needs no read. The transaction's reads do not see it."""
+        name = record_type.name, record_type.key(key)
+        self._add(name, self._newest.get(name), -len(self._writes), record_type.encode(value))
+
     def savepoint(self) -> int:
         """Return the number of writes so far, for `rollback`."""
         return len(self._writes)
@@ -65,7 +74,7 @@ class Transaction:
             for name, before, _, _ in reversed(self._writes[savepoint:]):
                 self._newest[name] = before
             del self._writes[savepoint:]
-            self._written = {name for name, *_ in self._writes}
+            self._written = {name for name, _, version, _ in self._writes if version > 0}
 
     def commands(self) -> list[raft_pb2.Command]:
         """Return the commands of the log entry.
@@ -77,7 +86,7 @@ class Transaction:
         bodies = {(name, version): body for name, _, version, body in self._writes}
         commands = list[raft_pb2.Command]()
         for ((kind, key), version), body in bodies.items():
-            command = put_command(kind, key, body, self._author, version - 1 if self._checks_versions else None)
+            command = put_command(kind, key, body, self._author, version - 1 if version > 0 else None)
             command.request_id = id_prefix + len(commands).to_bytes(2, "big")
             commands.append(command)
         return commands
@@ -95,11 +104,14 @@ class Transaction:
         return found
 
     def _write(self, name: _Name, body: bytes, is_new_version: bool) -> None:
-        if len(body) > BODY_BYTES_MAX:  # the ledger would refuse this write and apply the others
-            raise ValueError(f"a record of the type {name[0]} has {len(body)} bytes; the limit is {BODY_BYTES_MAX}")
-        before = self._current(name) if self._checks_versions else self._newest.get(name)
-        version = (before[0] if before else 0) + is_new_version
-        self._writes.append((name, before, version, body))
+        before = self._current(name)
+        version = before[0] + is_new_version
+        self._add(name, before, version, body)
         self._written.add(name)
         self._newest[name] = version, body
+
+    def _add(self, name: _Name, before: _Version | None, version: int, body: bytes) -> None:
+        if len(body) > BODY_BYTES_MAX:  # the ledger would refuse this write and apply the others
+            raise ValueError(f"a record of the type {name[0]} has {len(body)} bytes; the limit is {BODY_BYTES_MAX}")
+        self._writes.append((name, before, version, body))
         self.size_bytes += len(body) + self.COMMAND_BYTES

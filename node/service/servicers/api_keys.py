@@ -11,11 +11,17 @@ from msgspec.structs import replace
 
 from node.ledger.statuses import CommandStatus
 from node.payments.kinds import MERCHANT_KEYS
-from node.service.accounts.customer_records import decoded, read
 from node.service.api_keys import changes
 from node.service.api_keys.keys import Keys
 from node.service.api_keys.limits import KEY_ID_FORM, KEYS_PAGE, TOKEN_LIFETIME_S
-from node.service.api_keys.records import BusinessAccount, SecretOwner, StoredKey, putting
+from node.service.api_keys.records import (
+    API_KEY,
+    BUSINESS_ACCOUNT,
+    SECRET_OWNER,
+    BusinessAccount,
+    SecretOwner,
+    StoredKey,
+)
 from node.service.approvals.maker_checker_rules import TwoPersonRules
 from node.service.approvals.proposals import Proposals
 from node.service.outputs.callbacks.records import REGISTRATION
@@ -64,8 +70,8 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         async with self._guard.call("PutKey", context, leader_only=True):
             await self._barrier()
             key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
-            own, document = self._own_key(request, context), self._keys.document(key_id)
-            before, version = (decoded(document.body, StoredKey), document.version) if document else (None, 0)
+            own, record = self._own_key(request, context), self._keys.record(key_id)
+            before, version = (record.value, record.version) if record else (None, 0)
             after = self._key_after(request, before, author, own)
             if after != before:
                 if request.key.version != version:
@@ -73,7 +79,7 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
                 if not after.withdrawn:
                     salts = [] if before else first_salts(self._store, self._keys.key_ring, after.business)
                     await self._write([*salts, *self._claims(key_id, after, author)])
-                command = putting(key_id, after, author, version)
+                command = API_KEY.put(key_id, after, author=author, replaces_version=version)
                 needs_two = self._two_persons.of_api_key() or role_of(context.auth_context()) in (OPERATIONS, BUSINESS)
                 is_faster = before is not None and after.requests_per_s_max > before.requests_per_s_max
                 widens = changes.widens_key(before, after) or (own is not None and is_faster)
@@ -106,11 +112,11 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
             if request.page_token and not KEY_ID_FORM.fullmatch(request.page_token):
                 raise InvalidRequestError("page_token: not one that this service gave")
             await self._barrier()
-            page = self._store.documents(StoredKey.KIND, request.page_token, KEYS_PAGE)
+            page = API_KEY.page(self._store, request.page_token, KEYS_PAGE)
             own = self._own_key(request, context)
             wanted = (
                 one for one in page
-                if request.business in ("", (key := decoded(one.body, StoredKey)).business)
+                if request.business in ("", (key := one.value).business)
                 and (own is None or changes.is_within(key, own))
             )  # fmt: skip
             return keys_pb2.ListKeysResponse(
@@ -123,13 +129,14 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         async with self._guard.call("PutBusinessAccount", context, leader_only=True):
             await self._barrier()
             account = changes.bound_account(self._store, request.account)
-            document = self._store.document(BusinessAccount.KIND, str(account.account_number))
-            before, version = (decoded(document.body, BusinessAccount), document.version) if document else (None, 0)
+            record = BUSINESS_ACCOUNT.newest(self._store, account.account_number)
+            before, version = (record.value, record.version) if record else (None, 0)
             after, proposal_id = changes.account_after(account, request, before), ""
             if after != before:
                 if before is None or before.business != after.business:
                     await self._write(first_salts(self._store, self._keys.key_ring, after.business))
-                command = putting(account.account_number, after, person_of(context.auth_context()), version)
+                author = person_of(context.auth_context())
+                command = BUSINESS_ACCOUNT.put(account.account_number, after, author=author, replaces_version=version)
                 waits = self._two_persons.of_api_key() and changes.widens_account(before, after)
                 proposal_id = await self._write_or_propose(command, waits=waits)
             return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
@@ -147,16 +154,16 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         async with self._guard.call("SetValidation", context, leader_only=True):
             await self._barrier()
             account = changes.bound_account(self._store, request.account)
-            number = str(account.account_number)
-            document = self._store.document(BusinessAccount.KIND, number)
-            if document is None or account.kind not in MERCHANT_KEYS:
+            number = account.account_number
+            record = BUSINESS_ACCOUNT.newest(self._store, number)
+            if record is None or account.kind not in MERCHANT_KEYS:
                 raise InvalidRequestError("account: must be a till or paybill that belongs to a business with a key")
-            before, registration = decoded(document.body, BusinessAccount), REGISTRATION.read(self._store, number)
+            before, registration = record.value, REGISTRATION.read_or_empty(self._store, number)
             if request.is_on and registration.business == before.business and has_one_url(registration):
                 raise InvalidRequestError(f"validation_url: {ONE_URL_FOR_BOTH}; the business must register another")
             if before.has_validation != request.is_on:
-                after = replace(before, has_validation=request.is_on)
-                await self._write([putting(number, after, person_of(context.auth_context()), document.version)])
+                after, author = replace(before, has_validation=request.is_on), person_of(context.auth_context())
+                await self._write([BUSINESS_ACCOUNT.put(number, after, author=author, replaces_version=record.version)])
             return keys_pb2.SetValidationResponse(business=before.business)
 
     def _own_key(self, request: keys_pb2.PutKeyRequest | keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.Key | None:
@@ -169,23 +176,22 @@ class KeysServicer(keys_pb2_grpc.KeysServiceServicer):
         return own
 
     def _described(self, key_id: str) -> keys_pb2.Key | None:
-        document = self._keys.document(key_id)
-        return self._keys.described(document) if document is not None else None
+        record = self._keys.record(key_id)
+        return self._keys.described(record) if record is not None else None
 
     def _claims(self, key_id: str, key: StoredKey, author: str) -> Iterator[raft_pb2.Command]:
         """Reserves the secret for the key and the accounts for its business. Neither allows anything without the key,
         so they need no second person. Raises InvalidRequestError."""
-        owner = read(self._store, SecretOwner, key.secret_hash)
+        owner = SECRET_OWNER.read(self._store, key.secret_hash)
         if owner is None:
-            yield putting(key.secret_hash, SecretOwner(key_id), author, 0)
+            yield SECRET_OWNER.put(key.secret_hash, SecretOwner(key_id), author=author, replaces_version=0)
         elif owner.key_id != key_id:
             raise InvalidRequestError("secret: must be one that no other key has had")
         for account in key.accounts:
             business = self._keys.business_of(account.account_number)
             if not business:
-                yield putting(
-                    account.account_number, BusinessAccount(account, key.business, has_validation=False), author, 0
-                )
+                owned = BusinessAccount(account, key.business, has_validation=False)
+                yield BUSINESS_ACCOUNT.put(account.account_number, owned, author=author, replaces_version=0)
             elif business != key.business:
                 raise InvalidRequestError(f"account: {account.kind} {account.number} belongs to {business}")
 

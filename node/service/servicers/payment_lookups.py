@@ -15,7 +15,6 @@ from node.payments.kinds import BUSINESS_KEYS, PIN_ALONE
 from node.payments.plan import content_hash
 from node.payments.receipts import place_of
 from node.service.limits import HABITS_IN_CALL_MAX, PAYMENTS_IN_CALL_MAX, REPEAT_WINDOW_S_MAX
-from node.service.payments import repeats
 from node.service.payments.number_types import identity_of
 from node.service.payments.order import OK, Order
 from node.service.payments.payees import saved_billers
@@ -23,6 +22,7 @@ from node.service.payments.payees.cpu_budget import Budget
 from node.service.payments.payees.history_cache import Trails
 from node.service.payments.payees.recent_payees import Payees
 from node.service.payments.pipeline import PaymentPipeline
+from node.service.payments.repeats import REPEAT_RULE
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView, moment_ns
 from node.service.products.customers.profiles import profile_of
@@ -157,12 +157,12 @@ class HabitsServicer:
             author = person_of(shown)
             if request.pin or role_of(shown) != "operator":
                 author = "its owner"
-                content = content_hash(PIN_ALONE.kind, str(account), "", request.window_s, "", repeats.RULE)
+                content = content_hash(PIN_ALONE.kind, str(account), "", request.window_s, "", REPEAT_RULE.name)
                 order = Order(request_id, PIN_ALONE, ledger, content, account, account)
                 signed = await self._pipeline.decide(order, request.pin)
                 if signed.status:
                     return _response(PaymentStatus(signed.status), pin_tries_left=signed.pin_tries_left)
-            command = repeats.rule_command(request.request_id, account, request.window_s, author)
+            command = REPEAT_RULE.put(account, request.window_s, request_id=request.request_id, author=author)
             (outcome,) = (await self._admission.submit(commands=[command])).commands
             if outcome.status not in _APPLIED:
                 return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)

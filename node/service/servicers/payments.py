@@ -15,7 +15,7 @@ from node.ledger.columns import Column
 from node.ledger.statuses import CommandStatus, PaymentStatus
 from node.payments.receipts import place_of
 from node.service.accounts import blocks
-from node.service.accounts.customer_records import Customer, read
+from node.service.accounts.customer_records import CUSTOMER
 from node.service.limits import RECENT_PAYMENTS_MAX
 from node.service.payments import manual_debits, pin_orders
 from node.service.payments.calls import Answer, response_of
@@ -225,7 +225,7 @@ class PaymentsServicer(HabitsServicer, payments_pb2_grpc.PaymentsServiceServicer
             id_from_bytes(request.request_id, "request_id")
             change = self._key_ring.command(partial(pin_orders.pin_change, request, account))
             problem = PaymentStatus.OK
-            if is_too_easy(request.new_pin, read(self._view.store, Customer, account)):
+            if is_too_easy(request.new_pin, CUSTOMER.read(self._view.store, account)):
                 problem = PaymentStatus.NEW_PIN_TOO_EASY
             elif request.new_pin == request.pin:
                 problem = PaymentStatus.NEW_PIN_IS_THE_OLD_ONE

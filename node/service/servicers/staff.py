@@ -8,7 +8,6 @@ from typing import Any
 
 import numpy as np
 from kibubu.ledger.v1 import ledger_pb2
-from kibubu.raft.v1 import raft_pb2
 from kibubu.staff.v1 import staff_pb2 as pb
 from kibubu.staff.v1 import staff_pb2_grpc
 
@@ -142,20 +141,18 @@ class StaffServicer(staff_pb2_grpc.StaffServiceServicer):
             await self._barrier()
             key = f"{request.position}.{request.offset}.{request.party}"
             if (first := self._store.remembered(request.request_id)) is not None:
-                positions = [one.position for one in self._store.document_versions(TEXT_COPY, key)]
+                positions = [one.position for one in TEXT_COPY.versions(self._store, key)]
                 if first.outcome.status != CommandStatus.OK or first.outcome.position not in positions:
                     raise InvalidRequestError("request_id: it was refused, or was of another request; take a new one")
                 return pb.TextAgainResponse()
             event = await asyncio.to_thread(self._feed.payment_at, request.position, request.offset)
             if event is None or event.payment.outcome.duplicate:  # a retry's event has made no text
                 raise InvalidRequestError("position: no payment's event is there")
-            before = self._store.document(TEXT_COPY, key)
-            copies = before.version if before is not None else 0
+            copies = TEXT_COPY.version(self._store, key)
             if copies >= TEXT_COPIES_MAX:
                 raise InvalidRequestError(f"position: a text is sent again at most {TEXT_COPIES_MAX} times")
             author = person_of(context.auth_context())
-            put = raft_pb2.PutDocument(kind=TEXT_COPY, key=key, author=author, replaces_version=copies)
-            command = raft_pb2.Command(request_id=request.request_id, put_document=put)
+            command = TEXT_COPY.put(key, b"", request_id=request.request_id, author=author, replaces_version=copies)
             (outcome,) = (await self._admission.submit(commands=[command])).commands
             if outcome.status not in (CommandStatus.OK, CommandStatus.EXISTS):
                 raise InvalidRequestError("position: somebody else has had it sent again at this moment")

@@ -13,9 +13,18 @@ from msgspec.structs import replace
 from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
 from node.payments.kinds import BUSINESS_KEYS
-from node.service.accounts.customer_records import Record, read
 from node.service.api_keys.limits import REQUESTS_PER_S_MAX
-from node.service.api_keys.records import BoundAccount, BusinessAccount, SecretOwner, StoredKey, hash_of, putting
+from node.service.api_keys.records import (
+    API_KEY,
+    BUSINESS_ACCOUNT,
+    SECRET_OWNER,
+    BoundAccount,
+    BusinessAccount,
+    SecretOwner,
+    StoredKey,
+    hash_of,
+)
+from node.service.records.record_type import RecordType
 from tests.service.one_node import OneNode
 
 ALL_RIGHTS = tuple(Right.values()[1:])
@@ -32,13 +41,15 @@ def put_key(
     secret = secret or f"secret-{key_id}"
     bound = tuple(_bound(node, number) for number in accounts)
     for account in bound:
-        owned = read(node.store, BusinessAccount, account.account_number)
+        owned = BUSINESS_ACCOUNT.read(node.store, account.account_number)
         if owned is None or owned.business != business or approval_above_minor is not None:
-            _put(node, str(account.account_number), BusinessAccount(account, business, approval_above_minor))
-    _put(node, hash_of(secret), SecretOwner(key_id))
+            _put(
+                node, BUSINESS_ACCOUNT, account.account_number, BusinessAccount(account, business, approval_above_minor)
+            )
+    _put(node, SECRET_OWNER, hash_of(secret), SecretOwner(key_id))
     names, daily = tuple(map(Right.Name, rights)), dict(daily_max_minor or {})
     key = StoredKey(business, holder, bound, names, daily, requests_per_s_max, hash_of(secret), withdrawn=withdrawn)
-    _put(node, key_id, replace(key, **settings))
+    _put(node, API_KEY, key_id, replace(key, **settings))
     return Credential(key_id=key_id, secret=secret)
 
 
@@ -50,7 +61,5 @@ def _bound(node: OneNode, account_number: int) -> BoundAccount:
     return BoundAccount(kind, number, currency, account_number)
 
 
-def _put(node: OneNode, key: str, record: Record) -> None:
-    put = putting(key, record, "operator", 0).put_document
-    put.ClearField("replaces_version")
-    node.command(put_document=put)
+def _put(node: OneNode, record_type: RecordType[Any, Any], key: str | int, value: object) -> None:
+    node.command(put_document=record_type.command(key, value, "operator").put_document)

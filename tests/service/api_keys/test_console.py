@@ -32,7 +32,7 @@ async def make(desk: Desk, own: Credential | None, key_id: str, who: str = BUSIN
 
 
 async def change(desk: Desk, own: Credential, key_id: str, **changes: Any) -> Any:
-    key = desk.keys.described(desk.keys.document(key_id))
+    key = desk.keys.described(desk.keys.record(key_id))
     for name, value in changes.items():
         setattr(key, name, value)
     return await desk.call("PutKey", BUSINESS, key=key, credential=own)

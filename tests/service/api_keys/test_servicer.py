@@ -47,7 +47,7 @@ class Office(ServedNode):
         return START_NS + self.passed_s * 10**9
 
     async def put(self, secret: str = "", overlap_s: int = 0, **changes: Any) -> k.PutKeyResponse:
-        document = self.keys.document(changes.get("key_id", KEY_ID))
+        document = self.keys.record(changes.get("key_id", KEY_ID))
         key = k.Key(**(TERMS | {"version": document.version if document else 0} | changes))
         return await self.amina.PutKey(k.PutKeyRequest(key=key, secret=secret, former_secret_lifetime_s=overlap_s))
 
@@ -76,7 +76,7 @@ async def office(tmp_path: Path) -> AsyncIterator[Office]:
 
 async def test_only_a_hash_is_kept_and_a_repeat_changes_nothing(office: Office) -> None:
     assert (await office.put(SECRET, version=0)).key.version == 1
-    assert SECRET.encode() not in office.keys.document(KEY_ID).body
+    assert SECRET.encode() not in office.keys.record(KEY_ID).body
     assert office.proves(secret=SECRET)
     assert office.proves(key_id=KEY_ID, secret=SECRET)
     assert not any(office.proves(**wrong) for wrong in ({}, {"key_id": KEY_ID}, {"key_id": "x", "secret": SECRET}))

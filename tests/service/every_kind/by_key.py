@@ -9,7 +9,6 @@ from kibubu.consents.v1.consents_pb2_grpc import add_ConsentsServiceServicer_to_
 
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.service.accounts.customer_records import encoded
 from node.service.business_wiring import Business
 from node.service.operations import operation_ids, stored
 from node.service.operations.operation_ids import IdSecret
@@ -46,7 +45,11 @@ class KeyHolders:
 
     def __init__(self, town: Town, leader: Leader) -> None:
         self._town, self._view, self._keys = town, leader.view, dict[Party, Credential]()
-        town.document(IdSecret.KIND, operation_ids.KEY, encoded(IdSecret(ID_SECRET, has_unkeyed_ids=False)))
+        town.document(
+            operation_ids.ID_SECRET.name,
+            operation_ids.KEY,
+            operation_ids.ID_SECRET.encode(IdSecret(ID_SECRET, has_unkeyed_ids=False)),
+        )
         barrier, guard = ReadBarrier(town.node, str), Guard(town.node, leader.metrics, str)
         self._business = Business(leader.view, leader.pipeline, leader.admission, barrier, guard)
 

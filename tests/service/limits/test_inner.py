@@ -77,9 +77,11 @@ async def test_ids_in_a_version_of_the_outboxs_progress(books, above):
     for first in (10_000, 20_000):
         waiting = staying | longest(first, most + above)
         versions = progress.versions_for(OutboxProgress(waiting_ids=waiting))
-        for body, _ in versions:
+        for body in versions:
             assert len(body) <= BODY_BYTES_MAX
-            put = raft_pb2.PutDocument(kind=outbox_progress.KIND, key=outbox_progress.KEY, body=body, author="sms")
+            put = raft_pb2.PutDocument(
+                kind=outbox_progress.SMS_OUTBOX.name, key=outbox_progress.KEY, body=body, author="sms"
+            )
             books.node.command(put_document=put)
         assert set(outbox_progress.StoredProgress(store).read().waiting_ids) == waiting
     assert len(versions) == 1 + above

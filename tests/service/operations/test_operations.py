@@ -10,6 +10,7 @@ from kibubu.business.v1.common_pb2 import Credential
 
 from node.service.operations import operation_limits as limits
 from node.service.operations import stored
+from node.service.operations.stored import OPERATION
 from node.service.rpc.errors import QueueFullError
 from tests.service.operations.shop import AbortedError, Shop, ending, pay
 
@@ -99,8 +100,8 @@ async def test_a_backlog_slows_its_own_business_alone(shop: Shop) -> None:
 
 async def test_one_of_a_newer_release_stops_no_other(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
     newer, other = [await shop.run(pay(shop.customer, shop.till)) for _ in range(2)]
-    newer.format = stored.FORMAT + 1
-    shop.town.document(stored.KIND, newer.operation_id.hex(), newer.SerializeToString())
+    newer.format = OPERATION.codec.format_version + 1
+    shop.town.document(OPERATION.name, newer.operation_id.hex(), newer.SerializeToString())
     assert ending(await shop.later(other, 3_600)) == "expired"
     assert "an operation could not go on" in caplog.text
 

@@ -19,8 +19,10 @@ from node.consensus.contract import EngineStatus, ProposalCallback, ProposalOutc
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.client import Scores
-from node.service.operations import spending, stored
+from node.service.operations import stored
 from node.service.operations.open_operations import OpenOperations
+from node.service.operations.spending import SPENDING
+from node.service.operations.stored import OPERATION
 from node.service.rpc import admission
 from node.service.rpc.errors import NotAppliedError, ServiceError
 from tests.service.leader import Check
@@ -69,8 +71,8 @@ class World:
         self._tasks: list[asyncio.Task[None]] = []
 
     def operations(self) -> list[pb.Operation]:
-        found = sorted(self.shop.store.documents(stored.KIND), key=lambda one: one.position)
-        return [stored.decoded(one.body) for one in found]
+        found = sorted(self.shop.store.documents(OPERATION.name), key=lambda one: one.position)
+        return [OPERATION.decode(one.body) for one in found]
 
     async def run(self) -> None:
         node = self.shop.node
@@ -148,15 +150,15 @@ class World:
         shop, operations, gains = self.shop, self.operations(), Counter[int]()
         assert self.acknowledged <= {one.operation_id for one in operations}
         for operation in operations:
-            versions = shop.store.document_versions(stored.KIND, operation.operation_id.hex())
-            assert [one for one in versions if stored.is_final(stored.decoded(one.body))] == versions[:1]
+            versions = shop.store.document_versions(OPERATION.name, operation.operation_id.hex())
+            assert [one for one in versions if stored.is_final(OPERATION.decode(one.body))] == versions[:1]
             if operation.state == pb.STATE_COMPLETED:
                 made = operation.transaction
                 gains[made.payer.account_number] -= made.amount_minor + made.fee_minor
                 gains[made.payee.account_number] += made.amount_minor - made.payee_fee_minor
         for party in (shop.paybill, shop.customer, shop.friend):
             assert shop.gained(party) == gains[party.account], "the ledger and the operations disagree"
-        (counted,) = shop.store.documents(spending.KIND)
+        (counted,) = shop.store.documents(SPENDING.name)
         spent_minor = sum(one.spending.amount_minor for one in operations if one.state == pb.STATE_COMPLETED)
         assert int(counted.body) == spent_minor <= DAY_MINOR
         assert not [*OpenOperations.load(shop.store)]

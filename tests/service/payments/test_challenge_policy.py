@@ -44,7 +44,7 @@ class Wanjiku(Asking):
         customer = customer_records.Customer(
             b"r", "", "W K", customer_records.Identity("passport", "AK345678X", "1990-01-01"), 0, 0
         )
-        body = customer_records.encoded(customer)
+        body = customer_records.CUSTOMER.encode(customer)
         node.command(put_document=raft_pb2.PutDocument(kind="customer", key=str(self.account), body=body, author="a"))
         self.alarm(True)
 

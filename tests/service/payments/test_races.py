@@ -14,10 +14,9 @@ from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag
 from node.payments.pin import verifier
-from node.service.accounts.customer_records import decoded, encoded
-from node.service.api_keys.records import StoredKey
+from node.service.api_keys.records import API_KEY
 from node.service.payments.calls import response_of
-from node.service.payments.repeats import RULE
+from node.service.payments.repeats import REPEAT_RULE
 from node.warm_up import warm_up
 from tests.service.one_node import PIN, PIN_KEY, raw
 from tests.service.operations.shop import Shop, ending, pay
@@ -142,8 +141,8 @@ async def test_block_of_a_business_stops_its_payment_by_key(shop: Shop) -> None:
 async def test_revoked_key_stops_its_payment_in_flight(shop: Shop) -> None:
     scoring, paying = Scoring(shop), asyncio.ensure_future(shop.run(pay(shop.till, shop.customer)))
     await scoring.was_asked.wait()
-    key = shop.store.document(StoredKey.KIND, shop.credential.key_id)
-    body = encoded(replace(decoded(key.body, StoredKey), withdrawn=True))
+    key = shop.store.document(API_KEY.name, shop.credential.key_id)
+    body = API_KEY.encode(replace(API_KEY.decode(key.body), withdrawn=True))
     put = raft_pb2.PutDocument(kind=key.kind, key=key.key, body=body, author="a", replaces_version=key.version)
     await shop.leader.admission.submit(commands=[raft_pb2.Command(request_id=raw(1 << 90), put_document=put)])
     scoring.may_answer.set()
@@ -153,7 +152,7 @@ async def test_revoked_key_stops_its_payment_in_flight(shop: Shop) -> None:
 
 @pytest.mark.parametrize("key_is_first", [False, True])
 async def test_repeat_rule_holds_between_key_and_pin(shop: Shop, key_is_first: bool) -> None:
-    shop.town.document(RULE, str(shop.till.account), b"600")
+    shop.town.document(REPEAT_RULE.name, str(shop.till.account), b"600")
     fields = {"kind": pb.PAYMENT_KIND_MERCHANT_PAYOUT, "payer": shop.till.number, "payee": shop.customer.phone}
     scoring, ways = Scoring(shop), [by_pin(shop, 71, **fields), shop.run(pay(shop.till, shop.customer))]
     first = asyncio.ensure_future(ways[key_is_first])
@@ -169,7 +168,7 @@ async def test_repeat_rule_holds_between_key_and_pin(shop: Shop, key_is_first: b
 
 
 async def test_repeat_rule_compares_whole_references(shop: Shop) -> None:
-    shop.town.document(RULE, str(shop.till.account), b"600")
+    shop.town.document(REPEAT_RULE.name, str(shop.till.account), b"600")
     references = ("WATER-202621146653457", "WATER-202621146653458", "WATER-20262114665345", "water-2026 21146653457")
     endings = [ending(await shop.run(pay(shop.till, shop.paybill, reference=one))) for one in references]
     assert [one == "completed" for one in endings] == [True, True, True, False]

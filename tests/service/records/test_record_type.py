@@ -30,6 +30,7 @@ def test_missing_record_has_no_value_and_version_zero(node: OneNode) -> None:
         None,
         0,
     )
+    assert COUNTER.read_or_empty(node.store, 7) == 0
 
 
 def test_every_version_can_be_read(node: OneNode) -> None:
@@ -55,9 +56,11 @@ async def test_write_is_refused_if_it_does_not_replace_the_current_version(node:
     assert [one.status for one in outcomes] == [CommandStatus.OK, CommandStatus.DOCUMENT_VERSION_DIFFERS]
 
 
-def test_request_id_is_given_or_follows_from_the_write() -> None:
+def test_request_id_is_derived_only_for_a_write_that_names_its_version() -> None:
+    """Otherwise the ledger would take a later write of an earlier value for a retry, and ignore it."""
     assert COUNTER.put(7, 1, request_id=5).request_id == (5).to_bytes(16, "big")
-    assert COUNTER.put(7, 1).request_id == COUNTER.put(7, 1).request_id != COUNTER.put(7, 2).request_id
+    assert len({COUNTER.put(7, 1, replaces_version=version).request_id for version in (0, 0, 1)}) == 2
+    assert COUNTER.put(7, 1).request_id != COUNTER.put(7, 1).request_id
 
 
 def test_command_is_decoded_only_by_its_own_type() -> None:

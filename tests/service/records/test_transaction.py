@@ -28,11 +28,10 @@ def test_last_put_wins_and_each_append_is_a_version(node: OneNode) -> None:
     assert writes(transaction) == [("put", b"2", 0), ("appended", b"1", 0), ("appended", b"2", 1)]
 
 
-def test_unchecked_writes_name_no_version(node: OneNode) -> None:
-    transaction = Transaction(node.store, 1, "test", checks_versions=False)
+def test_overwrites_name_no_version(node: OneNode) -> None:
+    transaction = Transaction(node.store, 1, "test")
     for body in (b"1", b"2"):
-        transaction.append(NOTE, "a", body)
-    assert transaction.read(NOTE, "a") == b"2"
+        transaction.overwrite(NOTE, "a", body)
     assert writes(transaction) == [("a", b"1", None), ("a", b"2", None)]
 
 

@@ -15,6 +15,7 @@ from node.ledger.layout import O_CREDIT_BALANCE, O_DEBIT_BALANCE, O_ORIGINAL
 from node.ledger.records import TransferFlag, asked_id
 from node.ledger.statuses import CommandStatus, PaymentKind, TransferCode
 from node.service.operations import stored as operations
+from node.service.operations.stored import OPERATION
 from node.service.outputs.callbacks.records import VERDICT
 from node.service.outputs.callbacks.registrations import RETURNS, Registrations, incoming_between
 from node.service.payments.history import receipt_text
@@ -24,7 +25,7 @@ from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import StoredPayment
 from node.storage.books.replies import is_applied, stored_payment
 
-_OPERATION = raft_pb2.PutDocument(kind=operations.KIND).SerializeToString()  # as it stands among an entry's bytes
+_OPERATION = OPERATION.wire_name
 _RELEASES = np.isin(np.arange(1 << 16), (TransferCode.VERDICT, TransferCode.STOP_END, TransferCode.REVERSAL_END))
 _WITHOUT_REFERENCE = (PaymentKind.REMITTANCE, PaymentKind.REDEEM_VOUCHER)  # their records hold something else there
 _TILL, _PAYBILL, _ABROAD = int(AccountKind.TILL), int(AccountKind.PAYBILL), int(PaymentKind.REMITTANCE)
@@ -96,7 +97,7 @@ class Causes:
         incoming.receipt = receipt_text(self._view.store, stored)
         incoming.amount_minor = int((stored.transfers[-1] if kind == _ABROAD else stored.record)["amount_minor"])
         incoming.reference = "" if kind in _WITHOUT_REFERENCE else whole_reference(self._store, stored)
-        incoming.payee_reference = VERDICT.read(self._store, incoming.payment_id.hex()).payee_reference
+        incoming.payee_reference = VERDICT.read_or_empty(self._store, incoming.payment_id).payee_reference
         return incoming
 
     def _balance_minor(self, account: int, opened: OpenBatch, first: int) -> int:
@@ -117,10 +118,8 @@ class Causes:
         entry, batch = opened.entry, opened.batch
         commands = raft_pb2.Commands.FromString(entry.commands).commands
         for offset, command in enumerate(commands[:], len(entry.payments) + len(entry.transfers)):
-            put = command.put_document
-            if put.kind != operations.KIND:
+            if (operation := OPERATION.written_by(command)) is None:
                 continue
-            operation = operations.decoded(put.body)
             if operation.callback_url and operations.is_final(operation) and self._took_effect(command, batch.position):
                 # After a restore it may end once more and otherwise, which a receiver must not take for a repeat.
                 delivery = Delivery()

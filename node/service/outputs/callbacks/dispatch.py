@@ -22,7 +22,6 @@ from node.service.outputs.callbacks.schedule import Schedule
 from node.service.outputs.callbacks.signing import signing_keys
 from node.service.outputs.callbacks.writer import Writer
 from node.service.payments.view import LedgerView
-from node.service.records.pages import pages_of
 from node.service.rpc.admission import Admission
 from node.service.rpc.applied import AppliedSignal
 from node.service.rpc.errors import NotAppliedError
@@ -62,10 +61,10 @@ class Dispatch:
                 group.create_task(work)
 
     async def _load_outboxes(self) -> None:
-        for page in pages_of(self._store, records.OUTBOX.name):
-            for document in page:
-                if records.OUTBOX.decoded(document.body).spans:
-                    self.schedule.outbox(document.key)
+        for page in records.OUTBOX.pages(self._store):
+            for outbox in page:
+                if outbox.value.spans:
+                    self.schedule.outbox(outbox.key)
             self._around.has_news.set()
             await asyncio.sleep(0)
 
@@ -102,7 +101,7 @@ class Dispatch:
         keys_of, is_off = cache(partial(signing_keys, self._view)), cache(partial(records.is_switched_off, self._store))
         for item in self._due(now_ns, min(room, CLAIM_PARCELS_MAX), room_for_slow):
             business = item.queue.receiver.outbox.business
-            delivery = records.DELIVERY.read(self._store, records.delivery_key(business, item.number))
+            delivery = records.DELIVERY.read_or_empty(self._store, records.delivery_key(business, item.number))
             if not waits_for(delivery, item.turn) or is_off(business, delivery.event.url):
                 self.writer.add(partial(Draft.withhold, item=item))
                 continue

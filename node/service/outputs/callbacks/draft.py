@@ -12,10 +12,10 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.tiers import NS
 from node.service.outputs.callbacks import limits, records
 from node.service.outputs.callbacks.queues import Item, Outbox, Queue
-from node.service.records.puts import Puts
+from node.service.records.transaction import Transaction
 from node.storage.books.ledger_store import LedgerStore
 
-_COMMAND_BYTES, _RECEIVER_BYTES = 256, 512  # generous shares of an entry, for pages and outboxes
+_RECEIVER_BYTES = 512  # reserved in an entry for each receiver of an outbox
 _SUCCESS = range(HTTPStatus.OK, HTTPStatus.MULTIPLE_CHOICES)
 
 
@@ -40,20 +40,20 @@ def shortened(attempt: pb.Attempt) -> pb.Attempt:
     )  # fmt: skip
 
 
-class Draft:
+class Draft(Transaction):
+    COMMAND_BYTES = 256  # a generous share of an entry, which also covers pages and outboxes
+
     def __init__(self, store: LedgerStore, now_ns: int) -> None:
-        self._store, self._now_ns = store, now_ns
-        self._puts = Puts(records.AUTHOR, now_ns)
+        super().__init__(store, now_ns, records.AUTHOR)
         self._deliveries: dict[str, pb.Delivery] = {}
         self._outboxes: set[Outbox] = set()
-        self._bytes = 0
         self._mark = pb.LogMark()
         self.pages: dict[Queue, list[pb.QueuePage]] = {}
         self.ended: Counter[pb.DeliveryState.ValueType] = Counter()
 
     @property
     def is_full(self) -> bool:
-        return self._bytes >= limits.WRITE_BYTES_MAX
+        return self.size_bytes >= limits.WRITE_BYTES_MAX
 
     def mark(self, position: int, offset: int = 0) -> None:
         self._mark.position, self._mark.offset = position, offset
@@ -61,7 +61,7 @@ class Draft:
     def add(self, outbox: Outbox, delivery: pb.Delivery) -> None:
         """One that has a state is over already, and is only kept to be shown."""
         outbox.deliveries = delivery.number = outbox.deliveries + 1
-        outbox.queue_time_ns = delivery.queue_time_ns = max(outbox.queue_time_ns, self._now_ns)
+        outbox.queue_time_ns = delivery.queue_time_ns = max(outbox.queue_time_ns, self.now_ns)
         if not delivery.state:
             self._enqueue(outbox, delivery, failures=0)
         self._keep(outbox, delivery)
@@ -91,7 +91,7 @@ class Draft:
         elif attempt.status == HTTPStatus.GONE:
             self._end(outbox, delivery, pb.DELIVERY_STATE_SWITCHED_OFF)
             key = records.address_key(outbox.business, attempt.url)
-            self._put(records.SWITCH, key, pb.AddressSwitch(is_off=True))
+            self.overwrite(records.SWITCH, key, pb.AddressSwitch(is_off=True))
         elif delivery.failures >= len(limits.PAUSES_S):
             self._end(outbox, delivery, pb.DELIVERY_STATE_FAILED)
         else:
@@ -113,7 +113,7 @@ class Draft:
     def _enqueue(self, outbox: Outbox, delivery: pb.Delivery, failures: int) -> None:
         outbox.pending += delivery.state != pb.DELIVERY_STATE_PENDING
         delivery.state, delivery.failures = pb.DELIVERY_STATE_PENDING, failures
-        delivery.due_time_ns = self._now_ns + (limits.PAUSES_S[failures - 1] * NS if failures else 0)
+        delivery.due_time_ns = self.now_ns + (limits.PAUSES_S[failures - 1] * NS if failures else 0)
         delivery.turn += 1
         pages = self.pages.setdefault(outbox.queue_for(delivery.event.url, failures), [])
         if not pages or len(pages[-1].numbers) >= limits.PAGE_DELIVERIES_MAX:
@@ -128,33 +128,28 @@ class Draft:
 
     def _delivery(self, outbox: Outbox, number: int) -> pb.Delivery:
         key = records.delivery_key(outbox.business, number)
-        return self._deliveries.get(key) or records.DELIVERY.read(self._store, key)
+        return self._deliveries.get(key) or records.DELIVERY.read_or_empty(self._store, key)
 
     def _keep(self, outbox: Outbox, delivery: pb.Delivery) -> None:
         key = records.delivery_key(outbox.business, delivery.number)
         self._deliveries[key] = delivery
-        self._put(records.DELIVERY, key, delivery)
+        self.overwrite(records.DELIVERY, key, delivery)
         self._touch(outbox)
-
-    def _put(self, kind: records.Kind[records.Kept], key: str, record: records.Kept) -> None:
-        body = kind.encoded(record)
-        self._puts.add(kind.name, key, body)
-        self._bytes += len(body) + _COMMAND_BYTES
 
     def _touch(self, outbox: Outbox) -> None:
         if outbox not in self._outboxes:
             self._outboxes.add(outbox)
-            self._bytes += _COMMAND_BYTES + _RECEIVER_BYTES * len(outbox.receivers)
+            self.size_bytes += self.COMMAND_BYTES + _RECEIVER_BYTES * len(outbox.receivers)
 
     def close(self) -> list[raft_pb2.Command]:
         """The entry's commands. The new pages get their numbers here."""
         for queue, pages in self.pages.items():
             for page in pages:
-                self._put(records.PAGE, queue.key_of(queue.end_page), page)
+                self.overwrite(records.PAGE, queue.key_of(queue.end_page), page)
                 queue.end_page += 1
         for outbox in self._outboxes:
             outbox.drop_empty_queues()
-            self._put(records.OUTBOX, outbox.business, outbox.record())
+            self.overwrite(records.OUTBOX, outbox.business, outbox.record())
         if self._mark.position:
-            self._put(records.MARK, records.MARK_KEY, self._mark)
-        return self._puts.commands
+            self.overwrite(records.MARK, records.MARK_KEY, self._mark)
+        return self.commands()

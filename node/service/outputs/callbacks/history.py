@@ -29,17 +29,15 @@ class History:
 
     def attempts(self, number: int) -> list[pb.Attempt]:
         """Newest first."""
-        versions = self._store.document_versions(
-            DELIVERY.name, delivery_key(self._business, number), limit=VERSIONS_SHOWN_MAX
-        )
-        deliveries = (DELIVERY.decoded(version.body) for version in versions)
+        versions = DELIVERY.versions(self._store, delivery_key(self._business, number), limit=VERSIONS_SHOWN_MAX)
+        deliveries = (version.value for version in versions)
         return list({one.attempts: one.last_attempt for one in deliveries if one.attempts}.values())
 
     def page(
         self, wanted: pb.ListDeliveriesRequest | pb.ResendDeliveriesRequest, size: int
     ) -> tuple[list[pb.Delivery], int]:
         """Oldest first, and the number behind which the next page begins, 0 = there is none."""
-        last = OUTBOX.read(self._store, self._business).deliveries
+        last = OUTBOX.read_or_empty(self._store, self._business).deliveries
         numbers = range(wanted.after_number + 1, last + 1)
         first = bisect_left(numbers, wanted.since_time_ns, key=lambda number: self._read(number).queue_time_ns)
         found, number = [], last
@@ -52,12 +50,12 @@ class History:
         return found, number if number < last else 0
 
     def newest(self, size: int) -> list[pb.Delivery]:
-        last = OUTBOX.read(self._store, self._business).deliveries
+        last = OUTBOX.read_or_empty(self._store, self._business).deliveries
         walked = map(self._read, range(last, max(last - LIST_WALK_MAX, 0), -1))
         return list(islice(filter(self._is_visible, walked), size))
 
     def _read(self, number: int) -> pb.Delivery:
-        return DELIVERY.read(self._store, delivery_key(self._business, number))
+        return DELIVERY.read_or_empty(self._store, delivery_key(self._business, number))
 
     def _is_visible(self, delivery: pb.Delivery) -> bool:
         return self._key is None or delivery.key_id == self._key.key_id or delivery.account_number in self._accounts

@@ -5,14 +5,13 @@ from __future__ import annotations
 
 from functools import partial
 
-from node.service.api_keys.records import BusinessAccount, StoredKey
+from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
 from node.service.outputs.callbacks.causes import Cause, Causes
 from node.service.outputs.callbacks.draft import Draft
 from node.service.outputs.callbacks.limits import LOOK_BYTES_MAX, LOOK_ENTRIES_MAX, UNMARKED_ENTRIES_MAX
 from node.service.outputs.callbacks.records import MARK, MARK_KEY
 from node.service.outputs.callbacks.schedule import Schedule
 from node.service.outputs.callbacks.writer import Writer
-from node.service.records.pages import pages_of
 from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
 
@@ -20,7 +19,7 @@ from node.storage.books.ledger_store import LedgerStore
 class Intake:
     def __init__(self, store: LedgerStore, causes: Causes, schedule: Schedule, writer: Writer) -> None:
         self._store, self._causes, self._schedule, self._writer = store, causes, schedule, writer
-        mark = MARK.read(store, MARK_KEY)
+        mark = MARK.read_or_empty(store, MARK_KEY)
         self.position, self._offset = mark.position, mark.offset  # what is read next; 0 = there is no business yet
         self._unmarked = 0
 
@@ -48,10 +47,9 @@ class Intake:
 
     def _first_position(self) -> int:
         """Nothing before the first business can have caused a callback."""
+        accounts = (one for page in BUSINESS_ACCOUNT.pages(self._store) for one in page)
         firsts = (
-            self._store.document_versions(kind, document.key, before_version=2)[0].position
-            for kind in (StoredKey.KIND, BusinessAccount.KIND)
-            for page in pages_of(self._store, kind)
-            for document in page
+            *(API_KEY.at(self._store, one.key, 1).position for page in API_KEY.pages(self._store) for one in page),
+            *(BUSINESS_ACCOUNT.at(self._store, int(one.key), 1).position for one in accounts),
         )
         return min(firsts, default=0)

@@ -51,7 +51,7 @@ class Queue:
         """Reads the next page if it is needed and due. Returns the time until which to sleep, or 0."""
         if self.due or self.is_asleep or self._next_page >= self.stored_end_page:
             return 0
-        page = PAGE.read(store, self.key_of(self._next_page))
+        page = PAGE.read_or_empty(store, self.key_of(self._next_page))
         if self.failures and page.due_time_ns > now_ns:
             return page.due_time_ns
         self.due.extend(Item(self, self._next_page, *pair) for pair in zip(page.numbers, page.turns, strict=True))

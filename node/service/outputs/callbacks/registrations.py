@@ -5,14 +5,14 @@ from __future__ import annotations
 from kibubu.business.v1.callbacks_pb2 import Incoming, Registration
 
 from node.ledger.columns import AccountKind, Column
-from node.ledger.history import Document
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import MERCHANT_KEYS
 from node.service.api_keys.keys import Keys
-from node.service.api_keys.records import BusinessAccount
+from node.service.api_keys.records import BUSINESS_ACCOUNT
 from node.service.limits import NAMES_REMEMBERED_MAX
 from node.service.outputs.callbacks.records import REGISTRATION
 from node.service.payments.view import LedgerView
+from node.service.records.record_type import RecordVersion
 
 MERCHANTS = {int(AccountKind.TILL): "till", int(AccountKind.PAYBILL): "paybill"}
 RETURNS = (PaymentKind.REVERSAL, PaymentKind.REFUND)  # a shop would take its own money, coming back, for a sale
@@ -27,25 +27,25 @@ class Registrations:
 
     def of(self, account: int, position: int = 0) -> Registration | None:
         """The one in force at a position of the log, 0 = now. Every payment to a shop asks, so it is remembered."""
-        versions = self._store.kind_version(REGISTRATION.name), self._store.kind_version(BusinessAccount.KIND)
+        versions = self._store.kind_version(REGISTRATION.name), self._store.kind_version(BUSINESS_ACCOUNT.name)
         if versions != self._versions or len(self._newest) >= NAMES_REMEMBERED_MAX:
             self._versions, self._newest = versions, {}
         if account not in self._newest:
-            document = self._store.document(REGISTRATION.name, str(account))
-            self._newest[account] = (document.position, self._if_of_owner(document)) if document else (0, None)
+            record = REGISTRATION.newest(self._store, account)
+            self._newest[account] = (record.position, self._if_of_owner(record)) if record else (0, None)
         since, registration = self._newest[account]
         return self._earlier(account, position) if 0 < position < since else registration
 
     def _earlier(self, account: int, position: int) -> Registration | None:
-        versions = self._store.document_versions(REGISTRATION.name, str(account), limit=1)
+        versions = REGISTRATION.versions(self._store, account, limit=1)
         while versions and versions[0].position > position:
-            versions = self._store.document_versions(REGISTRATION.name, str(account), versions[0].version, 1)
+            versions = REGISTRATION.versions(self._store, account, versions[0].version, 1)
         return self._if_of_owner(versions[0]) if versions else None
 
-    def _if_of_owner(self, document: Document) -> Registration | None:
+    def _if_of_owner(self, record: RecordVersion[Registration]) -> Registration | None:
         """A registration ends when its account goes to another business."""
-        registration = REGISTRATION.decoded(document.body)
-        owned = self._keys.business_account(int(document.key))
+        registration = record.value
+        owned = self._keys.business_account(int(record.key))
         if owned is None or owned.business != registration.business:
             return None
         registration.is_validation_off = owned.has_validation is False

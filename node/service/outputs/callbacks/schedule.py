@@ -38,7 +38,7 @@ class Schedule:
     def outbox(self, business: str) -> Outbox:
         outbox = self._outboxes.get(business)
         if outbox is None:
-            outbox = self._outboxes[business] = Outbox(business, OUTBOX.read(self._store, business))
+            outbox = self._outboxes[business] = Outbox(business, OUTBOX.read_or_empty(self._store, business))
             for receiver in outbox.receivers.values():
                 self.line_up(receiver)
         return outbox

@@ -85,7 +85,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
     async def SwitchAddressOn(self, request: pb.SwitchAddressOnRequest, context: Any) -> pb.SwitchAddressOnResponse:  # noqa: N802
         async with self._answering(response := pb.SwitchAddressOnResponse(), context):
             caller = self._caller(request, context, *_MOVES_MONEY)
-            if not self._store.document(records.SWITCH.name, records.address_key(caller.business, request.url)):
+            if not records.SWITCH.version(self._store, records.address_key(caller.business, request.url)):
                 raise RefusedError(common.REASON_NOT_FOUND, "url", "this address has never been switched off")
             if commands := self._switching_on(caller, request.url):
                 await self._admission.submit(commands=commands)
@@ -106,8 +106,10 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             registration.business, registration.is_validation_off = caller.business, has_validation is False
             commands = self._switching_on(caller, registration.confirmation_url)
             if registration != self._registrations.of(request.account_number):  # some clients register at each start
-                account, request_id = str(request.account_number), _request_id(caller, request)
-                commands.append(records.REGISTRATION.put(account, registration, caller.author, request_id))
+                account, request_id = request.account_number, _request_id(caller, request)
+                commands.append(
+                    records.REGISTRATION.put(account, registration, request_id=request_id, author=caller.author)
+                )
             if commands:
                 await self._admission.submit(commands=commands)
         return response
@@ -135,7 +137,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             _check_at_most("overlap_s", overlap_s, limits.OVERLAP_S_MAX)
             request_id = _request_id(caller, request)  # the ledger takes it once, so a retry keeps the old secret
             salts = next_salts(self._view, caller.business, request_id, overlap_s)
-            command = records.SALTS.put(caller.business, salts, caller.author, request_id)
+            command = records.SALTS.put(caller.business, salts, request_id=request_id, author=caller.author)
             await self._admission.submit(commands=[command])
             response.secrets.extend(signing_secrets(self._view, caller.business))
         return response
@@ -193,7 +195,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
     def _switching_on(self, caller: _Caller, url: str) -> list[raft_pb2.Command]:
         if not records.is_switched_off(self._store, caller.business, url):
             return []
-        return [records.SWITCH.put(records.address_key(caller.business, url), pb.AddressSwitch(), caller.author)]
+        return [records.SWITCH.put(records.address_key(caller.business, url), pb.AddressSwitch(), author=caller.author)]
 
 
 def _request_id(caller: _Caller, request: pb.RegisterAddressesRequest | pb.ChangeSigningSecretRequest) -> bytes:

@@ -12,9 +12,7 @@ from kibubu.business.v1 import callbacks_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.tiers import NS
-from node.service.accounts.customer_records import decoded
-from node.service.api_keys.limits import KEYS_PAGE
-from node.service.api_keys.records import BusinessAccount, StoredKey
+from node.service.api_keys.records import API_KEY, BUSINESS_ACCOUNT
 from node.service.outputs.callbacks.records import SALTS
 from node.service.payments.view import LedgerView
 from node.service.settings.key_ring import KeyRing
@@ -25,8 +23,8 @@ _PURPOSE = b"kibubu: signs callbacks\0"  # nothing else that is made with the ke
 
 def signing_keys(view: LedgerView, business: str) -> dict[bytes, int]:
     """The keys that sign now, each with its end. The current one is first, and ends at 0."""
-    versions = view.store.document_versions(SALTS.name, business, limit=2)
-    salts = SALTS.decoded(versions[0].body) if versions else callbacks_pb2.SigningSalts()
+    versions = SALTS.versions(view.store, business, limit=2)
+    salts = versions[0].value if versions else callbacks_pb2.SigningSalts()
     current_ns, previous_ns, *_ = *(one.timestamp_ns for one in versions), 0, 0
     start = _PURPOSE + business.encode() + b"\0"
     ends_ns = {hmac.digest(view.key_ring.at(current_ns), start + salts.current, "sha256"): 0}
@@ -38,20 +36,14 @@ def signing_keys(view: LedgerView, business: str) -> dict[bytes, int]:
 def first_salts(store: LedgerStore, ring: KeyRing, business: str) -> list[raft_pb2.Command]:
     """What to write before a business is first named. Without salts its secret would follow from the first PIN key,
     which may have been replaced because it was stolen."""
-    if ring.current == ring.all[0] or store.document(SALTS.name, business) is not None or _is_known(store, business):
+    if ring.current == ring.all[0] or SALTS.version(store, business) or _is_known(store, business):
         return []
     return [SALTS.put(business, callbacks_pb2.SigningSalts())]
 
 
 def _is_known(store: LedgerStore, business: str) -> bool:
-    kinds: tuple[type[BusinessAccount | StoredKey], ...] = (BusinessAccount, StoredKey)
-    for kind in kinds:
-        after = ""
-        while page := store.documents(kind.KIND, after, KEYS_PAGE):
-            if any(decoded(one.body, kind).business == business for one in page):
-                return True
-            after = page[-1].key
-    return False
+    has_account = any(one.value.business == business for page in BUSINESS_ACCOUNT.pages(store) for one in page)
+    return has_account or any(one.value.business == business for page in API_KEY.pages(store) for one in page)
 
 
 def signing_secrets(view: LedgerView, business: str) -> list[callbacks_pb2.SigningSecret]:
@@ -64,6 +56,6 @@ def signing_secrets(view: LedgerView, business: str) -> list[callbacks_pb2.Signi
 def next_salts(view: LedgerView, business: str, salt: bytes, overlap_s: int) -> callbacks_pb2.SigningSalts:
     return callbacks_pb2.SigningSalts(
         current=salt,
-        previous=SALTS.read(view.store, business).current,
+        previous=SALTS.read_or_empty(view.store, business).current,
         previous_expire_time_ns=view.time_ns() + overlap_s * NS if overlap_s else 0,
     )

@@ -75,7 +75,7 @@ class Validations:
             return registration.accepts_by_default
         if report.verdict.accepted and report.verdict.payee_reference:
             kept = pb.Verdict(payee_reference=report.verdict.payee_reference[: limits.TEXT_KEPT_CHARACTERS_MAX])
-            await self._around.admission.submit(commands=[records.VERDICT.put(event.validation.payment_id.hex(), kept)])
+            await self._around.admission.submit(commands=[records.VERDICT.put(event.validation.payment_id, kept)])
         return report.verdict.accepted
 
     def _event(self, order: Order, registration: pb.Registration) -> pb.Event:

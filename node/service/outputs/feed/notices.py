@@ -11,15 +11,17 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.statuses import CommandStatus
-from node.service.accounts.customer_records import Answer, decoded
+from node.service.accounts.customer_records import ANSWER
 from node.service.installed import PRODUCTS
 from node.service.payments.manual_debits import ManualDebit, debits_in
 from node.service.payments.view import LedgerView
 from node.service.product import Notification
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-TEXT_COPY = "text_copy"  # a document without a body, whose key is the text's id: position.offset.party
+TEXT_COPY = RecordType("text_copy", TEXT_KEY, BYTES)  # empty; the key is the SMS message's ID, position.offset.party
 Notice = StoredPayment | ManualDebit | feed_pb2.Event
 
 
@@ -77,7 +79,7 @@ def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: Ledger
 
 def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.AccountEvent | None:
     """Of an Answer's document."""
-    notice = decoded(put.body, Answer).notice
+    notice = ANSWER.decode(put.body).notice
     if notice is None:
         return None
     return feed_pb2.AccountEvent(
@@ -94,8 +96,8 @@ def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.Acc
 _NOTIFICATIONS = {
     one.record_name: one
     for one in (
-        Notification(Answer.KIND, _customer_event, rank=1),
-        Notification(TEXT_COPY, _text_copy, rank=3),
+        Notification(ANSWER.name, _customer_event, rank=1),
+        Notification(TEXT_COPY.name, _text_copy, rank=3),
         *(one for product in PRODUCTS.values() for one in product.notifications),
     )
 }

@@ -15,12 +15,12 @@ from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 from kibubu.feed.v1.feed_pb2 import HoldLeaseRequest, HoldLeaseResponse, OutboxProgress
 
 from node.ledger.documents import AUTHOR_BYTES_MAX
-from node.ledger.history import Document
 from node.service.limits import OUTBOX_LEASE_S, OUTBOX_SHARDS_MAX, OUTBOX_WAITING_MAX
-from node.service.outputs.feed.outbox_progress import KIND, StoredProgress
+from node.service.outputs.feed.outbox_progress import SMS_OUTBOX, StoredProgress
 from node.service.outputs.feed.outbox_shares import Shares
 from node.service.outputs.feed.shards import Shard, shard_of
-from node.service.records.puts import Puts
+from node.service.records.record_type import RecordVersion
+from node.service.records.transaction import Transaction
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import id_from_bytes
@@ -73,23 +73,23 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
     async def _answer(self, request: HoldLeaseRequest, shard: Shard, name: str) -> HoldLeaseResponse:
         leases, caller, now_s = self._leases(), request.holder_id.hex().encode(), self._monotonic()
         holders = {one: lease.body for one, lease in leases.items()}
-        puts = Puts(name, self._store.last_timestamp_ns)
+        transaction = Transaction(self._store, self._store.last_timestamp_ns, name)
         self._shares.hear(caller, shard.count, now_s)
         if holders.get(shard) == caller:
             if request.sequence < self._sequences.get(shard, 0):
                 raise NotAppliedError("a later call has overtaken this one; nothing was applied")
-            self._add_news(puts, request, shard)
+            self._add_news(transaction, request, shard)
         elif request.takes and self._shares.may_take(caller, shard, holders, now_s, has_begun=request.has_begun):
-            puts.add(KIND, shard.key(KEY), caller)
+            transaction.overwrite(SMS_OUTBOX, shard.key(KEY), caller)
         else:
             return HoldLeaseResponse(holder_name=leases[shard].author if holders.get(shard) else "")
         if request.takes:
             # Whoever held a shard of another count must not go on by renewing it: its file is behind from now on.
             for other in (one for one, holder in holders.items() if holder and one.count != shard.count):
-                puts.add(KIND, other.key(KEY), b"")
+                transaction.overwrite(SMS_OUTBOX, other.key(KEY), b"")
         self._shares.renew(shard, now_s)
         self._sequences[shard] = 0 if request.takes else request.sequence
-        await self._write(puts)
+        await self._write(transaction)
         if request.gives_up:
             self._shares.forget(caller)
             return HoldLeaseResponse()
@@ -102,13 +102,10 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
         response.of_other_counts.extend(self._further([one for one in leases if one.count != shard.count], progress))
         return response
 
-    def _leases(self) -> dict[Shard, Document]:
+    def _leases(self) -> dict[Shard, RecordVersion[bytes]]:
         """Of every shard that was ever held. Their keys come before those of the progress."""
-        found: dict[Shard, Document] = {}
-        for document in self._store.documents(KIND, "", _LEASES_MAX):
-            if document.key.startswith(KEY):
-                found[Shard.of_key(document.key)] = document
-        return found
+        records = SMS_OUTBOX.page(self._store, limit=_LEASES_MAX)
+        return {Shard.of_key(one.key): one for one in records if one.key.startswith(KEY)}
 
     def _progress_of(self, shard: Shard) -> StoredProgress:
         return self._progress.setdefault(shard, StoredProgress(self._store, shard))
@@ -123,18 +120,18 @@ class OutboxServicer(feed_pb2_grpc.OutboxServiceServicer):
             if (progress := StoredProgress(self._store, shard).read()) is not None and progress.next_position >= first
         ]
 
-    def _add_news(self, puts: Puts, request: HoldLeaseRequest, shard: Shard) -> None:
+    def _add_news(self, transaction: Transaction, request: HoldLeaseRequest, shard: Shard) -> None:
         if request.HasField("progress"):
             stored = self._progress_of(shard)
-            for body, replaced in stored.versions_for(request.progress):
-                puts.add(KIND, stored.key, body, replaced)
+            for body in stored.versions_for(request.progress):
+                transaction.append(SMS_OUTBOX, stored.key, body)
         if request.gives_up:
-            puts.add(KIND, shard.key(KEY), b"")
+            transaction.overwrite(SMS_OUTBOX, shard.key(KEY), b"")
 
-    async def _write(self, puts: Puts) -> None:
-        if not puts.commands:
+    async def _write(self, transaction: Transaction) -> None:
+        if not (commands := transaction.commands()):
             return
-        submitting = self._admission.submit(commands=puts.commands, wait_s=None, term=self._term)
+        submitting = self._admission.submit(commands=commands, wait_s=None, term=self._term)
         self._writing = asyncio.create_task(submitting)
         applied = await asyncio.shield(self._writing)
         if any(outcome.status for outcome in applied.commands):

@@ -9,9 +9,13 @@ import msgspec
 from kibubu.feed.v1.feed_pb2 import OutboxProgress
 
 from node.service.outputs.feed.shards import WHOLE, Shard
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 
-KIND, KEY = "outbox", "progress-1"  # the key names the version of the format
+# Leases (outbox_lease.py) and progress share this stored name. Their keys tell them apart.
+SMS_OUTBOX = RecordType("outbox", TEXT_KEY, BYTES)
+KEY = "progress-1"  # the number is the format version
 IDS_IN_VERSION_MAX = 700  # of each of its two lists, so that it fits a document
 _VERSION_WEIGHT = 20  # reading a version costs about as much as so many ids
 _VERSIONS_IN_READ = 32
@@ -38,8 +42,8 @@ class StoredProgress:
             return None
         return OutboxProgress(next_position=self._place[0], next_offset=self._place[1], waiting_ids=self._waiting)
 
-    def versions_for(self, progress: OutboxProgress) -> list[tuple[bytes, int]]:
-        """The bodies that one entry must put, each with the version that it replaces."""
+    def versions_for(self, progress: OutboxProgress) -> list[bytes]:
+        """Return the bodies that one log entry must append to store this progress."""
         self._catch_up()
         place, waiting = (progress.next_position, progress.next_offset), set(progress.waiting_ids)
         if (place, waiting) == (self._place, self._waiting):
@@ -52,7 +56,7 @@ class StoredProgress:
         starts = range(0, max(len(added), len(ended), 1), IDS_IN_VERSION_MAX)
         parts = [slice(start, start + IDS_IN_VERSION_MAX) for start in starts]
         versions = [_Change(*place, begins_anew and not part.start, added[part], ended[part]) for part in parts]
-        return [(msgspec.json.encode(one), replaced) for replaced, one in enumerate(versions, self._version)]
+        return [msgspec.json.encode(one) for one in versions]
 
     def _catch_up(self) -> None:
         for version, change in reversed(self._unread()):
@@ -66,9 +70,9 @@ class StoredProgress:
     def _unread(self) -> list[tuple[int, _Change]]:
         """The newest first."""
         unread: list[tuple[int, _Change]] = []
-        while page := self._store.document_versions(KIND, self.key, unread[-1][0] if unread else 0, _VERSIONS_IN_READ):
-            for document in page:
-                if document.version <= self._version or (unread and unread[-1][1].begins_anew):
+        while page := SMS_OUTBOX.versions(self._store, self.key, unread[-1][0] if unread else 0, _VERSIONS_IN_READ):
+            for record in page:
+                if record.version <= self._version or (unread and unread[-1][1].begins_anew):
                     return unread
-                unread.append((document.version, msgspec.json.decode(document.body, type=_Change)))
+                unread.append((record.version, msgspec.json.decode(record.body, type=_Change)))
         return unread

@@ -9,43 +9,41 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
-from node.ledger.history import Document
 from node.payments.plan import derived_id
 from node.service.limits import SAVED_BILLERS_MAX
 from node.service.payments.order import Order
 from node.service.payments.repeats import bill_account
 from node.service.payments.view import LedgerView
-from node.service.products.pay_requests.requests import put_command
+from node.service.records.codecs import NUMBER_KEY, plain_proto
+from node.service.records.record_type import RecordType
 
-KIND = "saved-billers"
+_SAVED = RecordType("saved-billers", NUMBER_KEY, plain_proto(payments_pb2.SavedBillers), author="payments")
 _VERSIONS_LOOKED_AT = 2 * SAVED_BILLERS_MAX  # more than a session writes
 Biller = payments_pb2.SavedBillers.Biller
 
 
 def saved(view: LedgerView, account: int, as_of_ns: int) -> list[Biller]:
-    versions = view.store.document_versions(KIND, str(account), 0, _VERSIONS_LOOKED_AT)
-    return _billers(next((one for one in versions if one.timestamp_ns <= as_of_ns), None))
+    versions = _SAVED.versions(view.store, account, limit=_VERSIONS_LOOKED_AT)
+    return next((list(one.value.billers) for one in versions if one.timestamp_ns <= as_of_ns), [])
 
 
 def saving(view: LedgerView, order: Order) -> Order:
     """The order of a bill, with the command that saves its biller. A full list loses the one saved first."""
-    document = view.store.document(KIND, str(order.payer_account))
-    billers, reference = _billers(document), order.reference.decode()
+    billers, reference = _SAVED.read_or_empty(view.store, order.payer_account).billers, order.reference.decode()
     same = [one for one in billers if _is(one, order.payee_account, reference)]
     if same and _was_paid(view, same[0]):
         return order
     payment_id = order.payment_id.to_bytes(16, "big")
     new = Biller(account_number=order.payee_account, reference=reference, payment_id=payment_id)
-    command = _put(order.payer_account, document, [new, *(one for one in billers if one not in same)])
+    command = _put(view, order.payer_account, [new, *(one for one in billers if one not in same)])
     return replace(order, posting=replace(order.posting, command=command))
 
 
 def forgetting(view: LedgerView, account: int, biller_account: int, reference: str) -> raft_pb2.Command | None:
     """None = it is not on the list."""
-    document = view.store.document(KIND, str(account))
-    billers = _billers(document)
+    billers = list(_SAVED.read_or_empty(view.store, account).billers)
     others = [one for one in billers if not _is(one, biller_account, reference)]
-    return _put(account, document, others) if others != billers else None
+    return _put(view, account, others) if others != billers else None
 
 
 def _was_paid(view: LedgerView, biller: Biller) -> bool:
@@ -58,11 +56,7 @@ def _is(biller: Biller, account: int, reference: str) -> bool:
     return biller.account_number == account and bill_account(biller.reference) == bill_account(reference)
 
 
-def _billers(document: Document | None) -> list[Biller]:
-    return list(payments_pb2.SavedBillers.FromString(document.body).billers) if document is not None else []
-
-
-def _put(account: int, before: Document | None, billers: Sequence[Biller]) -> raft_pb2.Command:
-    body = payments_pb2.SavedBillers(billers=billers[:SAVED_BILLERS_MAX]).SerializeToString()
-    version = before.version if before is not None else 0
-    return put_command(derived_id(account, f"{KIND} {body.hex()}", version), KIND, str(account), body, version)
+def _put(view: LedgerView, account: int, billers: Sequence[Biller]) -> raft_pb2.Command:
+    kept, version = payments_pb2.SavedBillers(billers=billers[:SAVED_BILLERS_MAX]), _SAVED.version(view.store, account)
+    request_id = derived_id(account, f"{_SAVED.name} {_SAVED.encode(kept).hex()}", version)
+    return _SAVED.put(account, kept, request_id=request_id, replaces_version=version)

@@ -11,15 +11,16 @@ from kibubu.raft.v1 import raft_pb2
 from node.payments.plan import derived_id
 from node.service.limits import NAMES_REMEMBERED_MAX
 from node.service.operations.draft import AUTHOR
-from node.service.operations.records import KINDS
 from node.service.payments.order import Order
+from node.service.records.codecs import BYTES, TEXT, TEXT_KEY, versioned_proto
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 
-BILL = KINDS[StoredBill]
-# Lists, with a version for each item.
-PAYMENTS = "bill-payments"  # by the bill's key
-BILLS = "bills"  # by account, by account and reference, and by customer and business
-BILLERS = "billers-of-customer"
+BILL = RecordType("bill", TEXT_KEY, versioned_proto(StoredBill))  # by bill_key
+# These records are lists, with one version for each item.
+PAYMENTS = RecordType("bill-payments", TEXT_KEY, BYTES, AUTHOR)  # payment IDs, by bill_key
+BILLS = RecordType("bills", TEXT_KEY, TEXT)  # bill keys: by account, by account and reference, and by business_key
+BILLERS = RecordType("billers-of-customer", TEXT_KEY, TEXT)  # account numbers, by customer
 
 
 def bill_key(account: int, reference: bytes) -> str:
@@ -41,16 +42,16 @@ class BillNotes:
         if not self.concerns(order.payee_account):
             return []
         key = bill_key(order.payee_account, order.reference)
-        if self._store.document(BILL, key) is None:
+        if not BILL.version(self._store, key):
             return []
-        put = raft_pb2.PutDocument(kind=PAYMENTS, key=key, body=order.payment_id.to_bytes(16, "big"), author=AUTHOR)
-        return [raft_pb2.Command(request_id=derived_id(order.payment_id, "bill").to_bytes(16, "big"), put_document=put)]
+        request_id = derived_id(order.payment_id, "bill")
+        return [PAYMENTS.put(key, order.payment_id.to_bytes(16, "big"), request_id=request_id)]
 
     def concerns(self, payee_account: int) -> bool:
         """Most paybills do not, and their payments need no look at the disk."""
-        version = self._store.kind_version(BILLS)
+        version = self._store.kind_version(BILLS.name)
         if version != self._version or len(self._has_bills) >= NAMES_REMEMBERED_MAX:
             self._version, self._has_bills = version, {}
         if payee_account not in self._has_bills:
-            self._has_bills[payee_account] = self._store.document(BILLS, str(payee_account)) is not None
+            self._has_bills[payee_account] = BILLS.version(self._store, str(payee_account)) > 0
         return self._has_bills[payee_account]

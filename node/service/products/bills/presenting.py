@@ -9,13 +9,13 @@ from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
 
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.service.limits import BILL_DESCRIPTION_CHARACTERS_MAX
-from node.service.operations import account_lookup, parties, records
+from node.service.operations import account_lookup, parties
 from node.service.operations.checks import read_day, with_plain_spaces
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import OrderKind
 from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
-from node.service.products.bills.keys import BILLERS, BILLS, bill_key, business_key
+from node.service.products.bills.keys import BILL, BILLERS, BILLS, bill_key, business_key
 
 
 class PresentBillKind(OrderKind):
@@ -26,13 +26,13 @@ class PresentBillKind(OrderKind):
         parties.require(key, RIGHT_COLLECT)
         bill = self._bill(key, operation.order.present_bill)
         name = bill_key(bill.biller.account_number, bill.reference.encode())
-        before = records.read(draft, StoredBill, name)
+        before = draft.read(BILL, name)
         if before is None:
             _index(draft, bill, name, key.business)
         elif before.bill.customer.account_number != bill.customer.account_number:
             raise RefusedError(REASON_WRONG_STATE, "reference", "another customer's bill has it")
         bill.create_time_ns, bill.update_time_ns = before.bill.create_time_ns if before else draft.now_ns, draft.now_ns
-        records.write(draft, name, StoredBill(bill=bill))
+        draft.append(BILL, name, StoredBill(bill=bill))
         operation.state, operation.account_number = STATE_COMPLETED, bill.biller.account_number
         operation.bill.CopyFrom(bill)
 
@@ -81,7 +81,7 @@ def _index(draft: Draft, bill: Bill, name: str, business: str) -> None:
         business_key(customer, business),
     )
     for key in dict.fromkeys(lists):
-        draft.append(BILLS, key, name.encode())
+        draft.append(BILLS, key, name)
     if draft.read(BILLERS, f"{customer}/{biller}") is None:
-        draft.put(BILLERS, f"{customer}/{biller}", b"")
-        draft.append(BILLERS, str(customer), b"%d" % biller)
+        draft.put(BILLERS, f"{customer}/{biller}", "")
+        draft.append(BILLERS, str(customer), str(biller))

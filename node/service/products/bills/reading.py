@@ -13,7 +13,7 @@ from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_BILL
 
 from node.ledger.columns import AccountKind, Column
 from node.service.accounts.blocks import SHUT
-from node.service.operations import account_lookup, paging, parties, records
+from node.service.operations import account_lookup, paging, parties
 from node.service.operations.checks import with_plain_spaces
 from node.service.operations.refusals import RefusedError
 from node.service.operations.statement_entries import Statement, list_entries, moves_of
@@ -57,7 +57,7 @@ class Bills:
     def _billers_of(self, key: Key, customer: int) -> Iterator[int]:
         parties.require(key, RIGHT_READ)
         sees_all = account_lookup.may_read(self._view, key, customer)
-        billers = (int(one.body) for one in paging.appended(self._store, BILLERS, str(customer), _EVER))
+        billers = (int(one.value) for one in paging.appended(self._store, BILLERS, str(customer), _EVER))
         return (one for one in billers if sees_all or parties.own_account(key, one))
 
     def _biller(self, account: int, currencies: set[str]) -> pb.Account | None:
@@ -93,8 +93,7 @@ class Bills:
         lists = (paging.appended(self._store, BILLS, name, window) for name in names)
         seen = set[bytes]()  # one of the key's paybills may be the customer of another
         for listed in heapq.merge(*lists, key=lambda one: -one.position):
-            (document,) = self._store.document_versions(BILL, listed.body.decode(), 0, 1)
-            bill = records.decoded(pb.StoredBill, document.body).bill
+            bill = BILL.read_or_empty(self._store, listed.value).bill
             is_shown = readable or any(
                 parties.own_account(key, one.account_number) for one in (bill.biller, bill.customer)
             )
@@ -106,7 +105,7 @@ class Bills:
         biller = bill.biller.account_number
         key = bill_key(biller, bill.reference.encode())
         for noted in paging.appended(self._store, PAYMENTS, key, window):
-            payment = self._view.past.named(noted.body)
+            payment = self._view.past.named(noted.value)
             if payment is not None and bill_key(biller, whole_reference(self._store, payment).encode()) == key:
                 yield payment
 

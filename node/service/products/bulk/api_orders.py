@@ -12,7 +12,7 @@ from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_PAY_OUT, Key
 from node.ledger.tiers import DAY_S, NS
 from node.service.api_keys.keys import Keys
 from node.service.limits import BATCH_ROW_BYTES_MAX, BATCH_START_DAYS_MAX, BULK_ROWS_MAX
-from node.service.operations import parties, records
+from node.service.operations import parties
 from node.service.operations.draft import Draft
 from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.lifecycle import Round
@@ -23,6 +23,7 @@ from node.service.payments.view import LedgerView
 from node.service.products.bulk import api_rows
 from node.service.products.bulk.api_paying import PartPayer, keep_references, progress_of
 from node.service.products.bulk.api_reading import described, submitting
+from node.service.products.bulk.api_rows import API_BATCH, API_BATCH_PART
 
 
 class SubmitBatchKind(OrderKind):
@@ -61,7 +62,7 @@ class SubmitBatchKind(OrderKind):
         part = api_rows.read_part(draft, operation, number)
         if part is None:
             part = api_rows.judged(self._view, key, submitted, operation.account_number, repeated)
-            records.write(draft, api_rows.part_key(operation, number), part)
+            draft.append(API_BATCH_PART, api_rows.part_key(operation, number), part)
         return part
 
     def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
@@ -82,7 +83,7 @@ class SubmitBatchKind(OrderKind):
                 operation.expire_time_ns = batch.start_time_ns
                 return Next(batch.start_time_ns)
             progress.has_begun, operation.expire_time_ns = True, 0
-            records.write(draft, operation.operation_id.hex(), progress)
+            draft.append(API_BATCH, operation.operation_id, progress)
         if (part := api_rows.read_part(draft, operation, progress.parts_done)) is not None:
             keep_references(draft, part)
             return Next(work=partial(self._payer.pay, operation, progress.parts_done, part))

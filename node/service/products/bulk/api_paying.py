@@ -11,15 +11,15 @@ from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatch, StoredBatchPa
 from kibubu.business.v1.operations_pb2 import Operation
 
 from node.payments.plan import content_hash, derived_id
-from node.service.operations import records
 from node.service.operations.draft import Draft
 from node.service.operations.operations import Operations
 from node.service.operations.refusals import refused_by
 from node.service.payments import long_references
+from node.service.payments.long_references import LONG_REFERENCE
 from node.service.payments.order import Order, Signing
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
-from node.service.products.bulk.api_rows import part_key
+from node.service.products.bulk.api_rows import API_BATCH, API_BATCH_PART, part_key
 from node.service.products.bulk.batches import TERMS
 from node.service.rpc.errors import ServiceError
 
@@ -27,16 +27,16 @@ _PARTS_AT_ONCE = 4  # of all batches, which leaves the pipeline's queue to peopl
 
 
 def progress_of(draft: Draft, operation: Operation) -> StoredBatch:
-    return records.read(draft, StoredBatch, operation.operation_id.hex()) or StoredBatch()
+    return draft.read_or_empty(API_BATCH, operation.operation_id)
 
 
 def keep_references(draft: Draft, part: StoredBatchPart) -> None:
     """Those that a payment's record cannot hold."""
     for row in part.rows:
         if not row.end_time_ns and row.reference != long_references.beginning(row.reference):
-            key = long_references.key_of(_content_hash(row))
-            if draft.read(long_references.KIND, key) is None:
-                draft.put(long_references.KIND, key, row.reference.encode())
+            key = _content_hash(row)
+            if not draft.version(LONG_REFERENCE, key):
+                draft.put(LONG_REFERENCE, key, row.reference)
 
 
 class PartPayer:
@@ -95,5 +95,5 @@ def _finish(operation: Operation, number: int, part: StoredBatchPart, accepted: 
     progress.paid_rows += len(paid)
     progress.rejected_rows += accepted - len(paid)
     progress.paid_minor += sum(row.amount_minor for row in paid)
-    records.write(draft, part_key(operation, number), part)
-    records.write(draft, operation.operation_id.hex(), progress)
+    draft.append(API_BATCH_PART, part_key(operation, number), part)
+    draft.append(API_BATCH, operation.operation_id, progress)

@@ -9,9 +9,10 @@ from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_READ, Key
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_FAILED, Operation
 
-from node.service.operations import paging, parties, records
+from node.service.operations import paging, parties
 from node.service.operations.draft import Draft
 from node.service.operations.refusals import RefusedError
+from node.service.operations.stored import id_in
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.api_paying import progress_of
 from node.service.products.bulk.api_rows import read_part
@@ -19,7 +20,7 @@ from node.service.products.bulk.api_rows import read_part
 
 def submitting(draft: Draft, key: Key, batch_id: str) -> Operation:
     """The operation that submitted it. Raises RefusedError."""
-    operation = draft.operation(records.id_in(batch_id))
+    operation = draft.operation(id_in(batch_id))
     if operation is None or not operation.order.HasField("submit_batch") or not parties.concerns(key, operation):
         raise RefusedError(REASON_NOT_FOUND, "batch_id", "this key has no such batch")
     return operation

@@ -6,20 +6,24 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatchPart
+from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatch, StoredBatchPart
 from kibubu.business.v1.keys_pb2 import REPEATS_PAY, REPEATS_REFUSE, Key
 from kibubu.business.v1.operations_pb2 import Operation, Transaction
 
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.statuses import PaymentStatus
 from node.service.limits import BULK_REFERENCE_CHARACTERS_MAX
-from node.service.operations import account_lookup, parties, records
+from node.service.operations import account_lookup, parties
 from node.service.operations.checks import check_currency, check_possible, with_plain_spaces
 from node.service.operations.draft import Draft
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.view import LedgerView
 from node.service.products.bulk.batches import TERMS
+from node.service.records.codecs import BYTES_KEY, TEXT_KEY, versioned_proto
+from node.service.records.record_type import RecordType
 
+API_BATCH = RecordType("payout-batch", BYTES_KEY, versioned_proto(StoredBatch))  # by operation ID
+API_BATCH_PART = RecordType("payout-batch-part", TEXT_KEY, versioned_proto(StoredBatchPart))  # by part_key
 PART_ROWS_MAX = 100
 _OUTCOME_BYTES = 500  # that a row gains at most: the parties' names, and a receipt or a refusal
 
@@ -30,7 +34,7 @@ def part_key(operation: Operation, number: int) -> str:
 
 
 def read_part(draft: Draft, operation: Operation, number: int) -> StoredBatchPart | None:
-    return records.read(draft, StoredBatchPart, part_key(operation, number))
+    return draft.read(API_BATCH_PART, part_key(operation, number))
 
 
 def in_parts(rows: Iterable[BatchRow]) -> Iterator[list[BatchRow]]:

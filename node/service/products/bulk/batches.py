@@ -28,6 +28,7 @@ from node.payments.plan import content_hash
 from node.service.limits import BULK_ROWS_REMEMBERED_MAX
 from node.service.payments import long_references, plain_orders
 from node.service.payments.history import payment_id_of
+from node.service.payments.long_references import LONG_REFERENCE
 from node.service.payments.order import Order, Posting, Request, Signing
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
@@ -187,13 +188,13 @@ class Batches:
         """For the references that a record cannot hold, unless they are stored already."""
         rows = self.rows(stored)
         by_key = {
-            long_references.key_of(order.content_hash): reference for number, order in orders.items()
+            LONG_REFERENCE.key(order.content_hash): reference for number, order in orders.items()
             if (reference := rows[number - 1].reference).encode() != order.reference
         }  # fmt: skip
         return [
-            put(key, reference.encode(), stored.batch.maker, long_references.KIND)
+            put(key, reference.encode(), stored.batch.maker, LONG_REFERENCE.name)
             for key, reference in by_key.items()
-            if self._store.document(long_references.KIND, key) is None
+            if self._store.document(LONG_REFERENCE.name, key) is None
         ]
 
     def unused(self, ids: Mapping[int, int]) -> dict[int, int]:

@@ -19,8 +19,11 @@ from node.service.payments.stages.price import price_all
 from node.service.payments.view import LedgerView
 from node.service.products.business_payments import checks
 from node.service.products.business_payments.paying import valid_order
+from node.service.records.codecs import BYTES, BYTES_KEY
+from node.service.records.record_type import RecordType
 
-USED = "quotation-used"  # by quotation: the ID of the operation that uses it, or nothing once that has failed
+# By quotation ID: the ID of the operation that uses it, or nothing once that operation has failed.
+USED = RecordType("quotation-used", BYTES_KEY, BYTES)
 
 
 class QuotationKind(OrderKind):
@@ -65,14 +68,14 @@ def take_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction)
 def use(draft: Draft, operation: pb.Operation) -> None:
     """Reserves the order's quotation, if it names one, for this payment. Raises RefusedError."""
     if quotation_id := operation.order.pay.quotation_id:
-        if draft.read(USED, quotation_id.hex()):
+        if draft.read(USED, quotation_id):
             sentence = "another payment has used this quotation; ask for a new one"
             raise RefusedError(common.REASON_QUOTE_EXPIRED, "quotation_id", sentence)
-        draft.put(USED, quotation_id.hex(), operation.operation_id)
+        draft.put(USED, quotation_id, operation.operation_id)
 
 
 def release(draft: Draft, operation: pb.Operation) -> None:
     """Frees the quotation of a payment that has failed."""
     quotation_id = operation.order.pay.quotation_id
-    if operation.transaction.quote and draft.read(USED, quotation_id.hex()) == operation.operation_id:
-        draft.put(USED, quotation_id.hex(), b"")
+    if operation.transaction.quote and draft.read(USED, quotation_id) == operation.operation_id:
+        draft.put(USED, quotation_id, b"")

@@ -12,11 +12,19 @@ from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, Column
 from node.service.accounts.blocks import SHUT
-from node.service.accounts.customer_records import Answer, Customer, Notice, Registration, Suspension, read
+from node.service.accounts.customer_records import (
+    REGISTRATION,
+    SUSPENSION,
+    Answer,
+    Customer,
+    Notice,
+    Registration,
+    Suspension,
+)
 from node.service.limits import ACCOUNT_NOTE_CHARACTERS_MAX
 from node.service.operations.refusals import RefusedError
 from node.service.payments.order import OK
-from node.service.products.customers.api_holders import Holders, Notes, Subject
+from node.service.products.customers.api_holders import NOTES, Holders, Notes, Subject
 from node.service.products.customers.decisions import Decision
 from node.service.products.customers.registration_state import Standings
 
@@ -39,9 +47,8 @@ class Change:
         if tier and subject.account:
             moved = Command(set_tier=SetTier(account_number=subject.account, tier=tier))
             decision = replace(decision, commands=[*decision.commands, moved])
-        return replace(
-            decision, records=[*decision.records, (subject.notes_key, replace(notes, tier=tier or notes.tier))]
-        )
+        noted = NOTES.command(subject.notes_key, replace(notes, tier=tier or notes.tier))
+        return replace(decision, records=[*decision.records, noted])
 
     def _check(self) -> None:
         order, customer = self._order, self._subject.customer
@@ -92,9 +99,8 @@ class Change:
         elif order.status:
             raise RefusedError(REASON_WRONG_STATE, "status", "it opens when its phone has chosen a PIN")
         phone = self._standings.phone(self._subject.currency, customer.msisdn)
-        return Decision(
-            Answer(OK), [(phone.key, replace(waiting, customer=replace(customer, tier=tier or customer.tier)))]
-        )
+        waiting = replace(waiting, customer=replace(customer, tier=tier or customer.tier))
+        return Decision(Answer(OK), [REGISTRATION.command(phone.key, waiting)])
 
     def _of_account(self, notes: Notes) -> Decision:
         order, is_frozen = self._order, self._flags & AccountFlag.FROZEN
@@ -110,12 +116,11 @@ class Change:
         account = self._subject.account
         notice = Notice(ACCOUNT_CHANGE_BLOCKED, self._subject.currency, "", account)
         frozen = Command(change_flags=ChangeFlags(account_number=account, add=AccountFlag.FROZEN))
-        return Decision(
-            Answer(OK, notice=notice), [(account, Suspension(self._key.business, (self._key.key_id,)))], [frozen]
-        )
+        suspension = SUSPENSION.command(account, Suspension(self._key.business, (self._key.key_id,)))
+        return Decision(Answer(OK, notice=notice), [suspension], [frozen])
 
     def _suspension(self) -> Suspension:
-        return read(self._standings.store, Suspension, self._subject.account) or Suspension()
+        return SUSPENSION.read_or_empty(self._standings.store, self._subject.account)
 
     def _freeze_again(self) -> Decision:
         """Records the second key, or a leaked key could freeze the account first and so keep the power to unfreeze."""
@@ -123,7 +128,7 @@ class Change:
         if suspension.business != self._key.business:
             return _NOTHING
         key_ids = tuple(dict.fromkeys((*suspension.key_ids, self._key.key_id)))[:2]
-        return Decision(Answer(OK), [(self._subject.account, replace(suspension, key_ids=key_ids))])
+        return Decision(Answer(OK), [SUSPENSION.command(self._subject.account, replace(suspension, key_ids=key_ids))])
 
     def _thaw(self) -> Decision:
         account, suspension = self._subject.account, self._suspension()
@@ -133,4 +138,4 @@ class Change:
             sentence = "another key froze this account, so unfreezing it needs the right to approve"
             raise RefusedError(REASON_FORBIDDEN, "status", sentence)
         thawed = Command(change_flags=ChangeFlags(account_number=account, remove=AccountFlag.FROZEN))
-        return Decision(Answer(OK), [(account, Suspension())], [thawed])
+        return Decision(Answer(OK), [SUSPENSION.command(account, Suspension())], [thawed])

@@ -9,22 +9,26 @@ from msgspec import Struct
 
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.usage import TIER_MASK
-from node.service.accounts.customer_records import Customer, Record, Registration, read
+from node.service.accounts.customer_records import Customer, Registration
 from node.service.operations import account_lookup
 from node.service.operations.refusals import RefusedError
 from node.service.products.customers.registration_state import Standings
+from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
+from node.service.records.record_type import RecordType
 
 
-class Notes(Record, frozen=True):
+class Notes(JsonRecord, frozen=True):
     """What the business that looks after an account has said of it. By Subject.notes_key."""
 
-    KIND = "account_notes"
     operation_id: bytes = b""  # that registered it
     status_note: str = ""
     id_check: int = 0
     checked_by: str = ""
     holder_note: str = ""
     tier: int = 0  # that it has chosen last
+
+
+NOTES = RecordType("account_notes", TEXT_KEY, versioned_json(Notes))
 
 
 class Subject(Struct, frozen=True):
@@ -85,7 +89,7 @@ class Holders:
         return pb.Account(party=subject.party, name=subject.party.name, currency=subject.currency, status=status)
 
     def notes(self, subject: Subject) -> Notes:
-        return read(self._view.store, Notes, subject.notes_key) or Notes()
+        return NOTES.read_or_empty(self._view.store, subject.notes_key)
 
     def add_notes(self, account: pb.Account, subject: Subject) -> None:
         notes, customer, holder = self.notes(subject), subject.customer, account.holder

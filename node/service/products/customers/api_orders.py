@@ -21,7 +21,7 @@ from node.service.operations.draft import Draft
 from node.service.operations.kinds import OrderKind
 from node.service.operations.refusals import RefusedError
 from node.service.products.customers.api_changes import Change
-from node.service.products.customers.api_holders import Holders, Notes
+from node.service.products.customers.api_holders import NOTES, Holders, Notes
 from node.service.products.customers.decisions import Decision, DecisionLog
 from node.service.products.customers.registering import Application
 from node.service.products.customers.registration_state import Standings
@@ -89,7 +89,8 @@ class RegisterCustomerKind(_AccountKind):
         decision = Application(self._standings, request, agent.account_number).decided(decision_id)
         if decision.answer.status:
             return decision
-        return replace(decision, records=[*decision.records, (decision_id.hex(), Notes(operation.operation_id))])
+        noted = NOTES.command(decision_id.hex(), Notes(operation.operation_id))
+        return replace(decision, records=[*decision.records, noted])
 
     def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
         order = operation.order.register_customer

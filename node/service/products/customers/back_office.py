@@ -10,13 +10,13 @@ from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.currencies import BY_NUMBER
 from node.ledger.usage import TIER_MASK
 from node.service.accounts import blocks
-from node.service.accounts.customer_records import Answer, Customer, Identity
+from node.service.accounts.customer_records import CUSTOMER, Answer, Customer, Identity
 from node.service.accounts.identity import ID_KINDS, read_birth_date, read_id_number
 from node.service.approvals.maker_checker_rules import TwoPersonRules
 from node.service.approvals.proposals import Proposals
 from node.service.limits import AGE_YEARS_MAX, ID_CHARACTERS_MAX, ID_CHARACTERS_MIN
 from node.service.payments.order import OK
-from node.service.products.customers.decisions import Decision, putting, refused
+from node.service.products.customers.decisions import Decision, refused
 from node.service.products.customers.names import marked
 from node.service.products.customers.registration_state import Phone, Standings
 from node.service.rpc.customer_statuses import CustomerStatus
@@ -64,7 +64,7 @@ class BackOffice:
         )
         if standings.id_is_used(phone.currency, customer, but_by=account):
             return refused(CustomerStatus.ID_USED_BEFORE)
-        answer, commands = Answer(OK), [putting(account, customer, person)]
+        answer, commands = Answer(OK), [CUSTOMER.command(account, customer, person)]
         if customer.name != standings.view.parties.name_of(account):
             commands.append(raft_pb2.Command(set_name=raft_pb2.SetName(account_number=account, name=customer.name)))
         if self._two_persons.of_later_pin(account):  # who chooses the ID chooses what resets the PIN

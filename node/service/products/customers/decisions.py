@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from node.ledger.statuses import PaymentStatus
 from node.service.accounts.blocks import account_of
-from node.service.accounts.customer_records import Answer, Customer, Record, encoded, read
+from node.service.accounts.customer_records import ANSWER, CUSTOMER, Answer
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.codec import id_from_bytes
@@ -30,7 +30,7 @@ ID_USED = Answer(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
 
 class Decision(Struct, frozen=True):
     answer: Answer
-    records: Sequence[tuple[str | int, Record]] = ()  # with their keys
+    records: Sequence[raft_pb2.Command] = ()  # from RecordType.command; logged after the other commands
     commands: Sequence[raft_pb2.Command] = ()  # those without a request id get one
 
 
@@ -51,11 +51,6 @@ def refused(status: int) -> Decision:
     return Decision(Answer(status))
 
 
-def putting(key: str | int, record: Record, author: str = AUTHOR) -> raft_pb2.Command:
-    put = raft_pb2.PutDocument(kind=record.KIND, key=str(key), body=encoded(record), author=author)
-    return raft_pb2.Command(put_document=put)
-
-
 class DecisionLog:
     def __init__(self, view: LedgerView, admission: Admission, guard: Guard) -> None:
         self._view, self._admission, self._guard = view, admission, guard
@@ -68,21 +63,20 @@ class DecisionLog:
         return self._view.key_ring.as_before(partial(fingerprint_under, request), self.first_answer)
 
     def first_answer(self, fingerprint: Fingerprint) -> Answer | None:
-        first = read(self._view.store, Answer, fingerprint.key.hex())
+        first = ANSWER.read(self._view.store, fingerprint.key)
         return first if first is None or first.content == fingerprint.content else ID_USED
 
     async def answer(self, fingerprint: Fingerprint, decision: Decision) -> Answer:
         """Once the log has it; what changes nothing is not logged. Raises a ServiceError."""
         if decision.records or decision.commands:
             kept = replace(decision.answer, content=fingerprint.content, answer_time_ns=self._view.time_ns())
-            await self.write(
-                fingerprint.key, replace(decision, records=[*decision.records, (fingerprint.key.hex(), kept)])
-            )
+            records = [*decision.records, ANSWER.command(fingerprint.key, kept)]
+            await self.write(fingerprint.key, replace(decision, records=records))
         return decision.answer
 
     async def write(self, seed: bytes, decision: Decision) -> None:
         """`seed`: what the commands' ids follow from."""
-        commands = [*decision.commands, *(putting(key, record) for key, record in decision.records)]
+        commands = [*decision.commands, *decision.records]
         for number, command in enumerate(commands):
             command.request_id = command.request_id or keyed_hash(self._view.pin_key, seed, b"command %d" % number)
         subjects = {_subject(command) for command in commands} - {0}
@@ -95,4 +89,4 @@ def _subject(command: raft_pb2.Command) -> tuple[str, str] | int:
     if not command.HasField("put_document"):
         return account_of(command)
     put = command.put_document
-    return int(put.key) if put.kind == Customer.KIND else (put.kind, put.key)
+    return int(put.key) if put.kind == CUSTOMER.name else (put.kind, put.key)

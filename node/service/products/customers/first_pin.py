@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.currencies import CURRENCIES
-from node.service.accounts.customer_records import Answer, Registration
+from node.service.accounts.customer_records import CUSTOMER, REGISTRATION, Answer, Registration
 from node.service.limits import ID_TRIES_MAX
 from node.service.payments.order import OK
 from node.service.products.customers.decisions import Decision, refused
@@ -25,17 +25,17 @@ def check_id_number(standings: Standings, phone: Phone, waiting: Registration, i
     if waiting.wrong_tries >= ID_TRIES_MAX:
         return refused(CustomerStatus.ID_TRIES_USED_UP)
     if wrong := wrong_id_number(waiting.customer, id_number, waiting.wrong_tries):
-        return Decision(wrong, [(phone.key, replace(waiting, wrong_tries=waiting.wrong_tries + 1))])
+        return Decision(wrong, [REGISTRATION.command(phone.key, replace(waiting, wrong_tries=waiting.wrong_tries + 1))])
     view = standings.view
     grant = grant_of(view.pin_key, Purpose.FIRST, waiting.customer.registration_id, view.time_ns())
-    return Decision(Answer(OK, grant=grant), [(phone.key, waiting)])
+    return Decision(Answer(OK, grant=grant), [REGISTRATION.command(phone.key, waiting)])
 
 
 def cancel(standings: Standings, phone: Phone) -> Decision:
     waiting = standings.registration(phone)
     if waiting is None:
         return refused(CustomerStatus.NOTHING_TO_CANCEL)
-    return Decision(Answer(OK), [(phone.key, replace(waiting, expire_time_ns=0))])
+    return Decision(Answer(OK), [REGISTRATION.command(phone.key, replace(waiting, expire_time_ns=0))])
 
 
 def open_account(standings: Standings, phone: Phone, permit: Permit) -> Decision:
@@ -57,7 +57,11 @@ def open_account(standings: Standings, phone: Phone, permit: Permit) -> Decision
     )
     command = raft_pb2.Command(request_id=customer.registration_id, create_account=new)
     # The registration is written as it is, so that none replaces or cancels it meanwhile.
-    return Decision(Answer(OK), [standings.with_claim(phone.currency, customer), (phone.key, waiting)], [command])
+    return Decision(
+        Answer(OK),
+        [standings.with_claim(phone.currency, customer), REGISTRATION.command(phone.key, waiting)],
+        [command],
+    )
 
 
 def finish(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Decision:
@@ -68,7 +72,11 @@ def finish(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Deci
     if waiting.customer.language:
         language = raft_pb2.SetLanguage(account_number=phone.account, language=waiting.customer.language)
         commands.append(raft_pb2.Command(set_language=language))
-    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_OPENED), [(phone.account, waiting.customer)], commands)
+    return Decision(
+        with_notice(phone, feed_pb2.ACCOUNT_CHANGE_OPENED),
+        [CUSTOMER.command(phone.account, waiting.customer)],
+        commands,
+    )
 
 
 def _permitted(standings: Standings, phone: Phone, permit: Permit) -> Registration | None:

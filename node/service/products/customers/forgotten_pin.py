@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from node.ledger.columns import AccountKind, Column
 from node.ledger.tiers import NS
 from node.service.accounts import blocks
-from node.service.accounts.customer_records import Answer, Customer, Notice, PinReset
+from node.service.accounts.customer_records import PIN_RESET, Answer, Customer, Notice, PinReset
 from node.service.limits import ID_TRIES_MAX
 from node.service.payments.order import OK
 from node.service.products.customers.decisions import Decision, refused
@@ -29,10 +29,10 @@ def check_id_number(standings: Standings, phone: Phone, id_number: str) -> Decis
     if reset.wrong_tries >= ID_TRIES_MAX:
         return refused(CustomerStatus.ID_TRIES_USED_UP)
     if wrong := wrong_id_number(customer, id_number, reset.wrong_tries):
-        return Decision(wrong, [(account, replace(reset, wrong_tries=reset.wrong_tries + 1))])
+        return Decision(wrong, [PIN_RESET.command(account, replace(reset, wrong_tries=reset.wrong_tries + 1))])
     answer = _to_right_number(standings, phone, reset)
     ready_time_ns = reset.ready_time_ns or answer.reset_ready_time_ns
-    return Decision(answer, [(account, replace(reset, wrong_tries=0, ready_time_ns=ready_time_ns))])
+    return Decision(answer, [PIN_RESET.command(account, replace(reset, wrong_tries=0, ready_time_ns=ready_time_ns))])
 
 
 def _to_right_number(standings: Standings, phone: Phone, reset: PinReset) -> Answer:
@@ -51,14 +51,16 @@ def cancel(standings: Standings, phone: Phone) -> Decision:
     if reset is None or not reset.ready_time_ns:
         return refused(CustomerStatus.NOTHING_TO_CANCEL)
     cancelled = replace(reset, ready_time_ns=0, cancel_time_ns=standings.view.time_ns())
-    return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_RESET_CANCELLED), [(phone.account, cancelled)])
+    return Decision(
+        with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_RESET_CANCELLED), [PIN_RESET.command(phone.account, cancelled)]
+    )
 
 
 def finish(standings: Standings, phone: Phone, permit: Permit, pin: str) -> Decision:
     reset = standings.reset(phone.account) if _who_may_reset(standings, phone) else None
     if reset is None or not permit.rests_on(standings.view.key_ring, _basis(reset)):
         return refused(CustomerStatus.PERMIT_NOT_VALID)
-    ended = (phone.account, replace(reset, ready_time_ns=0))
+    ended = PIN_RESET.command(phone.account, replace(reset, ready_time_ns=0))
     return Decision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED), [ended], [setting(standings, phone, pin)])
 
 

@@ -14,7 +14,16 @@ from kibubu_client.phones import country_of, region_of
 from node.ledger.columns import AccountKind, Column
 from node.ledger.statuses import PaymentStatus
 from node.service.accounts.blocks import SHUT
-from node.service.accounts.customer_records import Answer, Customer, Identity, Notice, Registration, Tally, read
+from node.service.accounts.customer_records import (
+    REGISTRATION,
+    TALLY,
+    Answer,
+    Customer,
+    Identity,
+    Notice,
+    Registration,
+    Tally,
+)
 from node.service.accounts.identity import age_years, read_birth_date, read_id_number, read_name
 from node.service.limits import PHONE_REGISTRATIONS_DAY_MAX, REGISTRATION_DAYS
 from node.service.payments.order import OK
@@ -58,12 +67,12 @@ class Application:
         tallies = [(key, self._counted(key), day_max) for key, day_max in self._day_maxima().items()]
         if any(tally.count > day_max for _, tally, day_max in tallies):
             return Decision(Answer(CustomerStatus.TOO_MANY_REGISTRATIONS))
-        counted, customer = [(key, tally) for key, tally, _ in tallies], self._customer(registration_id)
+        counted, customer = [TALLY.command(key, tally) for key, tally, _ in tallies], self._customer(registration_id)
         if self._standings.id_is_used(self._phone.currency, customer):
             # It counts, or this would be the way to ask of every ID whether it is a customer's.
             return Decision(Answer(CustomerStatus.ID_USED_BEFORE), counted)
         waiting = Registration(customer, customer.register_time_ns + REGISTRATION_DAYS * DAY_NS)
-        return Decision(self._accepted(waiting), [*counted, (self._phone.key, waiting)])
+        return Decision(self._accepted(waiting), [*counted, REGISTRATION.command(self._phone.key, waiting)])
 
     def _of_registrar(self) -> int:
         by_agent = bool(self._agent or self._request.agent_msisdn)
@@ -118,7 +127,7 @@ class Application:
         }
 
     def _counted(self, key: str) -> Tally:
-        day, before = self._standings.today(self._phone.currency).toordinal(), read(self._standings.store, Tally, key)
+        day, before = self._standings.today(self._phone.currency).toordinal(), TALLY.read(self._standings.store, key)
         return Tally(day, before.count + 1 if before is not None and before.day == day else 1)
 
     def _customer(self, registration_id: bytes) -> Customer:

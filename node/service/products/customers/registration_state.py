@@ -6,6 +6,7 @@ from __future__ import annotations
 from datetime import date
 
 from kibubu.customers.v1 import customers_pb2
+from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -16,7 +17,18 @@ from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import SIM_SHIFT
 from node.service.accounts import blocks
 from node.service.accounts.blocks import SHUT
-from node.service.accounts.customer_records import Claim, Customer, IdClaims, Identity, PinReset, Registration, read
+from node.service.accounts.customer_records import (
+    CUSTOMER,
+    ID_CLAIMS,
+    PIN_RESET,
+    REGISTRATION,
+    Claim,
+    Customer,
+    IdClaims,
+    Identity,
+    PinReset,
+    Registration,
+)
 from node.service.accounts.customer_settings import NOTHING_OFFERED, CustomerSettings
 from node.service.limits import ID_TRIES_MAX, RESET_BARRED_DAYS, RESET_READY_DAYS
 from node.service.payments.usage import usage_of
@@ -97,7 +109,7 @@ class Standings:
 
     def registration(self, phone: Phone) -> Registration | None:
         """That waits for this phone's first PIN: also one whose account was opened just before a leader was lost."""
-        waiting = read(self.store, Registration, phone.key)
+        waiting = REGISTRATION.read(self.store, phone.key)
         if waiting is None:
             return None
         opened = self.store.remembered(waiting.customer.registration_id)
@@ -111,7 +123,7 @@ class Standings:
 
     def reset(self, account: int) -> PinReset | None:
         """Of the present PIN and ID. One that nobody finished lapses, or the next thief would not have to wait."""
-        reset = read(self.store, PinReset, account)
+        reset = PIN_RESET.read(self.store, account)
         if reset is None or reset.pin_set_ns != self.column(account, Column.PIN_SET_NS):
             return None
         customer = self.customer(account)
@@ -121,7 +133,7 @@ class Standings:
         return replace(reset, ready_time_ns=0) if has_lapsed else reset
 
     def customer(self, account: int) -> Customer | None:
-        return read(self.store, Customer, account)
+        return CUSTOMER.read(self.store, account)
 
     def id_is_used(self, currency: str, customer: Customer, *, but_by: int = 0) -> bool:
         """An ID that was only typed does not keep out the person who shows it."""
@@ -129,13 +141,14 @@ class Standings:
         holders = {self._holder(one) for one in claims if one.id_was_seen or not customer.id_was_seen}
         return bool(holders - {0, but_by})
 
-    def with_claim(self, currency: str, customer: Customer, account: int = 0) -> tuple[str, IdClaims]:
-        """The record by which this customer's ID is found, and its key."""
+    def with_claim(self, currency: str, customer: Customer, account: int = 0) -> raft_pb2.Command:
+        """Return the command that makes this customer findable by their ID."""
         claim = Claim(customer.registration_id, customer.id_was_seen, account)
-        return customer.identity.key(currency), IdClaims((*self._claims(currency, customer.identity), claim))
+        claims = IdClaims((*self._claims(currency, customer.identity), claim))
+        return ID_CLAIMS.command(customer.identity.key(currency), claims)
 
     def _claims(self, currency: str, identity: Identity) -> tuple[Claim, ...]:
-        return (read(self.store, IdClaims, identity.key(currency)) or IdClaims()).claims
+        return ID_CLAIMS.read_or_empty(self.store, identity.key(currency)).claims
 
     def _holder(self, claim: Claim) -> int:
         """0 = the account is closed, was never opened, or has another record by now."""

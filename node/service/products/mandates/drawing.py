@@ -19,8 +19,10 @@ from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.products.mandates.store import ConsentBook, is_held_by
 from node.service.products.mandates.terms import last_due_day
+from node.service.records.codecs import BYTES, TEXT_KEY
+from node.service.records.record_type import RecordType
 
-_WRONG_CODES = "consent-wrong-codes"  # a version for each
+_WRONG_CODES = RecordType("consent-wrong-codes", TEXT_KEY, BYTES)  # the version counts the wrong codes
 _HOUR_S = 3_600
 
 
@@ -100,7 +102,7 @@ def _by_code(book: ConsentBook, key: Key, code: str, payer: int) -> StoredConsen
     other shops. All that name no payer count together."""
     hour, second = divmod(book.draft.now_ns // NS, _HOUR_S)
     tally_key = f"{key.business}/{payer}/{hour}"
-    if book.draft.newest(_WRONG_CODES, tally_key)[0] >= WRONG_CODES_HOUR_MAX:
+    if book.draft.version(_WRONG_CODES, tally_key) >= WRONG_CODES_HOUR_MAX:
         raise RefusedError(REASON_RATE_LIMITED, "code", "too many were wrong", retry_after_s=_HOUR_S - second)
     stored = book.by_code(code)
     if stored is None or payer not in (0, stored.consent.account.account_number):

@@ -10,7 +10,6 @@ from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_INVALID, REASON_NOT_FOUND
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ, Key
 
-from node.ledger.history import Document
 from node.service.api_keys.limits import BUSINESS_FORM
 from node.service.operations import paging, parties
 from node.service.operations.draft import Draft
@@ -19,6 +18,7 @@ from node.service.operations.refusals import RefusedError
 from node.service.payments.view import LedgerView
 from node.service.products.mandates.orders import require_rights
 from node.service.products.mandates.store import OF_BUSINESS, OPEN, ConsentBook, is_held_by
+from node.service.records.record_type import RecordVersion
 from node.storage.books.ledger_store import LedgerStore
 
 PAGE_CONSENTS_MAX = 500  # how many one page examines
@@ -40,7 +40,7 @@ class BusinessConsents:
         book, response = ConsentBook(self._view), pb.ListBusinessConsentsResponse()
         entries = list(islice(_entries(self._view.store, business, request.page_token), PAGE_CONSENTS_MAX))
         async for entry in paging.paced(entries):
-            stored = book.find(entry.body.decode())
+            stored = book.find(entry.value)
             if stored is not None and (key is None or is_held_by(key, stored)):
                 consent = book.described(stored)
                 if request.kind in (0, consent.kind) and (not request.states or consent.state in request.states):
@@ -66,7 +66,7 @@ class BusinessConsents:
         return await self._operations.write(change)
 
 
-def _entries(store: LedgerStore, business: str, page_token: str) -> Iterator[Document]:
+def _entries(store: LedgerStore, business: str, page_token: str) -> Iterator[RecordVersion[str]]:
     """Walks the business's lists after the token. There is one list for each customer and kind, newest first."""
     prefix = after_key = f"{business}/"
     if page_token:
@@ -74,16 +74,15 @@ def _entries(store: LedgerStore, business: str, page_token: str) -> Iterator[Doc
             raise RefusedError(REASON_INVALID, "page_token", "must be the token of the previous page")
         after_key = prefix + place[1]
         yield from _older(store, after_key, int(place[2]))
-    while lists := store.documents(OF_BUSINESS, after_key):
+    for lists in OF_BUSINESS.pages(store, after_key):
         for newest in lists:
             if not newest.key.startswith(prefix):
                 return
             yield newest
             yield from _older(store, newest.key, newest.version)
-        after_key = lists[-1].key
 
 
-def _older(store: LedgerStore, key: str, version: int) -> Iterator[Document]:
-    while version > 1 and (page := store.document_versions(OF_BUSINESS, key, version)):
+def _older(store: LedgerStore, key: str, version: int) -> Iterator[RecordVersion[str]]:
+    while version > 1 and (page := OF_BUSINESS.versions(store, key, version)):
         yield from page
         version = page[-1].version

@@ -5,14 +5,10 @@ from __future__ import annotations
 from kibubu.business.v1.accounts_pb2 import StoredConsent
 from kibubu.feed.v1.feed_pb2 import ConsentEvent
 
-from node.service.operations import records
 from node.service.payments.view import LedgerView
 
-CONSENT = records.KINDS[StoredConsent]
 
-
-def consent_notice(body: bytes, view: LedgerView) -> ConsentEvent | None:
-    stored = records.decoded(StoredConsent, body)
+def consent_notice(stored: StoredConsent, view: LedgerView) -> ConsentEvent | None:
     if not stored.HasField("notice"):
         return None
     account, parties = stored.consent.account.account_number, view.parties

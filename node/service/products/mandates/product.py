@@ -10,9 +10,10 @@ from node.service.operations.account_lookup import Delegation
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts, Notification, Product, Service
 from node.service.products.mandates.lookup import account_of_consent, link_allows_reading
-from node.service.products.mandates.notices import CONSENT, consent_notice
+from node.service.products.mandates.notices import consent_notice
 from node.service.products.mandates.orders import AskConsentKind, ChangeConsentKind
 from node.service.products.mandates.servicer import ConsentsServicer
+from node.service.products.mandates.store import CONSENT
 from node.service.rpc.roles import ALL_METHODS
 
 
@@ -21,12 +22,12 @@ def _servicer(parts: NodeParts) -> ConsentsServicer:
 
 
 def _event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
-    notice = consent_notice(put.body, view)
+    notice = consent_notice(CONSENT.decode(put.body), view)
     return feed_pb2.Event(consent=notice) if notice is not None else None
 
 
 PRODUCT = Product(
-    notifications=[Notification(CONSENT, _event, rank=2)],
+    notifications=[Notification(CONSENT.name, _event, rank=2)],
     services=[Service(consents_pb2_grpc.add_ConsentsServiceServicer_to_server, _servicer)],
     permissions={"kibubu.consents.v1.ConsentsService": {ALL_METHODS: {"operator", "edge"}}},
     api_orders=lambda parts: {

@@ -17,16 +17,22 @@ from kibubu.consents.v1 import consents_pb2 as pb
 from kibubu_process.country_clock import clock_of
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
-from node.service.operations import records
 from node.service.operations.draft import Draft
 from node.service.operations.parties import own_account
 from node.service.operations.refusals import RefusedError
+from node.service.operations.stored import id_in
 from node.service.payments.view import LedgerView
 from node.service.products.mandates.terms import first_due_date
+from node.service.records.codecs import NUMBER_KEY, TEXT, TEXT_KEY, versioned_proto
+from node.service.records.record_type import RecordType
 from node.service.settings.key_ring import keyed_hash
 
-OF_BUSINESS = "consents-of-business"  # a version for each consent
-_BY_CODE, _BY_NUMBER = "consent-by-code", "consent-by-number"
+CONSENT = RecordType("consent", TEXT_KEY, versioned_proto(StoredConsent))  # by consent ID
+_OF_PHONE = RecordType("consents-of-phone", NUMBER_KEY, versioned_proto(StoredPhoneConsents))
+# These indexes hold consent IDs.
+OF_BUSINESS = RecordType("consents-of-business", TEXT_KEY, TEXT)  # by business_key, with a version for each consent
+_BY_CODE = RecordType("consent-by-code", TEXT_KEY, TEXT)
+_BY_NUMBER = RecordType("consent-by-number", TEXT_KEY, TEXT)
 CODE_DIGITS = 12
 _NUMBER_BEFORE_FIRST = 100  # above every key that turns a phone's page
 IN_FORCE = (pb.CONSENT_STATE_ACTIVE, pb.CONSENT_STATE_PAUSED)
@@ -61,18 +67,15 @@ class ConsentBook:
         self.draft = draft or Draft(view.store, view.time_ns())
 
     def find(self, consent_id: str) -> StoredConsent | None:
-        key = records.id_in(consent_id).hex()
-        return records.read(self.draft, StoredConsent, key) if key else None
+        key = id_in(consent_id).hex()
+        return self.draft.read(CONSENT, key) if key else None
 
     def by_code(self, code: str) -> StoredConsent | None:
         entry = self._view.key_ring.as_before(partial(_code_key, code), partial(self.draft.read, _BY_CODE))
-        return self._through(_BY_CODE, entry)
+        return self.find(self.draft.read_or_empty(_BY_CODE, entry))
 
     def by_number(self, account: int, number: int) -> StoredConsent | None:
-        return self._through(_BY_NUMBER, f"{account}/{number}")
-
-    def _through(self, kind: str, key: str) -> StoredConsent | None:
-        return self.find((self.draft.read(kind, key) or b"").decode())
+        return self.find(self.draft.read_or_empty(_BY_NUMBER, f"{account}/{number}"))
 
     def of_key(self, key: Key, consent_id: str, code: str = "") -> StoredConsent:
         """Raises RefusedError, for another business's as for none."""
@@ -83,11 +86,8 @@ class ConsentBook:
 
     def open_of(self, account: int) -> list[StoredConsent]:
         """Oldest first."""
-        listed = map(self.find, self._of_phone(account).consent_ids)
+        listed = map(self.find, self.draft.read_or_empty(_OF_PHONE, account).consent_ids)
         return [stored for stored in listed if stored is not None and self.state(stored) in OPEN]
-
-    def _of_phone(self, account: int) -> StoredPhoneConsents:
-        return records.read(self.draft, StoredPhoneConsents, str(account)) or StoredPhoneConsents()
 
     def state(self, stored: StoredConsent) -> pb.ConsentState.ValueType:
         consent = stored.consent
@@ -139,7 +139,7 @@ class ConsentBook:
     def reveal(self, stored: StoredConsent, consent: Consent) -> Consent:
         """Adds what only its business gets, and nothing stores with it."""
         consent.code = self.code_of(stored)
-        if (asking := self.draft.operation(records.id_in(consent.consent_id))) is not None:
+        if (asking := self.draft.operation(id_in(consent.consent_id))) is not None:
             consent.dialect, consent.context = asking.dialect, asking.context
         return consent
 
@@ -171,7 +171,7 @@ class ConsentBook:
     # --- in a round -------------------------------------------------------------------------------------------------
 
     def index(self, new: StoredConsent) -> None:
-        consent, consent_id = new.consent, new.consent.consent_id.encode()
+        consent, consent_id = new.consent, new.consent.consent_id
         key = business_key(new.business, consent.account.account_number, consent.kind)
         self.draft.append(OF_BUSINESS, key, consent_id)
         if consent.kind == pb.CONSENT_KIND_CODE:
@@ -182,13 +182,13 @@ class ConsentBook:
     def list_on_phone(self, stored: StoredConsent) -> None:
         """Gives a new request its number, and drops from the list what has ended."""
         account, consent_id = stored.consent.account.account_number, stored.consent.consent_id
-        listed = self._of_phone(account)
+        listed = self.draft.read_or_empty(_OF_PHONE, account)
         listed.consent_ids[:] = dict.fromkeys([*(one.consent.consent_id for one in self.open_of(account)), consent_id])
         if stored.HasField("request") and not stored.request.number:
             listed.requests += 1
             stored.request.number = _NUMBER_BEFORE_FIRST + listed.requests
-            self.draft.put(_BY_NUMBER, f"{account}/{stored.request.number}", consent_id.encode())
-        records.write(self.draft, str(account), listed)
+            self.draft.put(_BY_NUMBER, f"{account}/{stored.request.number}", consent_id)
+        self.draft.append(_OF_PHONE, account, listed)
 
     def approve(self, stored: StoredConsent) -> None:
         request = stored.request
@@ -216,7 +216,7 @@ class ConsentBook:
         if notice is not None:
             stored.notice.CopyFrom(notice)
         stored.consent.update_time_ns = self.draft.now_ns
-        records.write(self.draft, stored.consent.consent_id, stored)
+        self.draft.append(CONSENT, stored.consent.consent_id, stored)
 
 
 def _code(stored: StoredConsent, pin_key: bytes) -> str:

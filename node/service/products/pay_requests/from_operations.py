@@ -18,12 +18,12 @@ def ask(draft: Draft, requests: PayRequests, operation: Operation) -> None:
     if not draft.claim(list_claim(account)):
         sentence = "another request to this customer is being written; nothing was applied"
         raise RefusedError(REASON_UNAVAILABLE, "payer", sentence, retry_after_s=1)
-    version, body = draft.newest(OPEN, str(account))
-    askers = _others(draft, requests, OpenPayRequests.FromString(body), operation) if body else {}
+    before = draft.read(OPEN, account)
+    askers = _others(draft, requests, before, operation) if before is not None else {}
     askers[operation.operation_id] = operation.business
     listed = OpenPayRequests(pay_request_ids=[*askers], businesses=[*askers.values()])
-    draft.append(OPEN, str(account), listed.SerializeToString())
-    operation.wait, operation.request_number = WAIT_CUSTOMER, version + 1
+    draft.append(OPEN, account, listed)
+    operation.wait, operation.request_number = WAIT_CUSTOMER, draft.version(OPEN, account)
     operation.expire_time_ns = draft.now_ns + (operation.order.pay.expire_s or ANSWER_S_DEFAULT) * NS
 
 

@@ -22,7 +22,6 @@ from node.service.products.pay_requests.requests import (
     PayRequests,
     payment_hash,
     problem_of,
-    put_command,
     request_of,
 )
 
@@ -93,7 +92,7 @@ def _of_operation(
 def _ending(number: int, status: PaymentStatus) -> raft_pb2.Command | None:
     if status in _NO_TRY:
         return None
-    return put_command(derived_id(number, "refused"), REFUSED, f"{number:032x}", b"%d" % status, 0)
+    return REFUSED.put(number, status, request_id=derived_id(number, "refused"), replaces_version=0)
 
 
 def pin_of_merchant(view: LedgerView, request: payments_pb2.PayRequest) -> Order | PaymentStatus:

@@ -7,6 +7,7 @@ from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from node.service.operations import stored
+from node.service.operations.stored import OPERATION
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts, Notification, PaymentType, Product, Service
 from node.service.products.pay_requests import orders
@@ -34,7 +35,7 @@ def _event_of_operation(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2
     """Returns an event only for the first version of an API operation that waits for the customer."""
     if put.replaces_version:
         return None
-    operation = stored.decoded(put.body)
+    operation = OPERATION.decode(put.body)
     return _event(view, request_of(operation)) if operation.request_number and not stored.is_final(operation) else None
 
 
@@ -49,8 +50,8 @@ PRODUCT = Product(
         )
     ],
     notifications=[
-        Notification(REQUEST, lambda view, put: _event(view, payments_pb2.PayRequest.FromString(put.body)), rank=0),
-        Notification(stored.KIND, _event_of_operation, rank=2),
+        Notification(REQUEST.name, lambda view, put: _event(view, REQUEST.decode(put.body)), rank=0),
+        Notification(OPERATION.name, _event_of_operation, rank=2),
     ],
     services=[Service(payments_pb2_grpc.add_PayRequestsServiceServicer_to_server, _servicer)],
     permissions={"kibubu.payments.v1.PayRequestsService": {ALL_METHODS: {"operator", "edge"}}},

@@ -11,6 +11,8 @@ the operation's own id, and a refusal leaves a document in the same log entry.
 
 from __future__ import annotations
 
+from bisect import bisect_left
+
 from kibubu.business.v1.common_pb2 import REASON_EXPIRED
 from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.payments.v1 import payments_pb2
@@ -19,7 +21,6 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu_client.phones import normalised
 from node.ledger import layout
 from node.ledger.columns import AccountKind
-from node.ledger.history import Document
 from node.ledger.records import REFERENCE_BYTES_MAX, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import MERCHANT_KEYS, KindTerms
@@ -29,10 +30,13 @@ from node.service.operations.payment_orders import request_payment_hash
 from node.service.payments.long_references import beginning
 from node.service.payments.view import LedgerView
 from node.service.products.pay_requests.terms import PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL
+from node.service.records.codecs import BYTES_KEY, DECIMAL, ID_KEY, NUMBER_KEY, plain_proto
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import StoredPayment
 
-REQUEST, OPEN, REFUSED = "pay-request", "pay-requests-open", "pay-request-refused"  # kinds of documents
-AUTHOR = "payments"
+REQUEST = RecordType("pay-request", BYTES_KEY, plain_proto(payments_pb2.PayRequest), author="payments")
+OPEN = RecordType("pay-requests-open", NUMBER_KEY, plain_proto(payments_pb2.OpenPayRequests), author="payments")
+REFUSED = RecordType("pay-request-refused", ID_KEY, DECIMAL, author="payments")  # the payment's status
 OPEN_REQUESTS_MAX = 10  # of one customer
 EXPIRE_S_MIN, EXPIRE_S_MAX, EXPIRE_S_DEFAULT = 60, 7 * 24 * 3_600, 24 * 3_600
 _State = payments_pb2.PayRequestState
@@ -106,10 +110,8 @@ class PayRequests:
     def numbered(self, account: int, number: int) -> bytes:
         """The id of a customer's request by its number, "" = there is none: each list ends with the one that it is
         for, and lists are kept for ever."""
-        found = self._store.document_versions(OPEN, str(account), number + 1, 1) if number else []
-        if not found or found[0].version != number:
-            return b""
-        return _ids(found[0])[-1]
+        found = OPEN.versions(self._store, account, number + 1, 1) if number else []
+        return found[0].value.pay_request_ids[-1] if found and found[0].version == number else b""
 
     def find(self, pay_request_id: bytes) -> payments_pb2.PayRequest | None:
         found = self.find_stored(pay_request_id)
@@ -117,9 +119,9 @@ class PayRequests:
 
     def find_stored(self, pay_request_id: bytes) -> payments_pb2.PayRequest | Operation | None:
         """Returns the request as it is stored: by itself, or in the operation that made it."""
-        stored = self._store.document(REQUEST, pay_request_id.hex()) if len(pay_request_id) == 16 else None
+        stored = REQUEST.read(self._store, pay_request_id) if len(pay_request_id) == 16 else None
         if stored is not None:
-            return payments_pb2.PayRequest.FromString(stored.body)
+            return stored
         operation = operations.read(self._store, pay_request_id)
         return operation if operation is not None and operation.request_number else None
 
@@ -129,27 +131,22 @@ class PayRequests:
 
     def open_of(self, account: int) -> list[payments_pb2.PayRequest]:
         """What waits for a customer, oldest first."""
-        listed = self._listed(account)
-        ids = _ids(listed) if listed is not None else []
+        ids = OPEN.read_or_empty(self._store, account).pay_request_ids
         found = [request for one in ids if (request := self.find(one)) is not None]
         return [request for request in found if self.state(request) == _State.PAY_REQUEST_STATE_OPEN]
-
-    def _listed(self, account: int) -> Document | None:
-        return self._store.document(OPEN, str(account))
 
     def commands(self, new: payments_pb2.PayRequest, account: int) -> list[raft_pb2.Command]:
         """The request, and the customer's list with it; the list is refused when another was written meanwhile."""
         request_id = new.pay_request_id
-        listed = self._listed(account)
-        version = listed.version if listed is not None else 0
+        version = OPEN.version(self._store, account)
         new.number = version + 1
         ids = [one.pay_request_id for one in self.open_of(account) if one.pay_request_id != request_id]
-        listing = payments_pb2.OpenPayRequests(pay_request_ids=[*ids, request_id]).SerializeToString()
+        listing = payments_pb2.OpenPayRequests(pay_request_ids=[*ids, request_id])
         stored_as = derived_id(_number(request_id), "asked")
         listed_as = derived_id(_number(request_id), "listed", version)
         return [
-            put_command(stored_as, REQUEST, request_id.hex(), new.SerializeToString(), 0),
-            put_command(listed_as, OPEN, str(account), listing, version),
+            REQUEST.put(request_id, new, request_id=stored_as, replaces_version=0),
+            OPEN.put(account, listing, request_id=listed_as, replaces_version=version),
         ]
 
     # --- what became of it ------------------------------------------------------------------------------------------
@@ -171,8 +168,8 @@ class PayRequests:
 
     def refusal(self, pay_request_id: bytes) -> int:
         """The status with which the customer's answer has ended it unpaid; 0 = none has."""
-        if (refused := self._store.document(REFUSED, pay_request_id.hex())) is not None:
-            return int(refused.body)
+        if (refused := REFUSED.read(self._store, _number(pay_request_id))) is not None:
+            return refused
         declined = self._store.remembered(derived_id(_number(pay_request_id), "declined").to_bytes(16, "big"))
         return PaymentStatus.REQUEST_WAS_DECLINED if declined is not None else 0
 
@@ -195,25 +192,14 @@ class PayRequests:
         if (operation := operations.of_payment(self._store, stored)) is not None:
             return operation.operation_id
         account, wanted = int(stored.record["payer_account"]), int(stored.record["content_hash"])
-        lists = self._store.document_versions(
-            OPEN, str(account), self._lists_before(account, stored.position) + 1, OPEN_REQUESTS_MAX
-        )
-        ids = dict.fromkeys(one for listed in lists for one in reversed(_ids(listed)))
+        versions = range(1, OPEN.version(self._store, account) + 1)
+        before = bisect_left(versions, stored.position, key=lambda one: OPEN.at(self._store, account, one).position)
+        lists = OPEN.versions(self._store, account, before + 1, OPEN_REQUESTS_MAX)
+        ids = dict.fromkeys(one for listed in lists for one in reversed(listed.value.pay_request_ids))
         for request in filter(None, map(self.find, ids)):
             if wanted in (payment_hash(request, 0), payment_hash(request, request.amount_minor)):
                 return request.pay_request_id
         return b""
-
-    def _lists_before(self, account: int, position: int) -> int:
-        """How many lists of a customer there were before this position: their versions count from 1, so they are
-        halved, however many there are."""
-        newest = self._listed(account)
-        low, high = 0, newest.version if newest is not None else 0
-        while low < high:
-            middle = (low + high + 1) // 2
-            (listed,) = self._store.document_versions(OPEN, str(account), middle + 1, 1)
-            low, high = (middle, high) if listed.position < position else (low, middle - 1)
-        return low
 
 
 _OF_HELD = {  # what an analyst's verdict made of it
@@ -263,14 +249,5 @@ def payment_hash(request: payments_pb2.PayRequest, amount_minor: int) -> int:
     )
 
 
-def _ids(listed: Document) -> list[bytes]:
-    return list(payments_pb2.OpenPayRequests.FromString(listed.body).pay_request_ids)
-
-
 def _number(pay_request_id: bytes) -> int:
     return int.from_bytes(pay_request_id, "big")
-
-
-def put_command(number: int, kind: str, key: str, body: bytes, replaces: int) -> raft_pb2.Command:
-    put = raft_pb2.PutDocument(kind=kind, key=key, body=body, author=AUTHOR, replaces_version=replaces)
-    return raft_pb2.Command(request_id=number.to_bytes(16, "big"), put_document=put)

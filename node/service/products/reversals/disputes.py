@@ -8,28 +8,20 @@ import hmac
 from kibubu.raft.v1 import raft_pb2
 
 from node.service.payments.history import id_of
-from node.service.products.pay_requests.requests import put_command
+from node.service.records.codecs import BYTES, ID_KEY
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
-KIND = "reversal-dispute"
+DISPUTE = RecordType("reversal-dispute", ID_KEY, BYTES, author="payments")
 
 
 def command(reversal: StoredPayment, pin_key: bytes) -> raft_pb2.Command:
     """Under an id that who asks the money back cannot foresee, and so cannot use up."""
-    request_id = hmac.digest(pin_key, f"{KIND} {_key(reversal)}".encode(), "sha256")[:16]
-    return put_command(int.from_bytes(request_id, "big"), KIND, _key(reversal), b"", 0)
+    request_id = hmac.digest(pin_key, f"{DISPUTE.name} {id_of(reversal):032x}".encode(), "sha256")[:16]
+    return DISPUTE.put(id_of(reversal), b"", request_id=request_id, replaces_version=0)
 
 
 def time_ns(store: LedgerStore, reversal: StoredPayment) -> int:
     """0 = it is not disputed."""
-    document = store.document(KIND, _key(reversal))
-    return document.timestamp_ns if document is not None else 0
-
-
-def reversal_of(store: LedgerStore, put: raft_pb2.PutDocument) -> StoredPayment | None:
-    """None = the document is no dispute."""
-    return store.lookup_payment(int(put.key, 16)) if put.kind == KIND else None
-
-
-def _key(reversal: StoredPayment) -> str:
-    return f"{id_of(reversal):032x}"
+    dispute = DISPUTE.newest(store, id_of(reversal))
+    return dispute.timestamp_ns if dispute is not None else 0

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from node.payments import reversal_fees
 from node.service.product import Notification, PaymentType, Product, Setting
-from node.service.products.reversals import disputes, orders
+from node.service.products.reversals import orders
+from node.service.products.reversals.disputes import DISPUTE
 from node.service.products.reversals.terms import REFUND, REVERSAL_BY_OPERATOR, REVERSAL_BY_PAYEE, REVERSAL_BY_PAYER
 from node.service.rpc.roles import CARE, FINANCE, STAFF
 
@@ -16,7 +17,7 @@ PRODUCT = Product(
         PaymentType(REFUND, ("Refund given", "Refund received"), orders.reverse),
     ],
     settings=[Setting(reversal_fees.KIND, reversal_fees.check_document)],
-    notifications=[Notification(disputes.KIND, lambda view, put: disputes.reversal_of(view.store, put), rank=1)],
+    notifications=[Notification(DISPUTE.name, lambda view, put: view.store.lookup_payment(int(put.key, 16)), rank=1)],
     permissions={
         "kibubu.review.v1.ReviewService": {
             "ListReversals": STAFF,

@@ -11,9 +11,10 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.tiers import NS
 from node.payments.plan import derived_id
+from node.service.records.codecs import NUMBER_KEY, plain_json
+from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 
-KIND = "wrong_secrets"  # of the document, whose key is the account's number
 FOR_A_VOUCHER_MAX, IN_A_DAY_MAX = 3, 10
 _DAY_NS = 86_400 * NS
 _KEPT_NS = 7 * _DAY_NS  # as long as a voucher lasts
@@ -22,6 +23,9 @@ _KEPT_NS = 7 * _DAY_NS  # as long as a voucher lasts
 class WrongSecret(msgspec.Struct, frozen=True):
     voucher: str  # the payment's ID, in hex
     time_ns: int
+
+
+_WRONG_SECRETS = RecordType("wrong_secrets", NUMBER_KEY, plain_json(list[WrongSecret]))  # by account
 
 
 def is_barred(store: LedgerStore, account: int, voucher_id: int, now_ns: int) -> bool:
@@ -35,11 +39,8 @@ def command(store: LedgerStore, account: int, voucher_id: int, number: int, now_
     """Return the command that counts the voucher's wrong secret of this `number`. The caller must hold the account's
     turn until it is applied."""
     tries = [*_recent(store, account, now_ns), WrongSecret(f"{voucher_id:032x}", now_ns)]
-    put = raft_pb2.PutDocument(kind=KIND, key=str(account), body=msgspec.json.encode(tries), author="kibubu")
-    return raft_pb2.Command(request_id=derived_id(voucher_id, KIND, number).to_bytes(16, "big"), put_document=put)
+    return _WRONG_SECRETS.put(account, tries, request_id=derived_id(voucher_id, _WRONG_SECRETS.name, number))
 
 
 def _recent(store: LedgerStore, account: int, now_ns: int) -> list[WrongSecret]:
-    document = store.document(KIND, str(account))
-    tries = msgspec.json.decode(document.body, type=list[WrongSecret]) if document is not None else []
-    return [one for one in tries if one.time_ns > now_ns - _KEPT_NS]
+    return [one for one in _WRONG_SECRETS.read_or_empty(store, account) if one.time_ns > now_ns - _KEPT_NS]

@@ -13,7 +13,7 @@ from kibubu.raft.v1.raft_pb2 import AccountHandle, AddHandle, Command
 
 from api_edge.fields import time_text
 from node.ledger.columns import AccountKind
-from node.service.operations import stored
+from node.service.operations.stored import OPERATION
 from tests.api_edge.dialects.gsma.caller import BASE, Caller, ids, named, patch, payment
 from tests.api_edge.running import auth_of
 from tests.api_edge.shop import Shop
@@ -81,7 +81,7 @@ async def test_a_key_without_the_right_stores_no_failed_operation(gsma: Caller) 
     ]
     for key, path, body in requests:
         assert (await gsma.refusal("POST", path, body, auth=key))[0] == 401, path
-    assert api.town.node.store.documents(stored.KIND) == []
+    assert api.town.node.store.documents(OPERATION.name) == []
 
 
 async def test_a_key_that_only_collects_gets_a_quotation_for_a_customers_transfer_abroad(gsma: Caller) -> None:

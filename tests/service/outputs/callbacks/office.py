@@ -15,7 +15,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind
 from node.service.api_keys.keys import Keys
-from node.service.operations import stored
+from node.service.operations.stored import OPERATION
 from node.service.outputs.callbacks.wiring import Callbacks
 from node.service.rpc.guard import Guard
 from node.service.rpc.read_barrier import ReadBarrier
@@ -66,7 +66,9 @@ class Office:
             Operation(callback_url=url, **usual | {"operation_id": os.urandom(16)} | changes) for _ in range(count)
         ]
         puts = [
-            raft_pb2.PutDocument(kind=stored.KIND, key=one.operation_id.hex(), body=one.SerializeToString(), author="k")
+            raft_pb2.PutDocument(
+                kind=OPERATION.name, key=one.operation_id.hex(), body=one.SerializeToString(), author="k"
+            )
             for one in operations
         ]
         self.town.commands([raft_pb2.Command(put_document=put) for put in puts])

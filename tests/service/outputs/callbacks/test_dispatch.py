@@ -59,7 +59,7 @@ async def test_a_leader_that_dies_in_the_middle_of_an_entry_loses_and_doubles_no
     office.callbacks.dispatch().look()
     await office.node.until_waiting()
     office.node.lose_next(but_apply=is_applied)
-    assert (0 < records.OUTBOX.read(office.store, "shop").deliveries < len(ids)) == is_applied
+    assert (0 < records.OUTBOX.read_or_empty(office.store, "shop").deliveries < len(ids)) == is_applied
     office.node.immediate = True
     await office.change_leader()
     assert [parcel.event.operation.operation_id for parcel in await office.drain()] == ids
@@ -88,7 +88,7 @@ async def test_whatever_happens_in_whatever_order_all_arrive_and_the_queues_end_
                 office.pass_time(draw.choice((1, 10, 100)))
     office.pass_time(max(limits.PAUSES_S))
     assert arrived | {one.event.operation.operation_id for one in await office.drain()} == set(ids)
-    outbox = records.OUTBOX.read(office.store, "shop")
+    outbox = records.OUTBOX.read_or_empty(office.store, "shop")
     assert (outbox.deliveries, outbox.pending, list(outbox.spans)) == (len(ids), 0, [])
 
 
@@ -149,7 +149,7 @@ async def test_hosts_beyond_the_limit_share_a_queue(office: Office) -> None:
     for host in range(limits.RECEIVERS_MAX + 2):
         office.end_operations(url=f"https://h{host}.example/")
     assert len(await office.claim()) == limits.RECEIVERS_MAX + 2
-    assert len(records.OUTBOX.read(office.store, "shop").spans) == limits.RECEIVERS_MAX + 1
+    assert len(records.OUTBOX.read_or_empty(office.store, "shop").spans) == limits.RECEIVERS_MAX + 1
 
 
 async def test_a_new_leader_reads_as_little_of_a_long_queue_as_of_a_short_one(office: Office) -> None:
@@ -172,7 +172,7 @@ async def test_the_log_is_read_no_faster_than_it_is_written(office: Office, monk
     for _ in range(3):
         office.end_operations()
     await office.catch_up()
-    assert records.OUTBOX.read(office.store, "shop").deliveries == 2
+    assert records.OUTBOX.read_or_empty(office.store, "shop").deliveries == 2
     assert len(await office.drain()) == 3
 
 
@@ -190,7 +190,7 @@ async def test_a_long_run_without_callbacks_is_marked(office: Office, monkeypatc
 
 def test_a_document_of_a_newer_format_is_not_guessed_at() -> None:
     with pytest.raises(ValueError, match="format 2 is that of a newer release"):
-        records.DELIVERY.decoded(b"\2")
+        records.DELIVERY.decode(b"\2")
 
 
 async def test_a_receiver_keeps_the_window_that_it_has_used_when_its_queue_empties(office: Office) -> None:

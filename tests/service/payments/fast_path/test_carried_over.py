@@ -158,7 +158,7 @@ async def test_a_second_guess_that_waited_behind_a_wrong_one_does_not_count(ways
     customer = customer_records.Customer(
         b"r", "", "W K", customer_records.Identity("passport", "AK345678X", "1990-01-01"), 0, 0
     )
-    ways.town.document("customer", str(ways.me.account), customer_records.encoded(customer))
+    ways.town.document("customer", str(ways.me.account), customer_records.CUSTOMER.encode(customer))
     ways.sidecar.decision, ways.sidecar.would_ask = FraudDecision.HOLD, True
     asked = [{"payment_id": raw(number), "question_max": Question.ID_DIGITS} for number in (1, 2)]
     assert [(await ways.pay(**one))[1] for one in asked] == ["payment_challenged"] * 2

@@ -97,7 +97,7 @@ async def test_a_biller_that_is_saved_needs_notes_or_validates(ways: Ways) -> No
     ways.pipeline.payee_check = PickyPayee(ways.till.account)
     assert await ways.pay(kind=p.PAYMENT_KIND_PAY_TILL, payee=ways.till.number) == (STAGES, "provider_refused")
     assert await ways.pay(**bill(ways)) == OK
-    ways.town.document(BILLS, str(ways.paybill.account), b"x")
+    ways.town.document(BILLS.name, str(ways.paybill.account), b"x")
     assert await ways.pay(**bill(ways)) == (STAGES, "ok")
 
 
@@ -287,7 +287,7 @@ async def test_a_proof_that_was_asked_for_and_not_given(ways: Ways) -> None:
     customer = customer_records.Customer(
         b"r", "", "W K", customer_records.Identity("passport", "AK345678X", "1990-01-01"), 0, 0
     )
-    ways.town.document("customer", str(ways.me.account), customer_records.encoded(customer))
+    ways.town.document("customer", str(ways.me.account), customer_records.CUSTOMER.encode(customer))
     for verdict in ((FraudDecision.HOLD, True), (FraudDecision.ALLOW, False)):
         ways.sidecar.decision, ways.sidecar.would_ask = verdict
         assert await ways.pay(question_max=Question.ID_DIGITS) == (STOPPED, "payment_challenged")

@@ -183,7 +183,7 @@ async def test_only_what_is_traced_leaves_the_columns(street: Street) -> None:
 async def test_the_payment_of_a_presented_bill_is_noted(street: Street) -> None:
     town, (biller,) = street.town, street.town.parties([AccountKind.PAYBILL])
     key = bill_key(biller.account, b"A17")
-    town.document(BILLS, str(biller.account), b"x")
-    town.document(BILL, key, b"x")
+    town.document(BILLS.name, str(biller.account), b"x")
+    town.document(BILL.name, key, b"x")
     await street.call(street.request(7, kind=p.PAYMENT_KIND_PAY_BILL, payee=biller.number, reference="A17"))
-    assert town.node.store.document(PAYMENTS, key).body == raw(7)
+    assert town.node.store.document(PAYMENTS.name, key).body == raw(7)

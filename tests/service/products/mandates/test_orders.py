@@ -11,7 +11,7 @@ from kibubu.consents.v1 import consents_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
 from node.service import limits
-from node.service.operations import records
+from node.service.products.mandates.store import CONSENT
 from tests.service.one_node import raw
 from tests.service.operations.instruments import CODE, approve, asking, granted, notices, numbers, order, phone
 from tests.service.operations.shop import Shop, ending, named, pay
@@ -116,6 +116,6 @@ async def test_asking_needs_the_right_and_an_own_payee(shop: Shop) -> None:
 
 
 def test_a_newer_format_is_not_guessed_at() -> None:
-    newer = accounts_pb2.StoredConsent(format=records.FORMAT + 1).SerializeToString()
+    newer = accounts_pb2.StoredConsent(format=CONSENT.codec.format_version + 1).SerializeToString()
     with pytest.raises(ValueError, match="newer release"):
-        records.decoded(accounts_pb2.StoredConsent, newer)
+        CONSENT.decode(newer)
