@@ -41,7 +41,7 @@ _PAGE = 1_000
 _PENDING = 2
 _UNKNOWN, _BUSY = "We do not know yet", "The service is busy"  # of the edge's screens: dial again
 _QUESTION = "0 Do not pay"
-_DIGITS_OF_PAYEE, _DIGITS_OF_ANOTHER = "number that you pay?", "number you paid long ago"
+_DIGITS_OF_PAYEE, _DIGITS_OF_ANOTHER = "number you are paying.", "number you paid long ago"
 Moved = tuple[str, str, int]  # payer, payee, amount in minor units
 
 

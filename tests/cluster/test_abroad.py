@@ -75,7 +75,7 @@ async def test_it_arrives_as_promised_once_and_both_phones_read_of_it(
     phone = wire(msisdn=payer, session=secrets.token_hex(8))
     async with connected(cluster) as client:
         shown = await phone.journey(client, "12", f"+{payee}", "1000")
-        assert shown.text.startswith(f"Send KES 1,000.00 to Nakato +{payee}? Gets UGX 28,450, rate 28.45, until "), (
+        assert shown.text.startswith(f"Send KES 1,000.00 to Nakato +{payee}? They get UGX 28,450 (rate 28.45 until "), (
             shown.text
         )
         rate("20", 300)  # what was promised is kept
@@ -104,7 +104,7 @@ async def test_a_rate_that_ran_out_is_never_paid(
         for phone, payee in sends:
             anew = await phone.type(client, DEMO_PIN)
             assert anew.text.startswith(
-                f"{texts.RATE_CHANGED}\nSend KES 1,000.00 to Nakato +{payee}? Gets UGX 29,000, rate 29, "
+                f"{texts.RATE_CHANGED}\nSend KES 1,000.00 to Nakato +{payee}? They get UGX 29,000 (rate 29 "
             )
             assert (balance_minor(operator, phone.msisdn), ugx(operator, payee)) == (1_000_000, 0)
             await asyncio.sleep(1.1)  # a PIN that comes sooner is the gateway's retry: nobody reads so fast
@@ -119,8 +119,8 @@ async def test_a_country_without_a_rate_and_a_number_without_an_account(
 ) -> None:
     payer = customer()
     async with connected(cluster) as client:
-        for number, told in (("+256772999999", "No customer abroad has this number."),
-                             ("+255754000001", "No customer abroad has this number.")):  # fmt: skip
+        for number, told in (("+256772999999", "This number abroad is not registered."),
+                             ("+255754000001", "This number abroad is not registered.")):  # fmt: skip
             phone = AfricasTalking(msisdn=payer, session=secrets.token_hex(8))
             assert (
                 await phone.journey(client, "12", number, "1000")

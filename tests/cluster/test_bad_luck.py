@@ -128,7 +128,8 @@ def test_two_phones_drain_one_account(cluster: Layout, operator: Caller, custome
         screens = list(both.map(draw, range(12)))
     sent = sum(screen.startswith("END Sent KES 2,000.00") for screen in screens)
     poor = sum(
-        screen == "END You have 1,868.00. This costs 2,033.00 with its fee. Nothing was paid." for screen in screens
+        screen == "END Insufficient balance. You need 2,033.00 with the fee and have 1,868.00. Nothing was paid."
+        for screen in screens
     )
     assert (sent, poor) == (4, 8), screens
     received = balance_minor(operator, first) + balance_minor(operator, second) - 2_000_000
@@ -148,9 +149,9 @@ def test_a_reversal_raced_with_the_receivers_cash_out(
     way = -1 if order == "cash first" else 1
     with ThreadPoolExecutor(2 if order.startswith("race") else 1) as both:
         told = list(both.map(lambda step: dial_now(cluster, *step, session()), steps[::way]))[::way]
-    reserved = told[0].startswith("END The money is reserved.")
+    reserved = told[0].startswith("END Reversal requested.")
     left_minor = balance_minor(operator, receiver)
-    if told[1].startswith("END Take KES 900.00 in cash"):
+    if told[1].startswith("END Collect KES 900.00 in cash"):
         assert left_minor < 10_000
         assert find_account(operator, receiver).available_minor == (0 if reserved else left_minor), told
     else:
@@ -158,7 +159,7 @@ def test_a_reversal_raced_with_the_receivers_cash_out(
         assert left_minor == 100_000
         assert find_account(operator, receiver).available_minor < 10_000
     again = dial_now(cluster, receiver, f"7*{AGENT}*900*{DEMO_PIN}", session())
-    assert not again.startswith("END Take"), (told, again)
+    assert not again.startswith("END Collect"), (told, again)
 
 
 def test_numbers_in_every_form_reach_the_same_account(cluster: Layout, operator: Caller, customer: Customer) -> None:
@@ -168,7 +169,7 @@ def test_numbers_in_every_form_reach_the_same_account(cluster: Layout, operator:
         shown = dial_now(cluster, payer, f"1*{form}*100", session())
         assert shown.startswith(f"CON Send KES 100.00 to Njeri 0{national}?"), (form, shown)
     foreign = dial_now(cluster, payer, "1*+256772000001*100", session())
-    assert foreign.startswith("CON Send KES 100.00 to Nakato +256772000001? Gets UGX")
+    assert foreign.startswith("CON Send KES 100.00 to Nakato +256772000001? They get UGX")
 
 
 @pytest.mark.parametrize("amount", ["1.000", "USD 100", "10 00", "1e3", "-5", "0.00", "0.001", "abc", "١٠٠", "9" * 12])
@@ -177,7 +178,7 @@ def test_what_is_no_amount_is_asked_for_again(
 ) -> None:
     payer, payee = customer(), customer()
     shown = dial_now(cluster, payer, f"1*{payee}*{amount}", session())
-    assert shown.startswith("CON Amount like 500 or 500.50."), shown
+    assert shown.startswith("CON Invalid amount. Enter e.g. 500 or 500.50."), shown
     assert balance_minor(operator, payer) == 1_000_000
     assert "Send KES 250.50" in dial_now(cluster, payer, f"1*{payee}* 250.5 ", session())
 

@@ -119,7 +119,7 @@ JOURNEYS = {
     "send": (("1", "{payee}", "50", DEMO_PIN), "Sent KES 50.00 to Njeri. Balance 9,950.00.", 995_000),
     "till": (("2", "123456", "30", DEMO_PIN), "Paid KES 30.00 to Mama Mboga.", 997_000),
     "bill": (("3", "888880", "77", "60", DEMO_PIN), "Paid KES 60.00 to Kibubu Power for 77.", 994_000),
-    "airtime": (("4", "1", "20", DEMO_PIN), "Airtime KES 20.00 for ", 998_000),
+    "airtime": (("4", "1", "20", DEMO_PIN), "You bought KES 20.00 airtime for ", 998_000),
     "balance": (("5", DEMO_PIN), "Your balance is KES 10,000.00.", 1_000_000),
 }
 
@@ -141,7 +141,7 @@ def test_it_speaks_every_gateway(gateway: str, phone: Phone, operator: Caller, c
     phone.use(payer, gateway)
     assert f"Send KES 20.00 to Njeri 0{payee[3:]}?" in phone.dial(f"*384*100*1*{payee}*20#")
     phone.click("#drop")
-    assert phone.dial("*384*100#").startswith("Not paid yet: KES 20.00 to Njeri.\n99 Go on\n")
+    assert phone.dial("*384*100#").startswith("Not paid yet: KES 20.00 to Njeri.\n99 Continue\n")
     phone.send("99")
     assert phone.send(DEMO_PIN).startswith("Sent KES 20.00 to Njeri.")
     assert balance_minor(operator, payee) == 1_002_000
@@ -190,11 +190,13 @@ def test_another_code_and_letters(phone: Phone, customer: Customer) -> None:
 
 
 def test_an_agent_a_shop_and_a_phone_without_an_account(phone: Phone, browser: Chrome) -> None:
-    for nth, first in ((3, "Kibubu\n10 Agent\n"), (4, "Kibubu\n11 Business\n"), (5, "You have no Kibubu account yet.")):
+    for nth, item in ((3, "\n10 Agent\n"), (4, "\n11 Business\n")):
         phone.click(f"#people li:nth-child({nth}) button")
-        assert first in phone.dial("*384*100#")
+        assert item in phone.dial("*384*100#") + "\n" + phone.send("98")
+    phone.click("#people li:nth-child(5) button")
+    assert "Welcome to Kibubu." in phone.dial("*384*100#")
     phone.send("6")
-    assert phone.send("2").startswith("Bado huna akaunti ya Kibubu.")
+    assert phone.send("2").startswith("Karibu Kibubu.")
     phone.send("16")
     ActionChains(browser).send_keys("Zawadi Mwangi").perform()
     assert phone.send("").startswith("Kitambulisho gani?")

@@ -66,8 +66,10 @@ def test_the_other_journeys(cluster: Layout, operator: Caller, customer: Custome
     assert "END Paid KES 900.00 to Kibubu Power for ACC9. Fee 10.00." in dial(
         cluster, payer, f"3*888880*ACC9*900*{DEMO_PIN}", "b"
     )
-    assert f"END Airtime KES 50.00 for 0{payer[3:]}." in dial(cluster, payer, f"4*1*50*{DEMO_PIN}", "c")
-    assert "END Airtime KES 20.00 for 0712000003." in dial(cluster, payer, f"4*2*0712000003*20*{DEMO_PIN}", "d")
+    assert f"END You bought KES 50.00 airtime for 0{payer[3:]}." in dial(cluster, payer, f"4*1*50*{DEMO_PIN}", "c")
+    assert "END You bought KES 20.00 airtime for 0712000003." in dial(
+        cluster, payer, f"4*2*0712000003*20*{DEMO_PIN}", "d"
+    )
     assert "END Your balance is KES 8,720.00." in dial(cluster, payer, f"5*{DEMO_PIN}", "e")
     assert balance_minor(operator, payer) == 872_000
 

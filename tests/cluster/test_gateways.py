@@ -18,7 +18,7 @@ from ussd_edge.menu import texts
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 NewWire = Callable[..., Wire]
-RESUME = "Not paid yet: KES 10.00 to Njeri.\n99 Go on\nKibubu\n1 Send money"
+RESUME = "Not paid yet: KES 10.00 to Njeri.\n99 Continue\nKibubu\n1 Send money"
 
 
 def connected(layout: Layout) -> httpx.AsyncClient:

@@ -77,5 +77,5 @@ def test_unanswered_nothing_is_taken(cluster: Layout, asking: Caller, customer: 
     session, amount = question(cluster, payer, payee)
     assert "Nothing was paid" in dial(cluster, payer, f"1*{payee}*{amount}*{DEMO_PIN}*0", session)
     balance = dial(cluster, payer, f"5*{DEMO_PIN}", secrets.token_hex(8))
-    assert "reserved" not in balance
+    assert "on hold" not in balance
     wait_for(lambda: any("is not paid yet" in text for _, text in texts_to(cluster, payer)))

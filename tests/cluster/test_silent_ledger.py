@@ -30,7 +30,7 @@ PAYEE = "Kamau"
 GO_ON = "99"
 NOT_KNOWN = "Do NOT pay again now: an SMS will tell you when it has."
 # Of what was never sent, all calls that may be under way being so already, or was sent only to who does not lead.
-PAID_NOTHING = "This try paid nothing. Dial again and go on: you pay only once."
+PAID_NOTHING = "This attempt paid nothing. Dial again and continue: you pay only once."
 ONE_ANSWERS = "the leader and one more"
 
 
@@ -60,7 +60,7 @@ async def heard_in_the_end(layout: Layout, phone: Wire) -> Shown:
         again = type(phone)(msisdn=phone.msisdn, session=secrets.token_hex(8))
         async with at_edge(layout) as edge:
             shown = await again.dial(edge)
-            if f"\n{GO_ON} Go on" in shown.text:
+            if f"\n{GO_ON} Continue" in shown.text:
                 await again.type(edge, GO_ON)
                 return await again.type(edge, DEMO_PIN)
         if "We still do not know" not in shown.text:
@@ -87,8 +87,9 @@ def nothing_else_is_told(layout: Layout, customer: Customer, payee: str) -> None
 
 
 def assert_told_once_and_true(layout: Layout, operator: Caller, phone: Wire, shown: Shown, payee: str) -> None:
-    more = r"Fee 7\.00\. Balance 9,493\.00\." if shown.ends else r"It was at \d\d:\d\d\."  # that without a PIN
-    found = re.search(rf"Sent KES 500\.00 to {PAYEE}\. {more} ([A-Z0-9]{{10}})(\nKibubu\n|$)", shown.text)
+    sent = rf"Sent KES 500\.00 to {PAYEE}\."
+    said = rf"{sent} Fee 7\.00\. Balance 9,493\.00\." if shown.ends else rf"Last payment \(\d\d:\d\d\): {sent}"
+    found = re.search(rf"{said} ([A-Z0-9]{{10}})(\nKibubu\n|$)", shown.text)
     assert found, shown.text
     told = [text for _, text in texts_to(layout, phone.msisdn)]
     assert len(told) == 1

@@ -102,12 +102,12 @@ def test_who_got_a_wrong_send_reads_what_to_dial_and_gives_it_back(
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 2)
     session = secrets.token_hex(8)
     assert "\n1 700.00 Kamau" in dial(cluster, payer, "9*2", session)
-    assert "to give back KES 700.00?" in dial(cluster, payer, "9*2*1", session)
-    assert "Kamau must agree to give KES 700.00 back" in dial(cluster, payer, f"9*2*1*{DEMO_PIN}", session)
+    assert "KES 700.00 can be recovered from Kamau." in dial(cluster, payer, "9*2*1", session)
+    assert "KES 700.00 is on hold in Kamau's account" in dial(cluster, payer, f"9*2*1*{DEMO_PIN}", session)
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 4)
     (asked,) = [text for to, text in texts_to(cluster, payee) if "was sent by mistake" in text]
     assert "No, it is mine" in dialled(cluster, payee, asked)
-    assert "KES 700.00 went back to Njeri" in dialled(cluster, payee, asked, DEMO_PIN)
+    assert "KES 700.00 was returned to Njeri" in dialled(cluster, payee, asked, DEMO_PIN)
     wait_for(lambda: len(texts_to(cluster, payer, payee)) >= 6)
     assert "was returned to you by Kamau" in texts_to(cluster, payer)[-1][1]
     assert len(texts_to(cluster, payer, payee)) == 6

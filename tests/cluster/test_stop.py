@@ -80,13 +80,15 @@ def test_a_send_is_stopped_with_one_key_and_only_its_payer_hears_of_it(
         r"CON KES 500\.00 goes to Kamau in 1(20|1\d) s\. Fee 7\.00\.\n99 Stop this payment\n00 Home", shown
     ), shown
     assert dial(cluster, payer, f"1*{payee}*500*{DEMO_PIN}*1", at).startswith(
-        "END Stopped. KES 500.00 for Kamau is yours again. Balance 10,000.00."
+        "END Stopped. KES 500.00 for Kamau is back in your account. Balance 10,000.00."
     )
     assert (balance_minor(operator, payer), balance_minor(operator, payee)) == (1_000_000, 1_000_000)
     assert send(cluster, payer, payee, 500, at) == "END You stopped this payment. Nothing was paid."
     wait_for(lambda: texts_to(cluster, payer))
     (text,) = texts_to(cluster, payer, payee)
-    assert re.match(r"[A-Z0-9]{10} You stopped your payment of Ksh500\.00 to Kamau\. The money is yours again", text[1])
+    assert re.match(
+        r"[A-Z0-9]{10} You stopped your payment of Ksh500\.00 to Kamau\. The money is back in your account", text[1]
+    )
 
 
 def test_a_later_dial_offers_it_at_once_and_the_menu_lists_it(
@@ -134,7 +136,7 @@ def test_leader_and_edge_die_and_each_send_is_posted_once_or_stopped(
     wait_for(lambda: balance_minor(operator, payee) == 1_060_000)
     assert send(cluster, payer, payee, 100, at[0]).startswith("END Sent KES 100.00 to Kamau.")
     late = dial(cluster, payer, f"1*{payee}*200*{DEMO_PIN}*1", at[1])
-    assert late.startswith(("END It is too late", "END Sent KES 200.00")), late
+    assert late.startswith(("END Too late", "END Sent KES 200.00")), late
     assert balance_minor(operator, payer) == 1_000_000 - 10_000 - 20_000 - 30_000 - 1_400
     wait_for(lambda: len(texts_to(cluster, payee)) == 3 and len(texts_to(cluster, payer)) == 4)
     assert sum("You have received" in text for _, text in texts_to(cluster, payee)) == 3
@@ -197,7 +199,7 @@ async def test_a_question_is_answered_and_the_payment_then_stopped(
             stopped = await phone.type(client, "1")
             twice = await replay(phone, client, phone.sent[-1])
             assert twice == stopped or twice.text == "You stopped this payment. Nothing was paid."
-    assert stopped.text.startswith(f"Stopped. KES {amount}.00 for Kamau is yours again."), stopped.text
+    assert stopped.text.startswith(f"Stopped. KES {amount}.00 for Kamau is back in your account."), stopped.text
     assert (balance_minor(operator, payee), available_minor(operator, payer)) == before
     await asyncio.to_thread(
         wait_for, lambda: any(f"stopped your payment of Ksh{amount}" in t for _, t in texts_to(cluster, payer))

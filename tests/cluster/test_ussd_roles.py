@@ -31,7 +31,7 @@ def test_cash_goes_in_and_out_at_an_agent(cluster: Layout, operator: Caller, cus
     person = customer(name="Barasa")
     floated = balance_minor(operator, AGENT)
     asked = dial(cluster, AGENT, f"10*1*{person}*700", session())
-    assert asked.startswith(f"CON Did you get KES 700.00 in cash from Barasa 0{person[3:]}? No fee.")
+    assert asked.startswith(f"CON Did you receive KES 700.00 in cash from Barasa 0{person[3:]}? No fee.")
     done = dial(cluster, AGENT, f"10*1*{person}*700*{DEMO_PIN}", session())
     assert done.startswith("END Deposited KES 700.00 for Barasa."), done
     assert balance_minor(operator, person) == 1_070_000
@@ -39,7 +39,7 @@ def test_cash_goes_in_and_out_at_an_agent(cluster: Layout, operator: Caller, cus
     assert paid_minor > 0
     step = session()
     out = dial(cluster, person, f"7*20001*1000*{DEMO_PIN}", step)
-    assert out.startswith("END Take KES 1,000.00 in cash from Duka la Juma. Fee "), out
+    assert out.startswith("END Collect KES 1,000.00 in cash from Duka la Juma. Fee "), out
     assert dial(cluster, person, f"7*20001*1000*{DEMO_PIN}", step) == out
     assert balance_minor(operator, person) < 970_000
     assert dial(cluster, person, f"10*1*{AGENT}*700", session()) == "END Only agents can do this."
@@ -71,22 +71,22 @@ def test_float_moves_between_agents_and_a_business_pays_out(
 def test_a_business_asks_and_is_paid_and_gives_back(cluster: Layout, operator: Caller, customer: Customer) -> None:
     person = customer()
     assert dial(cluster, SHOP, f"11*3*{person}*400", session()).startswith(
-        f"CON Ask 0{person[3:]} for KES 400.00?\nEnter PIN"
+        f"CON Request KES 400.00 from 0{person[3:]}?\nEnter PIN"
     )
     assert "2 tries left" in dial(cluster, SHOP, f"11*3*{person}*400*1111", session())
     asked = dial(cluster, SHOP, f"11*3*{person}*400*{DEMO_PIN}", session())
-    assert asked == "END The customer was asked to pay."
+    assert asked == "END Payment request sent to the customer."
     listed = dial(cluster, person, "9*3", session())
-    assert listed.startswith("CON You are asked to pay\n1: 400.00 Mama Mboga"), listed
+    assert listed.startswith("CON Payment requests\n1: 400.00 Mama Mboga"), listed
     paid = dial(cluster, person, f"9*3*1*{DEMO_PIN}", session())
     assert paid.startswith("END Paid KES 400.00 to Mama Mboga."), paid
     assert balance_minor(operator, person) == 960_000
-    assert dial(cluster, person, "9*3", session()) == "END Nobody has asked you to pay."
+    assert dial(cluster, person, "9*3", session()) == "END You have no payment requests."
     back = dial(cluster, SHOP, f"11*2*{receipt_in(paid)}*150*{DEMO_PIN}", session())
-    assert back.startswith("END KES 150.00 went back to"), back
+    assert back.startswith("END KES 150.00 was returned to"), back
     assert balance_minor(operator, person) == 975_000
     too_much = dial(cluster, SHOP, f"11*2*{receipt_in(paid)}*300", session())
-    assert too_much == "CON This is more than what is left of the payment.\nEnter amount in KES\n0 Back\n00 Home"
+    assert too_much == "CON This exceeds what is left of the payment.\nEnter amount in KES\n0 Back\n00 Home"
 
 
 def test_money_for_a_wrong_number_is_reserved_and_comes_back(
@@ -96,38 +96,38 @@ def test_money_for_a_wrong_number_is_reserved_and_comes_back(
     sent = dial(cluster, payer, f"1*{stranger}*500*{DEMO_PIN}", session())
     receipt = receipt_in(sent)
     offered = dial(cluster, stranger, f"9*2*{receipt.lower()}", session())
-    assert offered.startswith("CON Give KES 500.00 back to"), offered
+    assert offered.startswith("CON Return KES 500.00 to"), offered
     asked = dial(cluster, payer, f"9*2*{receipt}*{DEMO_PIN}", session())
-    assert asked.startswith("END The money is reserved."), asked
+    assert asked.startswith("END Reversal requested."), asked
     before = balance_minor(operator, payer)
     too_late = dial(cluster, stranger, f"1*{payer}*10400*{DEMO_PIN}", session())
-    assert "You have 10,000.00. This costs 10,500.00" in too_late  # what is reserved cannot be spent
+    assert "You need 10,500.00 with the fee and have 10,000.00" in too_late  # what is reserved cannot be spent
     assert balance_minor(operator, payer) == before
 
 
 def test_a_voucher_is_paid_out_at_an_agent(cluster: Layout, operator: Caller, customer: Customer) -> None:
     payer, nobody = customer(), f"2547{secrets.randbelow(10**7):07}9"
     sent = dial(cluster, payer, f"8*{nobody}*600*{DEMO_PIN}", session())
-    secret = re.search(r"Secret (\d{6}): tell only the receiver\.", sent)
+    secret = re.search(r"Withdrawal code (\d{6})\. Tell only the recipient\.", sent)
     assert secret is not None, sent
     token, floated = receipt_in(sent), balance_minor(operator, AGENT)
     wrong = f"{(int(secret[1]) + 1) % 10**6:06}"
     refused = dial(cluster, AGENT, f"10*3*{token}*{wrong}*{DEMO_PIN}", session())
-    assert refused == "END The secret is wrong. Do not pay it out. Nothing was paid."
+    assert refused == "END Wrong withdrawal code. Do not pay out. Nothing was paid."
     done = dial(cluster, AGENT, f"10*3*{token}*{secret[1]}*{DEMO_PIN}", session())
     assert done.startswith("END Hand out KES 600.00 in cash."), done
     assert balance_minor(operator, AGENT) >= floated + 60_000
     again = dial(cluster, AGENT, f"10*3*{token}*{secret[1]}*{DEMO_PIN}", session())
-    assert again == "END This voucher was paid out before."
+    assert again == "END This voucher is already paid out."
 
 
 def test_a_pin_is_changed_and_an_account_blocked(cluster: Layout, operator: Caller, customer: Customer) -> None:
     person, friend = customer(), customer()
-    assert dial(cluster, person, f"9*5*{DEMO_PIN}80518051", session()) == "END Your PIN is changed."
+    assert dial(cluster, person, f"9*5*{DEMO_PIN}80518051", session()) == "END Your PIN has been changed."
     assert "2 tries left" in dial(cluster, person, f"1*{friend}*100*{DEMO_PIN}", session())
     assert dial(cluster, person, f"1*{friend}*100*8051", session()).startswith("END Sent KES 100.00")
     blocked = dial(cluster, friend, f"9*6*{person}*8051", session())
-    assert blocked == "END The account is locked. Nothing can be paid from it. Call us: 234."
+    assert blocked == "END The account is blocked. Nothing can be paid from it. Call us: 234."
     stopped = dial(cluster, person, f"1*{friend}*100*8051", session())
     assert stopped.startswith("END Your"), stopped
     assert balance_minor(operator, friend) == 1_010_000

@@ -52,7 +52,7 @@ def _on_phone(scene: Scene, phone: str, attempt: Attempt, *inputs: object) -> st
     if session not in scene.last_steps:
         for count in range(len(typed) + 1):
             screen = dial(scene.layout, phone, "*".join(typed[:count]), session)
-        if "Again?" in screen and attempt.confirms_repeat:
+        if "Pay again?" in screen and attempt.confirms_repeat:
             typed.append("1")
             screen = dial(scene.layout, phone, "*".join(typed), session)
         if "Enter PIN" not in screen:

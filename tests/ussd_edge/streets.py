@@ -60,7 +60,7 @@ class Streets:
         for text in FARE:
             self.pass_s(3)
             shown = await phone.type(edge, text)
-        if "Again?" in shown.text:
+        if "Pay again?" in shown.text:
             await phone.type(edge, "1")
         self.pass_s(3)
         return (await phone.type(edge, PIN)).text

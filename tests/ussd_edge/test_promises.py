@@ -20,7 +20,7 @@ from ussd_edge.store import EmbeddedStore, StoreDownError
 
 NAKATO = "+256772000001"
 NewWire = Callable[..., Wire]
-AT_OLD, AT_NEW = "Gets UGX 28,450, rate 28.45, until ", "Gets UGX 29,000, rate 29, until "
+AT_OLD, AT_NEW = "They get UGX 28,450 (rate 28.45 until ", "They get UGX 29,000 (rate 29 until "
 SENT_OLD, SENT_NEW = "Sent KES 1,000.00 to Nakato, who gets UGX 28,450.", "who gets UGX 29,000."
 by_wire = pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.__name__)
 

@@ -46,7 +46,7 @@ each_last = pytest.mark.parametrize("wire", LAST_INPUT, ids=lambda wire: wire.__
 in_store = pytest.mark.parametrize("wire", [w for w in LAST_INPUT if w is not Hubtel], ids=lambda wire: wire.__name__)
 NewWire = Callable[..., Wire]
 MENU = "Kibubu\n1 Send money\n"
-RESUME = f"Not paid yet: KES 500.00 to Otieno.\n99 Go on\n{MENU}"
+RESUME = f"Not paid yet: KES 500.00 to Otieno.\n99 Continue\n{MENU}"
 
 
 @pytest.fixture
@@ -278,12 +278,12 @@ async def test_a_dropped_session_goes_on_where_it_stopped(wire: NewWire, edge: h
     await wire(session="s1").journey(edge, *SEND)
     again = wire(session="s2")
     assert (await again.dial(edge)).text.startswith(RESUME)
-    assert "\n12 Send abroad\n" in (await again.type(edge, "98")).text
+    assert "9 My account\n" in (await again.type(edge, "98")).text
     assert "Send KES 500.00 to Otieno 0712000002?" in (await again.type(edge, "99")).text
     assert (await again.type(edge, PIN)).ends
     assert len(node.paid) == 1
     later = (await wire(session="s3").dial(edge)).text
-    assert (later.startswith("Sent KES 500.00"), "\n99 " in later) == (True, False)  # there is nothing to go on with
+    assert (later.startswith("Last payment (03:00): Sent KES 500.00"), "\n99 " in later) == (True, False)
 
 
 @each_wire
@@ -320,7 +320,7 @@ async def test_an_unknown_outcome_is_looked_up_before_anything_is_offered(
     wire: NewWire, node: Node, tmp_path: Path, clock: Clock, word: str
 ) -> None:
     """The ledger has got nothing, which is certain after a while; going on then is still the same payment."""
-    unsure = STILL_NOT_KNOWN.format(amount="KES 500.00", name="Otieno") + "\n99 Look again\nKibubu\n"
+    unsure = STILL_NOT_KNOWN.format(amount="KES 500.00", name="Otieno") + "\n99 Check again\nKibubu\n"
     clock.step_ms = 200
     unpaid = "KES 500.00 for Otieno was not paid."
     async with running_edge(tmp_path, node, deadline_s=0.3, clock_ms=clock) as (_, client):
@@ -362,7 +362,7 @@ async def test_an_edge_that_is_killed_between_pin_and_answer(wire: NewWire, node
         again = wire(session="s2")
         shown = await again.dial(second)
         if node.paid:
-            assert shown.text.startswith("Sent KES 500.00 to 0712000002.")
+            assert shown.text.startswith("Last payment (03:00): Sent KES 500.00 to 0712000002.")
             assert await again.type(second, "00") == Shown(home(again.name), ends=False)
         else:
             await again.type(second, "99")

@@ -14,8 +14,8 @@ from tests.ussd_edge.wires import AfricasTalking, Shown
 WANJIKU, OTIENO, ACHIENG = "254712000001", "254712000002", "254712000003"
 STRANGER, BORROWED = "254799000001", "254799000002"
 LOCK = "14"
-LOCKED = Shown("The account is locked. Nothing can be paid from it. Call us: 234.", ends=True)
-NOT_LOCKED = "The account is NOT locked. Get help now. Call us: 234."
+LOCKED = Shown("The account is blocked. Nothing can be paid from it. Call us: 234.", ends=True)
+NOT_LOCKED = "The account is NOT blocked. Get help now. Call us: 234."
 
 
 async def dialled(edge: httpx.AsyncClient, session: str, *inputs: str) -> Shown:
@@ -41,8 +41,8 @@ async def test_wrong_pins_of_strangers_do_not_stop_the_owner_from_locking(street
             assert (await stranger.journey(edge, LOCK, WANJIKU, "1357", "1358", "1359")).text == NOT_LOCKED
         locked = await AfricasTalking(session="a", msisdn=BORROWED).journey(edge, LOCK, WANJIKU, PIN)
         again = await AfricasTalking(session="b", msisdn=BORROWED).journey(edge, LOCK, WANJIKU, PIN)
-    assert locked.text.startswith("The account is locked. ")
-    assert again.text.startswith("The account is locked already. ")
+    assert locked.text.startswith("The account is blocked. ")
+    assert again.text.startswith("The account is already blocked. ")
     assert notified(streets, feed_pb2.ACCOUNT_CHANGE_BLOCK_TRIED) == [WANJIKU]
 
 
@@ -54,7 +54,7 @@ async def test_one_phone_has_three_tries_a_day_for_all_accounts(streets: Streets
         streets.pass_s(24 * 3_600)
         next_day = await AfricasTalking(session="b", msisdn=STRANGER).journey(edge, LOCK, OTIENO, PIN)
     assert refused.text == NOT_LOCKED
-    assert next_day.text.startswith("The account is locked. ")
+    assert next_day.text.startswith("The account is blocked. ")
     assert notified(streets, feed_pb2.ACCOUNT_CHANGE_BLOCK_TRIED) == [WANJIKU, OTIENO, ACHIENG]
 
 

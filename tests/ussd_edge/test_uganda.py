@@ -37,7 +37,7 @@ async def test_screen_charge_and_sms_agree(uganda: Streets) -> None:
     async with uganda.edge(currency="UGX") as edge:
         phone = AfricasTalking(msisdn=NAKATO)
         refused = await phone.journey(edge, "1", MUKASA, "500.50")
-        assert refused.text.startswith("Whole amount, like 5000: there are no cents.\nEnter amount in UGX")
+        assert refused.text.startswith("Invalid amount. Enter e.g. 5000, without cents.\nEnter amount in UGX")
         assert (await phone.type(edge, "5000")).text.startswith(
             "Send UGX 5,000 to Mukasa 0772000002? Fee UGX 57.\nEnter PIN"
         )

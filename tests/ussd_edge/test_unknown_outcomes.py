@@ -50,7 +50,7 @@ async def test_what_was_paid_is_said_first_and_paid_once(wire: Any, streets: Str
         streets.pass_s(20)
         again = wire(session="s2")
         shown = await again.dial(edge)
-        assert shown.text.startswith("Sent KES 500.00 to Otieno. It was at 09:00. ")
+        assert shown.text.startswith("Last payment (09:00): Sent KES 500.00 to Otieno. ")
         assert (shown.ends, MENU in shown.text) == (False, True)
         assert "Balance" not in shown.text  # no PIN was typed
         assert texts.NUMBER in (await again.type(edge, "1")).text  # by habit, the first line of the menu
@@ -64,11 +64,11 @@ async def test_a_voucher_whose_secret_was_not_heard_says_where_it_is(streets: St
         await Arkesel(session="s1").journey(edge, "8", "0712000099", "500", PIN)
         line.is_cut, paid_once = False, streets.balance("wanjiku")
         again = Arkesel(session="s2")
-        made = "The voucher of KES 500.00 for 0712000099 is made. Its secret is under My account."
+        made = "Voucher of KES 500.00 sent to 0712000099. Its withdrawal code is under My account."
         assert (await again.dial(edge)).text.startswith(f"{made}\n{MENU}")
         await again.type(edge, "9")
         await again.type(edge, "9")
-        assert "500.00 for 0712000099: secret " in (await again.type(edge, PIN)).text
+        assert "500.00 for 0712000099: code " in (await again.type(edge, PIN)).text
     assert streets.balance("wanjiku") == paid_once < 950_000
 
 
@@ -88,7 +88,7 @@ async def test_a_refusal_that_was_not_heard_is_told(streets: Streets, line: CutL
         await Arkesel(session="s1").journey(edge, "1", "0712000002", "9999", PIN)
         line.is_cut = False
         shown = await Arkesel(session="s2").dial(edge)
-        assert shown.text.startswith("KES 9,999.00 for Otieno was not paid. You do not have enough money")
+        assert shown.text.startswith("KES 9,999.00 for Otieno was not paid. Insufficient balance")
 
 
 async def test_a_pin_that_was_wrong_unheard_leaves_the_next_one(streets: Streets, line: CutLine) -> None:
@@ -96,7 +96,7 @@ async def test_a_pin_that_was_wrong_unheard_leaves_the_next_one(streets: Streets
         await Arkesel(session="s1").journey(edge, *FARE, "1111")
         line.is_cut = False
         again = Arkesel(session="s2")
-        assert (await again.dial(edge)).text.startswith("Not paid yet: KES 50.00 to 123456.\n99 Go on")
+        assert (await again.dial(edge)).text.startswith("Not paid yet: KES 50.00 to 123456.\n99 Continue")
         assert "2 tries left" in (await again.type(edge, "99")).text
         streets.pass_s(3)
         assert (await again.type(edge, PIN)).text.startswith("Paid KES 50.00")
@@ -129,7 +129,7 @@ async def test_what_names_no_sum_itself_is_told_in_general(streets: Streets, lin
         line.is_cut = True
         await Arkesel(session="s2").journey(edge, "9", "2", receipt, PIN)
         line.lookup_payment = line.quote = silent  # type: ignore[attr-defined]
-        assert (await Arkesel(session="s3").dial(edge)).text.startswith(f"{texts.NOT_KNOWN}\n99 Look again\n")
+        assert (await Arkesel(session="s3").dial(edge)).text.startswith(f"{texts.NOT_KNOWN}\n99 Check again\n")
 
 
 async def test_a_store_that_was_lost_in_between_leaves_the_last_payments(streets: Streets, line: CutLine) -> None:
@@ -139,11 +139,11 @@ async def test_a_store_that_was_lost_in_between_leaves_the_last_payments(streets
     line.is_cut = False
     streets.pass_s(60)
     async with streets.edge() as edge:
-        lately = f"Sent KES 500.00 to Otieno. It was at 09:00.\n{MENU}"
+        lately = f"Last payment (09:00): Sent KES 500.00 to Otieno.\n{MENU}"
         assert (await Arkesel(session="s2").dial(edge)).text.startswith(lately)
         assert (await Arkesel(session="s3", msisdn="254712000002").dial(edge)).text.startswith(MENU)
         await Arkesel(session="s4").journey(edge, "1", "0712000003", "100", PIN)  # of this one, more is known
-        assert (await AfricasTalking(session="s5").dial(edge)).text.startswith("Sent KES 100.00 to Achieng.")
+        assert (await AfricasTalking(session="s5").dial(edge)).text.startswith("Last payment (09:01): Sent KES 100.00")
         await Arkesel(session="s7").journey(edge, "9")
         assert (await AfricasTalking(session="s8").dial(edge)).text.startswith(lately)
         streets.pass_s(600)

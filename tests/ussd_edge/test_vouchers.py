@@ -25,7 +25,7 @@ TIER = b'[[tier]]\nnumber = 9\nname = "small"\ncurrency = "KES"\nutc_offset_minu
 async def send(edge: httpx.AsyncClient) -> tuple[str, str]:
     """Returns the receipt and the secret."""
     text = (await AfricasTalking(session="send").journey(edge, "8", "0712000099", "500", PIN)).text
-    return text.split()[-1], re.findall(r"Secret (\d{6})", text)[0]
+    return text.split()[-1], re.findall(r"Withdrawal code (\d{6})", text)[0]
 
 
 def texts_to(streets: Streets, msisdn: str) -> list[str]:
@@ -42,7 +42,7 @@ async def test_new_account_collects_a_voucher_only_with_its_secret(streets: Stre
         receipt, secret = await send(edge)
         streets.town.people["receiver"] = streets.town.node.account("msisdn", RECEIVER, pin=PIN)
         wrong = await AfricasTalking(RECEIVER, "a").journey(edge, *COLLECT, receipt, f"{(int(secret) + 1) % 10**6:06}")
-        assert (wrong.text, streets.balance("receiver")) == ("The secret is wrong. Ask the sender for it.", 0)
+        assert (wrong.text, streets.balance("receiver")) == ("Wrong withdrawal code. Ask the sender for it.", 0)
         for other in (OTIENO, AGENT):
             refused = await AfricasTalking(other, other).journey(edge, *COLLECT, receipt, secret)
             assert refused.text == "There is no such voucher."
@@ -60,7 +60,7 @@ async def test_voucher_over_the_balance_limit_says_where_to_get_it(streets: Stre
         node.command(set_tier=raft_pb2.SetTier(account_number=node.account("msisdn", RECEIVER, pin=PIN), tier=9))
         refused = await AfricasTalking(RECEIVER, "a").journey(edge, *COLLECT, receipt, secret)
         paid = await AfricasTalking(AGENT, "b").journey(edge, *PAY_OUT, receipt, secret, PIN)
-    assert refused.text == "Your account cannot hold so much. Collect it in cash from an agent."
+    assert refused.text == "This would exceed your balance limit. Collect it in cash from an agent."
     assert paid.text.startswith("Hand out KES 500.00 in cash.")
 
 
@@ -71,7 +71,7 @@ async def test_agent_sees_nothing_of_a_voucher_before_giving_its_number(streets:
         receipt, secret = await send(edge)
         guesser, agent = AfricasTalking(AGENT, "a"), AfricasTalking(AGENT, "b")
         asked = await guesser.journey(edge, *PAY_OUT, receipt, secret)
-        assert asked.text.startswith("Enter the receiver's phone number\n")
+        assert asked.text.startswith("Enter the recipient's phone number\n")
         assert (await guesser.type(edge, "0712000098")).text.startswith("There is no such voucher.\n")
         await agent.journey(edge, *PAY_OUT, receipt, secret)
         question = await agent.type(edge if is_same_edge else other, "0712000099")
@@ -91,8 +91,8 @@ async def test_sender_learns_that_a_voucher_is_locked(streets: Streets) -> None:
         listed = await AfricasTalking(session="c").journey(edge, "9", "9", PIN)
     assert listed.text.endswith("500.00 for 0712000099: locked")
     warning, locked = texts_to(streets, WANJIKU)[-2:]
-    assert warning.startswith("Wrong secrets were entered for a voucher that you sent.")
-    assert locked.startswith("A voucher that you sent is locked after wrong secrets.")
+    assert warning.startswith("Wrong withdrawal codes were entered for a voucher you sent.")
+    assert locked.startswith("A voucher you sent is locked after wrong withdrawal codes.")
 
 
 async def test_taking_a_voucher_back_names_its_number(streets: Streets) -> None:
@@ -101,8 +101,8 @@ async def test_taking_a_voucher_back_names_its_number(streets: Streets) -> None:
         phone = AfricasTalking(session="a")
         question = await phone.journey(edge, "9", "2", receipt)
         done = await phone.type(edge, PIN)
-    assert question.text.startswith("Take back the voucher of KES 500.00 for 0712000099? No fee.\n")
-    assert done.text.startswith("You took back the voucher of KES 500.00 for 0712000099. Balance 10,000.00. ")
+    assert question.text.startswith("Cancel the voucher of KES 500.00 for 0712000099? No fee.\n")
+    assert done.text.startswith("You cancelled the voucher of KES 500.00 for 0712000099. Balance 10,000.00. ")
     assert not [text for text in texts_to(streets, WANJIKU) if "Vouchers" in text or " to  " in text]
 
 
@@ -115,4 +115,4 @@ async def test_last_step_sent_again_with_another_pin_shows_no_balance(streets: S
         again = await phone.type(edge, "1357")
     assert again.text.endswith(first.text.split()[-1])
     assert "Balance" not in again.text
-    assert "Secret" not in again.text
+    assert "Withdrawal code" not in again.text

@@ -99,8 +99,8 @@ async def test_the_payees_balance_cap_is_reported_only_after_pin_and_funds(stree
     cap_otieno(streets, 11_000)
     for amount in ("999", "1001", "50000"):
         assert texts.PIN in await dial(streets, "1", "0712000002", amount)
-    assert "cannot hold" not in await dial(streets, "1", "0712000002", "50000", PIN)
-    assert "cannot hold" in await dial(streets, "1", "0712000002", "1001", PIN)
+    assert "balance limit" not in await dial(streets, "1", "0712000002", "50000", PIN)
+    assert "balance limit" in await dial(streets, "1", "0712000002", "1001", PIN)
 
 
 @pytest.mark.parametrize("by_column_from", [1, 100], ids=["vectorised", "staged"])
@@ -108,8 +108,8 @@ async def test_a_payer_cannot_measure_a_balance_with_refused_payments(streets, b
     cap_otieno(streets, 11_000)
     streets.town.leader.pipeline.by_column_from = by_column_from
     for amount in range(2_000, 2_000 - CAP_PROBES_AT_ONCE_MAX, -1):
-        assert "cannot hold" in await dial(streets, "1", "0712000002", str(amount), PIN)
-    assert "cannot hold" in await dial(streets, "1", "0712000002", "10", PIN)  # it would fit
+        assert "balance limit" in await dial(streets, "1", "0712000002", str(amount), PIN)
+    assert "balance limit" in await dial(streets, "1", "0712000002", "10", PIN)  # it would fit
     assert (await dial(streets, "1", "0712000003", "10", PIN)).startswith("Sent")
     streets.pass_s(CAP_PROBE_S)
     assert (await dial(streets, "1", "0712000002", "10", PIN)).startswith("Sent")

@@ -114,7 +114,7 @@ async def test_a_number_that_is_not_listed_brings_the_list_again(streets: Street
         await AfricasTalking(session="a").journey(edge, "1", OTIENO, "100", PIN)
         phone = AfricasTalking()
         (number,) = re.findall(r"([0-9]{3}): 100.00 Otieno", (await phone.journey(edge, "9", "2", "246")).text)
-        assert (await phone.type(edge, number)).text.startswith("Ask Otieno")
+        assert (await phone.type(edge, number)).text.startswith("KES 100.00 can be recovered from Otieno")
 
 
 async def test_a_slip_before_the_pin_makes_no_second_request_to_pay(streets: Streets) -> None:
@@ -215,7 +215,7 @@ async def test_a_receiver_gives_a_payment_back_from_the_list_without_a_fee(stree
         phone = AfricasTalking(session="b", msisdn="254712000002")
         assert "1 Return 2,000.00 to Wanjiku" in (await phone.journey(edge, "9", "2")).text
         await phone.type(edge, "1")
-        assert (await phone.type(edge, PIN)).text.startswith("KES 2,000.00 went back to Wanjiku.")
+        assert (await phone.type(edge, PIN)).text.startswith("KES 2,000.00 was returned to Wanjiku.")
     assert streets.balance("otieno") == before
 
 
@@ -225,7 +225,7 @@ async def test_cash_with_cents_is_asked_for_again(wire: Any, streets: Streets) -
         phone = wire()
         assert (await phone.journey(edge, "7", "20001", "50.55")).text.startswith("Cash is paid in whole amounts.")
         await phone.type(edge, "50")
-        assert (await phone.type(edge, PIN)).text.startswith("Take KES 50.00 in cash")
+        assert (await phone.type(edge, PIN)).text.startswith("Collect KES 50.00 in cash")
 
 
 async def test_cash_with_cents_is_not_paid_without_its_screens(streets: Streets) -> None:

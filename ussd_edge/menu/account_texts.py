@@ -16,11 +16,11 @@ def balance(words: Words, answer: Answer) -> str:
     reserved_minor = answer.balance_minor - answer.available_minor
     if not reserved_minor:
         return text
-    return " ".join((text, words.say(N_("Another {amount} is reserved."), amount=words.currency.text(reserved_minor))))
+    return " ".join((text, words.say(N_("Another {amount} is on hold."), amount=words.currency.text(reserved_minor))))
 
 
 def statement(words: Words, answer: Answer) -> str:
-    lines = [_line(words, one) for one in answer.recent] or [words(N_("There were no payments yet."))]
+    lines = [_line(words, one) for one in answer.recent] or [words(N_("No payments yet."))]
     if earned_minor := sum(one.commission_minor for one in answer.recent):
         lines.append(words.say(N_("You earned {amount}."), amount=words.currency.plain(earned_minor)))
     return "\n".join([words.say(texts.BALANCE_AFTER, balance=words.currency.plain(answer.available_minor)), *lines])
@@ -28,12 +28,14 @@ def statement(words: Words, answer: Answer) -> str:
 
 def vouchers(words: Words, answer: Answer) -> str:
     if not answer.vouchers:
-        return words(N_("No voucher of yours is waiting."))
-    return "\n".join([words(N_("Tell only the receiver.")), *(_voucher_line(words, one) for one in answer.vouchers)])
+        return words(N_("You have no uncollected vouchers."))
+    return "\n".join(
+        [words(N_("Share each code only with its recipient.")), *(_voucher_line(words, one) for one in answer.vouchers)]
+    )
 
 
 def _voucher_line(words: Words, one: Voucher) -> str:
-    line = N_("{amount} for {name}: locked") if one.is_locked else N_("{amount} for {name}: secret {secret}")
+    line = N_("{amount} for {name}: locked") if one.is_locked else N_("{amount} for {name}: code {secret}")
     amount = words.currency.plain(one.amount_minor)
     return words.say(line, amount=amount, name=words.number(one.number), secret=one.secret)
 
@@ -43,5 +45,5 @@ def _line(words: Words, recent: Recent) -> str:
     if recent.kind == Kind.BUY_AIRTIME:
         name = words(N_("Airtime"))
     amount = ("+" if recent.amount_minor > 0 else "") + words.currency.plain(recent.amount_minor)
-    waits = (words(N_("waits")),) if recent.waits else ()
-    return " ".join((words.day(recent.timestamp_ns), *waits, amount, name))
+    on_hold = (words(N_("(on hold)")),) if recent.waits else ()
+    return " ".join((words.day(recent.timestamp_ns), amount, name, *on_hold))

@@ -29,7 +29,7 @@ def view(at: Walk) -> Asking[View]:
         return _question(at, chosen, is_ending=is_ending)
     if offered:
         return at.view(*(_line(at, one) for one in offered), prompt=at.words(at.place.field.prompt))
-    nothing = N_("No business has your permission.") if is_ending else N_("No business asks for your permission.")
+    nothing = N_("No business has your permission.") if is_ending else N_("No business has requested permission.")
     return (yield from menus.barred(at)) or last_view(at.words(nothing), "ok")
 
 
@@ -46,7 +46,7 @@ def _question(at: Walk, consent: Consent, *, is_ending: bool) -> View:
         return at.view(words.wrong_pin(at.tries_left), prompt, outcome="pin_wrong")
     question = N_("Allow it?")
     if is_ending:
-        question = N_("Refuse it?") if consent.waits else N_("Cancel it?")
+        question = N_("Decline it?") if consent.waits else N_("Cancel it?")
     return at.view(consent_texts.terms(words, consent), words(question), prompt)
 
 
@@ -56,11 +56,9 @@ def approve(at: Walk, pin: str) -> Asking[Mark]:
         return at.failed(answer)
     if answer.secret:
         return at.end(N_("Your code is {code}. It is like cash: show it only where you pay."), code=answer.secret)
-    return at.done(N_("It is allowed. You can cancel it under My account."))
+    return at.done(N_("Permission given. You can cancel it under My account."))
 
 
 def end(at: Walk, _: str) -> Asking[Mark]:
     answer = yield AskEndConsent(int(at.place.given[0]))
-    return (
-        at.end(N_("Done. The business does not have this permission.")) if answer.status == "ok" else at.failed(answer)
-    )
+    return at.end(N_("Done. The business has no such permission now.")) if answer.status == "ok" else at.failed(answer)

@@ -54,12 +54,12 @@ YES = Field(N_("1 Yes"), _matches("1"), texts.NOT_A_CHOICE)
 NUMBER = Field(texts.NUMBER, _is_phone, texts.NOT_A_NUMBER)
 PAYEE = replace(NUMBER)  # with the last ones above it
 NEW_NUMBER = replace(NUMBER, prompt=N_("Enter the customer's phone number"))
-RECEIVER_NUMBER = replace(NUMBER, prompt=N_("Enter the receiver's phone number"))
-LOST_NUMBER = replace(NUMBER, prompt=N_("Enter YOUR lost number, to lock its account"))
+RECEIVER_NUMBER = replace(NUMBER, prompt=N_("Enter the recipient's phone number"))
+LOST_NUMBER = replace(NUMBER, prompt=N_("Enter the number of YOUR lost phone"))
 NUMBER_ABROAD = Field(
     N_("Enter number abroad with its country code: +256, +255, +234, +27, +263 or +1"),
     lambda text, home: bool(abroad.read_number(text, home.letters)[0]),
-    N_("That is no mobile number of a country that we send to."),
+    N_("We cannot send to this number or country."),
 )
 TILL = Field(N_("Enter till number"), _or_phone("[0-9]{5,7}"), N_("A till has 5 to 7 digits."))
 PAYBILL = Field(N_("Enter business number"), _or_phone("[0-9]{5,7}"), N_("A business number has 5 to 7 digits."))
@@ -70,13 +70,13 @@ REFERENCE = Field(
     N_("An account number has 1 to 20 letters or digits."),
 )
 AMOUNT = Field(N_("Enter amount in {currency}"), lambda text, money: typed_minor(text, money) > 0, texts.NOT_AN_AMOUNT)
-RECEIPT = Field(N_("Enter receipt number"), _matches("[0-9A-Za-z]{10}"), N_("A receipt has 10 letters and digits."))
-SECRET = Field(N_("Enter the voucher's secret"), _matches("[0-9]{6}"), N_("A secret has 6 digits."))
-REQUEST = Field(N_("Enter its number"), _matches("[1-9][0-9]{0,4}"), N_("That is not the number of a request."))
-RETURN = Field(
-    RECEIPT.prompt, _matches("[1-9][0-9]{2}|[0-9A-Za-z]{10}"), N_("That is neither its number nor a receipt.")
+RECEIPT = Field(
+    N_("Enter receipt number"), _matches("[0-9A-Za-z]{10}"), N_("A receipt number has 10 letters and digits.")
 )
-STOP = Field(N_("Enter its number"), _matches("[1-9][0-9]{2}"), N_("That is not its number."))
+SECRET = Field(N_("Enter withdrawal code"), _matches("[0-9]{6}"), N_("A withdrawal code has 6 digits."))
+REQUEST = Field(N_("Enter a number from the list"), _matches("[1-9][0-9]{0,4}"), N_("Invalid request number."))
+RETURN = Field(RECEIPT.prompt, _matches("[1-9][0-9]{2}|[0-9A-Za-z]{10}"), N_("Invalid choice or receipt number."))
+STOP = Field(N_("Enter a number from the list"), _matches("[1-9][0-9]{2}"), N_("That number is not in the list."))
 CONSENT = replace(STOP, accepts=_matches("[1-9][0-9]{2,7}"))
 
 PIN = Field(texts.PIN, _matches("[0-9]{4}"), texts.NOT_A_PIN, is_secret=True)
@@ -85,9 +85,7 @@ LOST_PIN = replace(PIN, prompt=N_("Enter the PIN of {number}"))
 OLD_PIN = replace(PIN, prompt=N_("Enter old PIN"), accepts=_matches(r"[0-9]{4}(?:([0-9]{4})\1)?"))
 
 # The ledger judges these more closely.
-NAMES = Field(N_("Enter names as on the ID"), _matches("[^0-9?]{3,}"), N_("Two names or more, in letters."))
-ID_NUMBER = Field(N_("Enter ID number"), _matches("[0-9A-Za-z /-]{4,30}"), N_("That is not an ID number."))
+NAMES = Field(N_("Enter full name as on the ID"), _matches("[^0-9?]{3,}"), N_("Enter at least two names, in letters."))
+ID_NUMBER = Field(N_("Enter ID number"), _matches("[0-9A-Za-z /-]{4,30}"), N_("Invalid ID number."))
 OWN_ID_NUMBER = replace(ID_NUMBER, prompt=N_("Enter your ID number"), is_secret=True)
-BIRTH_DATE = Field(
-    N_("Enter date of birth, like 31121990"), _matches("[0-9 ./-]{6,10}"), N_("That is not a date of birth.")
-)
+BIRTH_DATE = Field(N_("Enter date of birth, e.g. 31121990"), _matches("[0-9 ./-]{6,10}"), N_("Invalid date of birth."))

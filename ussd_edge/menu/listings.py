@@ -25,8 +25,9 @@ LISTED_NAME_SEPTETS_MAX = 14
 _KEYS = tuple(str(number) for number in range(1, 11))
 # What these take is no amount and no PIN, so behind a key it can only be meant instead of that key.
 _RETYPABLE = (fields.PAYEE, fields.RETURN)
-NO_LIST = N_("The list cannot be used now.")
-_TYPE_IT = N_("Go home and type the number in full.")
+NO_LIST = N_("The list is not available now.")
+_TYPE_IT = N_("Go to Home and enter the full number.")
+_OR_CHOOSE = N_("{prompt}, or choose:")
 Choices = Iterator[tuple[str, tuple[str, ...]]]  # each line, and the accepted inputs that it stands for
 
 
@@ -66,7 +67,7 @@ def _returnable(at: Walk, answer: Answer) -> Choices:
         amount, name = at.words.currency.plain(one.amount_minor), _name(at, one.name, one.other_number)
         line = f"{amount} {name} {at.words.day(one.time_ns)}" if one.time_ns else f"{amount} {name}"
         if one.is_requested:
-            line = at.words.say(N_("{name} asks {amount} back"), name=name, amount=amount)
+            line = at.words.say(N_("{name} requests {amount} back"), name=name, amount=amount)
         elif one.is_received:
             line = at.words.say(N_("Return {amount} to {name}"), name=name, amount=amount)
         yield line, (*at.accepted, one.receipt or str(one.number))
@@ -82,16 +83,16 @@ LISTED: Mapping[Field, _Listing] = {
     fields.TILL: _Listing(AskHabits(Kind.PAY_TILL), _payees),
     fields.PAYBILL: _Listing(AskHabits(Kind.PAY_BILL), _billers),
     fields.SAVED_BILLER: _Listing(
-        AskHabits(Kind.PAY_BILL), _billers, journeys.FORGET_BILLER.item, none=N_("No bill is saved.")
+        AskHabits(Kind.PAY_BILL), _billers, journeys.FORGET_BILLER.item, none=N_("You have no saved bills.")
     ),
     fields.LAST_PAYMENT: _Listing(
         AskHabits(), _last_payment, journeys.PAY_AGAIN.item, none=N_("There is no payment to repeat.")
     ),
     fields.ID_KIND: _Listing(AskProfile(), _id_kinds, N_("Which ID?"), none=texts.BUSY_READING),
-    fields.RETURN: _Listing(AskReturnable(), _returnable, N_("Which payment?"), N_("Enter its number, or a receipt")),
-    fields.REQUEST: _Listing(AskWaiting(), None, N_("You are asked to pay"), none=N_("Nobody has asked you to pay.")),
+    fields.RETURN: _Listing(AskReturnable(), _returnable, N_("Choose a payment"), N_("Or enter its receipt number")),
+    fields.REQUEST: _Listing(AskWaiting(), None, N_("Payment requests"), none=N_("You have no payment requests.")),
     fields.STOP: _Listing(
-        AskStoppable(), None, N_("You can still stop"), none=N_("There is no payment that can still be stopped.")
+        AskStoppable(), None, N_("Choose a payment to stop"), none=N_("There is no payment that can still be stopped.")
     ),
 }
 
@@ -140,6 +141,8 @@ def view(at: Walk) -> Asking[View]:
     if listing.title and answer.status != "ok":  # no answer must not look like an empty list
         return last_view(words(texts.BUSY_READING), answer.status)
     text = (yield from _kept(at, listing.choices(at, answer))) if listing.choices else _numbered(at, answer)
+    if text and not listing.title:
+        return at.view(words.say(_OR_CHOOSE, prompt=words.say(field.prompt)), text)
     if text:
         return at.view(words.say(listing.title), text, prompt=words.say(listing.prompt or field.prompt))
     if answer.status == "ok" and (barred := (yield from menus.barred(at))) is not None:

@@ -18,10 +18,11 @@ from ussd_edge.menu.words import Words
 BLOCKED = "pin_locked"  # the outcome of a session on a phone that is locked as stolen
 Items = tuple[Menu | Journey, ...]
 _PINS = (fields.PIN, fields.OLD_PIN, fields.LOST_PIN)
-_EVERYDAY: dict[str, Items] = {
-    "classic": (j.SEND, j.PAY_TILL, j.PAY_BILL, j.AIRTIME, j.BALANCE, j.WITHDRAW, j.ACCOUNT, j.LANGUAGE),
-    "withdraw_second": (j.SEND, j.WITHDRAW, j.AIRTIME, j.PAY_TILL, j.PAY_BILL, j.BALANCE, j.ACCOUNT, j.LANGUAGE),
-}
+_FOR_EVERY_ACCOUNT: Items = (
+    j.SEND, j.PAY_TILL, j.PAY_BILL, j.AIRTIME, j.BALANCE, j.LANGUAGE, j.WITHDRAW, j.SEND_VOUCHER, j.ACCOUNT,
+    j.SEND_ABROAD, j.LOCK, j.HELP,
+)  # fmt: skip
+_WELCOME = N_("Welcome to Kibubu. To register, take your ID to any agent.")
 
 
 def view(at: Walk, menu: Menu) -> Asking[View]:
@@ -42,12 +43,12 @@ def home(at: Walk) -> Asking[View]:
     elif not profile.has_account:
         own = _lines(words, (j.OPEN_ACCOUNT,) * profile.may_register)
         agent = " ".join((*j.path_to(j.HELP), words(N_("Find an agent"))))
-        lines = (words(texts.NO_ACCOUNT), *own, agent, *_lines(words, (j.LANGUAGE, j.LOCK)))
+        lines = (words(_WELCOME), *_lines(words, (j.LANGUAGE, j.LOCK)), agent, *own)
     else:
         lines = (
             *_of_pin(words, profile),
             texts.BRAND,
-            *_main_lines(words, profile.is_agent, profile.is_business, profile.has_paid, profile.is_known),
+            *_main_lines(words, profile.is_agent, profile.is_business, profile.has_paid),
         )
     return View((at.notice, *lines), words.exit)
 
@@ -99,26 +100,27 @@ def _refusal(node: Menu | Journey, profile: Profile) -> str:
 
 
 @lru_cache(maxsize=256)  # languages times kinds of phones
-def _main_lines(words: Words, is_agent: bool, is_business: bool, has_paid: bool, is_known: bool) -> tuple[str, ...]:
-    work = (j.AGENT,) * is_agent + (j.BUSINESS,) * is_business
-    own = (*_EVERYDAY[words.numbering], *(j.PAY_AGAIN,) * has_paid, j.SEND_VOUCHER, j.SEND_ABROAD, j.LOCK, j.HELP)
-    return _lines(words, work + own if is_known else own + work)
+def _main_lines(words: Words, is_agent: bool, is_business: bool, has_paid: bool) -> tuple[str, ...]:
+    optional = (j.AGENT,) * is_agent + (j.BUSINESS,) * is_business + (j.PAY_AGAIN,) * has_paid
+    return _lines(words, _FOR_EVERY_ACCOUNT + optional)
 
 
 def _of_pin(words: Words, profile: Profile) -> tuple[str, ...]:
     if profile.reset_ready_ns:
-        ready = words(N_("Choose it now: My account, PIN forgotten.")) if profile.is_reset_ready else ""
-        return words(N_("A new PIN was asked for.")), ready, *_lines(words, (j.NOT_ME,))
+        ready = words(N_("To set it: My account, Forgot PIN.")) if profile.is_reset_ready else ""
+        return words(N_("A PIN reset was requested.")), ready, *_lines(words, (j.NOT_ME,))
     return _of_locked_pin(words, profile) if profile.is_pin_locked else ()
 
 
 def _of_locked_pin(words: Words, profile: Profile) -> tuple[str, ...]:
-    by_id = words(N_("Or: My account, PIN forgotten.")) if profile.resets_by_id else ""
+    by_id = words(N_("Or: My account, Forgot PIN.")) if profile.resets_by_id else ""
     return refused(words, Answer("pin_locked")), by_id
 
 
 @lru_cache(maxsize=256)  # languages times kinds of phones
 def _lines(words: Words, items: Items) -> tuple[str, ...]:
+    """Return the main menu's lines for these items, in ascending order of their keys."""
     moved = {place: key for key, place in j.NUMBERINGS[words.numbering].items()}
     places = (str(j.HOME.items.index(one) + 1) for one in items)
-    return tuple(f"{moved.get(place, place)} {words(one.item)}" for place, one in zip(places, items, strict=True))
+    by_key = {int(moved.get(place, place)): one for place, one in zip(places, items, strict=True)}
+    return tuple(f"{key} {words(by_key[key].item)}" for key in sorted(by_key))

@@ -31,7 +31,7 @@ _STOP_KEYS = (GO_ON, "1")  # right behind the PIN, 1 has always meant it
 # PIN would give a thief free tries, so only a round sum is taken there as it is.
 _ROUND_UNITS = 50
 _REQUEST_IS_OVER = ("request_was_declined", "request_expired")
-_DISPUTED = N_("You said it is yours. It stays reserved. We decide by {day}, by SMS.")
+_DISPUTED = N_("You disputed the reversal. The money stays on hold. You will get an SMS by {day}.")
 
 
 def is_too_early(at: Walk, text: str, page: int) -> bool:

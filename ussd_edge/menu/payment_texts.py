@@ -20,16 +20,16 @@ _DONE = {
     Kind.SEND_MONEY: N_("Sent {amount} to {name}."),
     Kind.PAY_TILL: N_("Paid {amount} to {name}."),
     Kind.PAY_BILL: N_("Paid {amount} to {name} for {reference}."),
-    Kind.BUY_AIRTIME: N_("Airtime {amount} for {name}."),
-    Kind.CASH_OUT: N_("Take {amount} in cash from {name}."),
+    Kind.BUY_AIRTIME: N_("You bought {amount} airtime for {name}."),
+    Kind.CASH_OUT: N_("Collect {amount} in cash from {name}."),
     Kind.CASH_IN: N_("Deposited {amount} for {name}."),
     Kind.AGENT_FLOAT: N_("Float {amount} sent to {name}."),
     Kind.MERCHANT_PAYOUT: N_("Paid {amount} to {name}."),
-    Kind.SEND_TO_UNREGISTERED: N_("Voucher {amount} for {name}. Secret {secret}: tell only the receiver."),
+    Kind.SEND_TO_UNREGISTERED: N_("Voucher {amount} for {name}. Withdrawal code {secret}. Tell only the recipient."),
     Kind.REDEEM_VOUCHER: N_("Hand out {amount} in cash."),
     Kind.PAY_REQUEST: N_("Paid {amount} to {name}."),
-    Kind.REVERSAL: N_("{amount} went back to {name}."),
-    Kind.REFUND: N_("{amount} went back to {name}."),
+    Kind.REVERSAL: N_("{amount} was returned to {name}."),
+    Kind.REFUND: N_("{amount} was returned to {name}."),
     Kind.REMITTANCE: N_("Sent {amount} to {name}, who gets {gets}."),
 }
 # Said again at the next dial, "take" and "hand out" would have the cash change hands twice.
@@ -43,15 +43,15 @@ _CONFIRM = {
     Kind.PAY_BILL: N_("Pay {amount} to {name} for {reference}?"),
     Kind.BUY_AIRTIME: N_("Buy airtime of {amount} for {name}?"),
     Kind.CASH_OUT: N_("Withdraw {amount} from {name}?"),
-    Kind.CASH_IN: N_("Did you get {amount} in cash from {name}?"),
+    Kind.CASH_IN: N_("Did you receive {amount} in cash from {name}?"),
     Kind.AGENT_FLOAT: N_("Send float of {amount} to {name}?"),
     Kind.MERCHANT_PAYOUT: N_("Pay {amount} to {name}?"),
     Kind.SEND_TO_UNREGISTERED: N_("Send a voucher of {amount} to {name}?"),
     Kind.REDEEM_VOUCHER: N_("Pay out voucher {original} of {amount}?"),
     Kind.PAY_REQUEST: N_("Pay {amount} to {name}?"),
-    Kind.REVERSAL: N_("Give {amount} back to {name}?"),
-    Kind.REFUND: N_("Give {amount} of {original} back to {name}?"),
-    Kind.REMITTANCE: N_("Send {amount} to {name}? Gets {gets}, rate {rate}, until {until}."),
+    Kind.REVERSAL: N_("Return {amount} to {name}?"),
+    Kind.REFUND: N_("Refund {amount} of {original} to {name}?"),
+    Kind.REMITTANCE: N_("Send {amount} to {name}? They get {gets} (rate {rate} until {until})."),
 }
 # A request to send abroad holds no rate that could be shown.
 _REQUEST_SHOWN_AS: dict[int, Kind] = {
@@ -60,13 +60,13 @@ _REQUEST_SHOWN_AS: dict[int, Kind] = {
     Kind.REMITTANCE: Kind.SEND_MONEY,
 }
 _REQUESTED_BY = N_("Request from {name}.")
-_ASK_BACK = N_("Ask {name} to give back {amount}?")
-_ASKED_BACK = N_("{name} must agree to give {amount} back, and cannot spend it now. We decide by {day}, by SMS.")
+_ASK_BACK = N_("{amount} can be recovered from {name}. Request a reversal?")
+_ASKED_BACK = N_("Reversal requested. {amount} is on hold in {name}'s account. You will get an SMS by {day}.")
 _SEND_AGAIN = N_("You sent {amount} to {name} at {time}. Send again?")
-_SAME_AGAIN = N_("You did the same at {time}. Again?")
-_VOUCHER_MADE = N_("The voucher of {amount} for {name} is made. Its secret is under My account.")
-_TAKE_BACK = N_("Take back the voucher of {amount} for {name}?")
-_TAKEN_BACK = N_("You took back the voucher of {amount} for {name}.")
+_SAME_AGAIN = N_("You made this payment at {time}. Pay again?")
+_VOUCHER_MADE = N_("Voucher of {amount} sent to {name}. Its withdrawal code is under My account.")
+_TAKE_BACK = N_("Cancel the voucher of {amount} for {name}?")
+_TAKEN_BACK = N_("You cancelled the voucher of {amount} for {name}.")
 _SPEAK_FOR_THEMSELVES = (
     "held_for_review",
     "request_already_paid",
@@ -132,9 +132,9 @@ def recap_of(words: Words, order: Order, answer: Answer) -> str:
         if not order.payee:
             return reason
         return f"{about(words, NOT_PAID_TO, order, answer)} {reason}".replace(f" {words(texts.NOT_PAID)}", "")
-    when = words.say(N_("It was at {time}."), time=words.time(answer.time_ns))
+    when = words.say(N_("Last payment ({time}):"), time=words.time(answer.time_ns))
     what = about(words, _template(_DONE_BEFORE, _TAKEN_BACK, order, answer), order, answer)
-    return f"{what} {when} {answer.receipt}".rstrip()
+    return f"{when} {what} {answer.receipt}".rstrip()
 
 
 def waits(words: Words, order: Order, answer: Answer) -> str:
@@ -146,7 +146,7 @@ def waits(words: Words, order: Order, answer: Answer) -> str:
 
 def stopped(words: Words, answer: Answer) -> str:
     amount, name = words.currency.text(answer.amount_minor), words.name(answer.payee_name, answer.payee_number)
-    return words.say(N_("Stopped. {amount} for {name} is yours again."), amount=amount, name=name)
+    return words.say(N_("Stopped. {amount} for {name} is back in your account."), amount=amount, name=name)
 
 
 def about(words: Words, template: str, order: Order, answer: Answer, **values: object) -> str:

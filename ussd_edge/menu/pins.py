@@ -26,7 +26,7 @@ RESET_BARRED_DAYS = 30  # by the ledger, after a reset was cancelled
 MUST_CHANGE = ("pin_is_temporary", "payer_dormant")
 CHOOSE = N_("Choose your own PIN now.")
 _OF_NEW_PIN = ("new_pin_too_easy", "new_pin_is_the_old_one")
-_OPENED = N_("Your account is open. Tell nobody your PIN. Put in cash at any agent.")
+_OPENED = N_("Your account is open. Keep your PIN secret. Deposit cash at any agent.")
 _PIN_DIGITS = 4
 
 
@@ -40,7 +40,7 @@ def change(at: Walk, typed: str) -> Asking[Mark]:
         notice = refused(at.words, answer)
     answer = yield AskCheckPin(old, at.step)
     if answer.status == NOT_APPLIED:  # a node of an earlier release gives no permits
-        return Turn(notice or at.words(N_("Old PIN, new PIN, new PIN again: 12 digits.")), at.accepted)
+        return Turn(notice or at.words(N_("Enter old PIN, then new PIN twice (12 digits).")), at.accepted)
     return Turn(notice, at.accepted, answer.permit) if answer.status == "ok" else at.failed(answer, changes=False)
 
 
@@ -69,7 +69,7 @@ def first_by_id(at: Walk, text: str) -> Asking[Mark]:
 
 def cancel(at: Walk, _: str) -> Asking[Mark]:
     answer = yield AskCancel(at.step)
-    return at.end(N_("It is cancelled. Questions? {care}")) if answer.status == "ok" else at.failed(answer)
+    return at.end(N_("Cancelled. Questions? {care}")) if answer.status == "ok" else at.failed(answer)
 
 
 def view_forgotten(at: Walk) -> Asking[View]:
@@ -88,8 +88,8 @@ def view_cancel(at: Walk) -> Asking[View]:
     words, yes = at.words, at.words(fields.YES.prompt)
     if (yield AskProfile()).profile.is_first_pin_due:
         return at.view(words(N_("Cancel the registration of this number?")), yes)
-    barred = words.say(N_("Then for {days} days only we can give you a new PIN."), days=RESET_BARRED_DAYS)
-    return at.view(words(N_("Cancel the new PIN that was asked for?")), barred, yes)
+    barred = words.say(N_("For the next {days} days, only customer care can reset your PIN."), days=RESET_BARRED_DAYS)
+    return at.view(words(N_("Cancel the PIN reset?")), barred, yes)
 
 
 def view_new(at: Walk) -> View:
@@ -106,7 +106,7 @@ def take_new(at: Walk, text: str) -> Asking[None]:
 def _set(at: Walk, pin: str) -> Asking[Mark]:
     digest, is_first_entry = (yield AskDigest(pin)).digest, not at.digest
     if not is_first_entry and digest != at.digest:
-        return Turn(at.words(N_("The two PINs were not the same.")), at.accepted, at.permit)
+        return Turn(at.words(N_("The two PINs do not match.")), at.accepted, at.permit)
     answer = yield AskSetPin(at.permit, pin, at.step, validate_only=is_first_entry)
     if answer.status in _OF_NEW_PIN:
         return Turn(refused(at.words, answer), at.accepted, at.permit)

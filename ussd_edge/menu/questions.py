@@ -12,12 +12,12 @@ from ussd_edge.menu.words import Words
 CHECK_IT = "9"
 _STRANGER = N_('Did a stranger, or somebody from "customer care", tell you to pay this?')
 _MONEY_BACK = N_("Did somebody say that money came to you by mistake, and ask for it back?")
-_RECEIVER = N_("Please check: which are the last 3 digits of the number that you pay?")
-_OLD_PAYEE = N_("Type the last 3 digits of a number you paid long ago, not lately.")
-_ID = N_("To be safe, type the last 3 digits of your ID number.")
+_RECEIVER = N_("To confirm, enter the last 3 digits of the number you are paying.")
+_OLD_PAYEE = N_("Enter the last 3 digits of a number you paid long ago, not recently.")
+_ID = N_("For your safety, enter the last 3 digits of your ID number.")
 _YES_OR_NO = (N_("1 Yes"), N_("2 No"))
 _TALKED_INTO = (N_("1 A stranger or 'customer care' told me to pay"),)
-_ELSE = (N_("9 Check it for me"), N_("0 Do not pay"))
+_ELSE = (N_("9 Ask Kibubu to check"), N_("0 Do not pay"))
 _QUESTIONS: dict[int, tuple[str, tuple[str, ...]]] = {
     1: (_STRANGER, _YES_OR_NO),
     2: (_MONEY_BACK, _YES_OR_NO),
@@ -35,7 +35,7 @@ def accepts(question: int, text: str) -> bool:
 
 
 def complaint(question: int) -> str:
-    return texts.NOT_A_CHOICE if _is_yes_or_no(question) else N_("Type 3 digits.")
+    return texts.NOT_A_CHOICE if _is_yes_or_no(question) else N_("Enter 3 digits.")
 
 
 def shown(question: int, words: Words) -> str:

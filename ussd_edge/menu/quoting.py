@@ -28,11 +28,11 @@ _OF_FIRST_FIELD = frozenset({
 })  # fmt: skip
 _IS_OF_KIND = {
     Kind.SEND_MONEY: N_("{number} is a customer's number."),
-    Kind.PAY_TILL: N_("{number} is a shop's number."),
-    Kind.PAY_BILL: N_("{number} is a bill number."),
+    Kind.PAY_TILL: N_("{number} is a till number."),
+    Kind.PAY_BILL: N_("{number} is a business number."),
     Kind.CASH_OUT: N_("{number} is an agent's number."),
 }
-_ASKED_BACK = N_("{name} says {amount} was sent by mistake. We decide by {day}.")
+_ASKED_BACK = N_("{name} says {amount} was sent by mistake. We will decide by {day}.")
 
 
 def shown_order(at: Walk) -> Asking[Order | None]:
@@ -111,7 +111,7 @@ def to_pay(at: Walk, order: Order, quote: Answer, question: View | None = None) 
     for one in (yield AskReturnable()).waiting:
         if one.is_requested and one.until_ns and order.original in (one.receipt, str(one.number)):
             claim = payment_texts.about(words, _ASKED_BACK, order, quote, day=words.day(one.until_ns))
-            give, keep = words(N_("Give it back")), words(N_("No, it is mine"))
+            give, keep = words(N_("Return the money")), words(N_("No, it is mine"))
             text = f"{claim}\n{INSTEAD} {give}\n{DISPUTE} {keep}"
             return replace(offer, text=text, choices={INSTEAD: (*at.accepted, INSTEAD)}, disputable=one.receipt)
     return offer

@@ -22,9 +22,9 @@ from ussd_edge.menu.walk import GO_ON, Phone, Walk, first_walk
 from ussd_edge.menu.words import Words
 
 STILL_NOT_KNOWN = N_("We still do not know if {amount} for {name} was paid. Do NOT pay it again.")
-_DONE_ONCE = N_("Done once, at {time}: {amount}, {name}.")
+_DONE_ONCE = N_("Already paid at {time}: {amount} to {name}.")
 _LAST_PAID = N_("Your last payment was at {time}.")
-_GO_ON, _LOOK_AGAIN = N_("Go on"), N_("Look again")
+_GO_ON, _LOOK_AGAIN = N_("Continue"), N_("Check again")
 _MARKS: Mapping[str, Callable[[Answer], Mark]] = {  # the next input goes on behind one
     "pin_wrong": lambda answer: WrongPin(min(answer.tries_left, 9)),
     CHALLENGED: lambda answer: Challenged(min(answer.question, 9)),
@@ -67,7 +67,7 @@ def look_up(
         recap, key = payment_texts.waits(words, order, answer), paying.STOP
     else:
         sentence = payment_texts.NOT_PAID_TO if only_looks else payment_texts.NOT_PAID_YET
-        recap, key = (yield from _unpaid(words, sentence, order)), _GO_ON
+        recap, key = yield from _unpaid(words, sentence, order)
     return Left(inputs, recap if only_looks else _with_key(words, recap, key), only_looks)
 
 
@@ -103,18 +103,20 @@ def _with_key(words: Words, recap: str, key: str) -> str:
 def _unfinished(at: Walk, words: Words, *, was_tried: bool) -> Asking[str]:
     node = at.place.node
     item = (journeys.AIRTIME if node in journeys.AIRTIME.items else node).item or journeys.OPEN_ACCOUNT.item
-    sentence = N_("Not sure yet: {what}.") if was_tried else N_("Not finished: {what}.")
+    sentence = N_("Not confirmed yet: {what}.") if was_tried else N_("Not finished: {what}.")
     recap = words.say(sentence, what=words(item).rstrip("?"))
     if not (isinstance(node, journeys.Journey) and node.order):
         return recap
     return (yield from _with_last_payment(words, f"{recap} {words(texts.NOT_PAID)}"))
 
 
-def _unpaid(words: Words, sentence: str, order: Order) -> Asking[str]:
+def _unpaid(words: Words, sentence: str, order: Order) -> Asking[tuple[str, str]]:
+    """Return the recap of a payment that was not made, and the label of the key that resumes it."""
     quote = yield from _quote(order)
     if quote.earlier_ns:
-        return payment_texts.about(words, _DONE_ONCE, order, quote, time=words.time(quote.earlier_ns))
-    return (yield from _with_last_payment(words, _about(words, sentence, texts.NOT_PAID, order, quote)))
+        recap = payment_texts.about(words, _DONE_ONCE, order, quote, time=words.time(quote.earlier_ns))
+        return recap, journeys.PAY_AGAIN.item
+    return (yield from _with_last_payment(words, _about(words, sentence, texts.NOT_PAID, order, quote))), _GO_ON
 
 
 def _with_last_payment(words: Words, recap: str) -> Asking[str]:

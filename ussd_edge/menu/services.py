@@ -31,12 +31,12 @@ from ussd_edge.septets import to_gsm
 STATEMENT_LINES = 5
 Service = Callable[[Walk, str], Asking[Mark]]
 _QUESTIONS: Mapping[j.Journey | j.Menu, str] = {
-    j.REFUSE_A_REQUEST: N_("Refuse request {number}?"),
-    j.LOCK: N_("Lock {number}? Only we can open it again."),
-    j.ASK_FOR_PAYMENT: N_("Ask {number} for {amount}?"),
+    j.REFUSE_A_REQUEST: N_("Decline request {number}?"),
+    j.LOCK: N_("Block {number}? Only customer care can unblock it."),
+    j.ASK_FOR_PAYMENT: N_("Request {amount} from {number}?"),
     j.FORGET_BILLER: N_("Remove {bill}?"),
 }
-_HELP = N_("Wrong number or PIN forgotten: see My account. We never ask for your PIN in a call. {only_care}")
+_HELP = N_("Sent to a wrong number or forgot your PIN? See My account. We never call for your PIN. {only_care}")
 _HELP_TO_JOIN = N_("Look for a shop with the Kibubu sign, and take your ID.")
 
 
@@ -85,14 +85,14 @@ def _done(at: Walk, ask: Ask, sentence: str) -> Asking[Mark]:
     if answer.status == "payer_not_found" and isinstance(ask, AskBlock | AskForPayment):  # the number that was typed
         return Turn(refused(at.words, answer), at.accepted[: -len(at.place.given)])
     if answer.status == NOT_APPLIED and isinstance(ask, AskBlock):
-        return at.end(N_("The account is NOT locked. The service is busy. Try again now. {care}"), NOT_APPLIED)
+        return at.end(N_("The account is NOT blocked. The service is busy. Try again now. {care}"), NOT_APPLIED)
     if answer.status != "ok":
         return at.failed(answer)
     return at.done(sentence) if isinstance(ask, AskForPayment) else at.end(sentence)  # the rest can be done only once
 
 
 def _refuse(at: Walk, _: str) -> Asking[Mark]:
-    return _done(at, AskRefuse(int(at.place.given[0])), N_("The request is refused. Nothing was paid."))
+    return _done(at, AskRefuse(int(at.place.given[0])), N_("Request declined. Nothing was paid."))
 
 
 def _lock(at: Walk, pin: str) -> Asking[Mark]:
@@ -105,12 +105,12 @@ def _ask_for_payment(at: Walk, pin: str) -> Asking[Mark]:
     # Only a wrong PIN makes it another request: who goes on after an unknown outcome may slip before the right one.
     step = at.screen + sum(isinstance(one, WrongPin) for one in at.path[at.screen :])
     ask = AskForPayment(pin, payee_of(number, currency), typed_minor(amount, currency), step)
-    return _done(at, ask, N_("The customer was asked to pay."))
+    return _done(at, ask, N_("Payment request sent to the customer."))
 
 
 def _forget_biller(at: Walk, _: str) -> Asking[Mark]:
     paybill, _, reference = at.place.given[0].partition(" ")
-    return _done(at, AskForgetBiller(paybill, reference), N_("It is removed."))
+    return _done(at, AskForgetBiller(paybill, reference), N_("The saved bill was removed."))
 
 
 def _stop(at: Walk, number: str) -> Asking[Mark]:

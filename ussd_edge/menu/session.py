@@ -150,7 +150,7 @@ def _recap(at: Walk) -> str:
 def _depth(at: Walk) -> int:
     """How many inputs would be lost if the session dropped here; 0 = it is not worth resuming. Nor may whoever picks up
     the phone next go on to choose a PIN."""
-    is_under_way = at.place.given or at.place.field is fields.PIN or at.place.field is fields.OLD_PIN
+    is_under_way = at.place.given or at.place.field is fields.OLD_PIN  # a balance enquiry is not worth resuming
     return len(at.accepted) if is_under_way and not at.permit else 0
 
 

@@ -18,26 +18,29 @@ def N_(text: str) -> str:  # noqa: N802
 
 BRAND = "Kibubu"
 BACK, HOME, EXIT, MORE = N_("Back"), N_("Home"), N_("Exit"), N_("More")  # no N_ is found within an f-string
-NUMBER, NOT_A_NUMBER = N_("Enter phone number"), N_("That is not a phone number.")
+NUMBER, NOT_A_NUMBER = N_("Enter phone number"), N_("Invalid phone number.")
 PIN, NOT_A_PIN = N_("Enter PIN"), N_("A PIN has 4 digits.")
-MAY_BE_THE_PIN = N_("No PIN here. If that was the amount, put a 0 before it.")
+MAY_BE_THE_PIN = N_("Do not enter your PIN here. If it is the amount, start with 0.")
 NOT_A_CHOICE = N_("Choose a number from the list.")
-NOT_AN_AMOUNT, NOT_A_WHOLE_AMOUNT = N_("Amount like 500 or 500.50."), N_("Whole amount, like 5000: there are no cents.")
+NOT_AN_AMOUNT, NOT_A_WHOLE_AMOUNT = (
+    N_("Invalid amount. Enter e.g. 500 or 500.50."),
+    N_("Invalid amount. Enter e.g. 5000, without cents."),
+)
 RATE_CHANGED, PRICE_CHANGED = N_("New rate. Nothing was paid."), N_("New price. Nothing was paid.")
 PAYEE_CHANGED = N_("This number has a new owner. Nothing was paid.")
 NAME_WITHHELD = N_("Name not shown.")
 NOT_PAID = N_("Nothing was paid.")
 BALANCE_AFTER = N_("Balance {balance}.")
 NO_ACCOUNT = N_("You have no Kibubu account yet. Take your ID to any agent.")
-LOCKED = N_("The account is locked. Nothing can be paid from it. {care}")
-PIN_CHANGED = N_("Your PIN is changed.")
+LOCKED = N_("The account is blocked. Nothing can be paid from it. {care}")
+PIN_CHANGED = N_("Your PIN has been changed.")
 GOODBYE = N_("Thank you for using Kibubu.")
-TOO_LONG = N_("That was too long. Please dial again.")
-LOST = N_("The session is over. If you were paying, check your balance before you pay again.")
+TOO_LONG = N_("Too much was entered. Please dial again.")
+LOST = N_("The session has ended. If you were paying, check your balance before you pay again.")
 BUSY = N_("The service is busy. Nothing was paid. Please try again.")
 NOT_KNOWN = N_("We do not know yet if it went through. Do NOT pay again now: an SMS will tell you when it has.")
-NOT_TAKEN = N_("The service is busy. This try paid nothing. Dial again and go on: you pay only once.")
-NOT_KNOWN_YET = N_("We do not know yet if it was done. Please dial again and go on: then you will hear.")
+NOT_TAKEN = N_("The service is busy. This attempt paid nothing. Dial again and continue: you pay only once.")
+NOT_KNOWN_YET = N_("We do not know yet if it worked. Dial again and continue to see the result.")
 BUSY_READING = N_("The service is busy. Please try again.")
 TOO_OFTEN = N_("Too many requests from this phone. Please wait a minute.")
 NOT_IN_USE = N_("This service code is not in use.")

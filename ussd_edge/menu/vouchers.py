@@ -12,8 +12,8 @@ from ussd_edge.menu.walk import Walk
 _COLLECTED = N_("The voucher of {amount} is now in your account. {receipt}")
 _FOR_ANOTHER_NUMBER = ("payer_is_no_agent", "payee_not_found", "pin_malformed")  # the ledger took it for a cash pay-out
 _REFUSED = {
-    "voucher_secret_wrong": N_("The secret is wrong. Ask the sender for it."),
-    "payee_balance_limit_exceeded": N_("Your account cannot hold so much. Collect it in cash from an agent."),
+    "voucher_secret_wrong": N_("Wrong withdrawal code. Ask the sender for it."),
+    "payee_balance_limit_exceeded": N_("This would exceed your balance limit. Collect it in cash from an agent."),
 }
 _OF_OWN_ACCOUNT = {"payee_frozen": "payer_frozen", "payer_frozen": "voucher_cannot_be_paid_out"}
 

@@ -14,34 +14,34 @@ from ussd_edge.sms.writing import Writer, joined, readable
 _ASKS = N_("{name} asks you to pay {amount}. Pay only what you have ordered.")
 _ASKS_FOR = N_("{name} asks you to pay {amount} for {reference}. Not yours? Do not pay.")
 _ASKS_WITHDRAWAL = N_("{name} asks you to withdraw {amount}. Agree only at the agent's counter.")
-_ASKS_TRANSFER = N_("{name} asks you to send {amount} to somebody else. Not your order? Ignore it.")
+_ASKS_TRANSFER = N_("{name} asks you to send {amount} to someone else. Did not request this? Ignore it.")
 _ASKS_OF_KIND = {
     payments_pb2.PAYMENT_KIND_CASH_OUT: _ASKS_WITHDRAWAL,
     payments_pb2.PAYMENT_KIND_SEND_MONEY: _ASKS_TRANSFER,
     payments_pb2.PAYMENT_KIND_REMITTANCE: _ASKS_TRANSFER,
 }
-_ASKS_CONSENT = N_("{name} asks to use your account. Allow only what you have ordered.")
+_ASKS_CONSENT = N_("{name} asks to use your account. Allow it only if you requested this.")
 _ALLOWED = N_("You allowed {name} to use your account (permission {number}).")
 _TO_PAY, _TO_CANCEL = N_("To pay, dial {code}."), N_("To cancel, dial {code}.")
 _CHANGES = {
     feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED: N_("Your {brand} PIN was changed on {date} at {time}. Not you? {help}"),
     feed_pb2.ACCOUNT_CHANGE_PIN_RESET: N_(
-        "You have a temporary {brand} PIN. Dial {menu} and choose your own. You did not ask for it? {help}"
+        "You have a temporary {brand} PIN. Dial {menu} to choose your own. Did not request it? {help}"
     ),
     feed_pb2.ACCOUNT_CHANGE_BLOCKED: N_(
-        "Your {brand} account was locked on {date} at {time}. Nothing can be paid from it. Want it opened? {help}"
+        "Your {brand} account was blocked on {date} at {time}. Nothing can be paid from it. Need it unblocked? {help}"
     ),
     feed_pb2.ACCOUNT_CHANGE_BLOCK_TRIED: N_(
-        "Somebody tried to lock your {brand} account from another phone, with a wrong PIN. Not you? {help}"
+        "Someone tried to block your {brand} account from another phone, with a wrong PIN. Not you? {help}"
     ),
     feed_pb2.ACCOUNT_CHANGE_PIN_LOCKED: N_(
         "Your {brand} PIN was locked on {date} at {time} after three wrong tries. Need a new PIN? {help}"
     ),
     feed_pb2.ACCOUNT_CHANGE_VOUCHER_SECRET_WRONG: N_(
-        "Wrong secrets were entered for a voucher that you sent. Is its number right? {help}"
+        "Wrong withdrawal codes were entered for a voucher you sent. Did you send it to the right number? {help}"
     ),
     feed_pb2.ACCOUNT_CHANGE_VOUCHER_LOCKED: N_(
-        "A voucher that you sent is locked after wrong secrets. Its money comes back when it ends. {help}"
+        "A voucher you sent is locked after wrong withdrawal codes. You will be refunded when it expires. {help}"
     ),
     # Without a name: the agent may have mistyped the number.
     feed_pb2.ACCOUNT_CHANGE_REGISTERED: N_(
@@ -52,10 +52,10 @@ _CHANGES = {
         "Welcome to {brand}. Your account is open: dial {menu}. Tell nobody your PIN, not even us. Questions? {help}"
     ),
     feed_pb2.ACCOUNT_CHANGE_PIN_RESET_ASKED: N_(
-        "You asked for a new {brand} PIN. You can choose it after {day} {time}. Not you? {cancel} {help}"
+        "You requested a {brand} PIN reset. Set your new PIN after {day} {time}. Not you? {cancel} {help}"
     ),
     feed_pb2.ACCOUNT_CHANGE_PIN_RESET_CANCELLED: N_(
-        "The request for a new {brand} PIN was cancelled. Your PIN stays as it is. Questions? {help}"
+        "Your {brand} PIN reset was cancelled. Your PIN has not changed. Questions? {help}"
     ),
 }
 

@@ -26,40 +26,40 @@ RETURNED = N_("{receipt} Confirmed. {amount} was returned to {name} {number} on 
 GOT_BACK = N_("{receipt} Confirmed. {amount} was returned to you by {name} {number} on {date} at {time}.")
 DEBITED = N_("{receipt} {brand} staff took {amount} from your account on {date} at {time}.")
 CREDITED = N_("{receipt} {brand} staff paid {amount} into your account on {date} at {time}.")
-HELD = N_("{receipt} Your payment of {amount} to {name} is being checked; the money is reserved. We will tell you.")
-UNDER_WAY = N_("{receipt} Your payment of {amount} to {name} is under way; the money is reserved. We will tell you.")
-VOUCHER = N_("{receipt} Confirmed. {amount} waits for {number}. It comes back if not collected.")
+HELD = N_("{receipt} Your payment of {amount} to {name} is being checked. The money is on hold. We will SMS you.")
+UNDER_WAY = N_("{receipt} Your payment of {amount} to {name} is in progress. The money is on hold. We will SMS you.")
+VOUCHER = N_("{receipt} Confirmed. Voucher of {amount} sent to {number}. Refunded if not collected.")
 VOUCHER_FOR_YOU = N_(
-    "{receipt} {name} {number} sent you {amount}. Show this code to an agent, with the secret from the sender."
+    "{receipt} {name} {number} sent you {amount}. To collect it, show this SMS to an agent with the sender's "
+    "withdrawal code."
 )
 COLLECTED = N_("{receipt} Confirmed. {amount} sent to {number} was collected on {date} at {time}.")
-WANTED_BACK = N_("{receipt} {name} says {amount} was sent by mistake. It is reserved.")
-SOON_BACK = N_("{receipt} {amount} that you sent to {name} is reserved while we ask.")
-YOU_DISPUTE = N_("{receipt} You say {amount} from {name} is yours. It stays reserved.")
-DISPUTED = N_("{receipt} {name} does not agree to give {amount} back. It stays reserved.")
-KEPT = N_("{receipt} {amount} from {name} stays with you. It is no longer reserved.")
-NOT_RETURNED = N_("{receipt} {amount} that you sent to {name} was not returned. {help}")
-FREED = N_("{receipt} Your payment of {amount} to {name} was not made. The money is yours again.")
+WANTED_BACK = N_("{receipt} {name} says {amount} was sent by mistake. It is on hold.")
+SOON_BACK = N_("{receipt} Reversal request received. {amount} sent to {name} is on hold.")
+YOU_DISPUTE = N_("{receipt} You disputed the reversal of {amount} from {name}. It stays on hold.")
+DISPUTED = N_("{receipt} {name} disputes the reversal of {amount}. It stays on hold.")
+KEPT = N_("{receipt} You keep {amount} from {name}. It is no longer on hold.")
+NOT_RETURNED = N_("{receipt} {amount} that you sent to {name} was not reversed. {help}")
+FREED = N_("{receipt} Your payment of {amount} to {name} was not completed. The money is back in your account.")
 CHALLENGE = N_(
-    "{amount} to {name} is not paid yet. To go on, dial {menu} and answer. Did a stranger tell you to pay? Then don't."
+    "{amount} to {name} is not paid yet. To continue, dial {menu} and answer. If a stranger told you to pay, do not."
 )
-STOPPED = N_("{receipt} You stopped your payment of {amount} to {name}. The money is yours again.")
-FAILED = N_("Your payment of {amount} to {name} was not made. No money was taken.")
-OVER_DAY = N_(
-    "Your payment of {amount} to {name} was not made: it is over your limit of a day. Today you can pay {left}."
-)
+STOPPED = N_("{receipt} You stopped your payment of {amount} to {name}. The money is back in your account.")
+FAILED = N_("Your payment of {amount} to {name} failed. No money was taken.")
+INSUFFICIENT = N_("Failed: insufficient balance to pay {amount} to {name}. No money was taken.")
+OVER_DAY = N_("Your payment of {amount} to {name} failed: it exceeds your daily limit. Today you can still pay {left}.")
 OVER_WEEK = N_(
-    "Your payment of {amount} to {name} was not made: it is over your limit of a week. Today you can pay {left}."
+    "Your payment of {amount} to {name} failed: it exceeds your weekly limit. Today you can still pay {left}."
 )
 OVER_MONTH = N_(
-    "Your payment of {amount} to {name} was not made: it is over your limit of a month. Today you can pay {left}."
+    "Your payment of {amount} to {name} failed: it exceeds your monthly limit. Today you can still pay {left}."
 )
-OVER_BALANCE = N_("Your payment of {amount} to {name} was not made: the receiver's account cannot hold so much.")
+OVER_BALANCE = N_("Your payment of {amount} to {name} failed: it would exceed the recipient's balance limit.")
 
 # What may follow one of the above.
-TO_ANSWER = N_("To agree or refuse, dial {code}.")
-TO_SEE_THE_SECRET = N_("For its secret, dial {code}.")
-DECIDED_BY, WE_WILL_TELL = N_("We decide by {day}."), N_("We will tell you.")
+TO_ANSWER = N_("To accept or dispute, dial {code}.")
+TO_SEE_THE_SECRET = N_("For the withdrawal code, dial {code}.")
+DECIDED_BY, WE_WILL_TELL = N_("We will decide by {day}."), N_("You will get an SMS.")
 
 
 class Ending(NamedTuple):
@@ -73,6 +73,6 @@ FULL_ENDING = Ending(
     N_("New {brand} balance is {balance}."),
     N_("Transaction cost, {fee}."),
     N_("Your commission, {commission}."),
-    N_("Your float is too small for another deposit like this one."),
+    N_("Your float is too low for another deposit of this size."),
 )
 SHORT_ENDING = Ending(N_("Balance {balance}."), N_("Fee {fee}."), N_("Earned {commission}."), N_("Float is low."))

@@ -34,7 +34,7 @@ _AIRTIME_KIND, _REDEEMED_KIND, _REVERSAL_KIND = 4, 11, 12
 AGENT_IS_PAYER, AGENT_IS_PAYEE = (7,), (8, _REDEEMED_KIND)
 # Refusals that a person should hear of even when the screen was gone; a wrong PIN or number is told by the screen.
 _NOTIFIED_REFUSALS = {
-    "insufficient_funds": sentences.FAILED,
+    "insufficient_funds": sentences.INSUFFICIENT,
     "refused_by_fraud_check": sentences.FAILED,
     "provider_refused": sentences.FAILED,
     "refused_by_ledger": sentences.FAILED,

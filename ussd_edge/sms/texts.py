@@ -28,7 +28,8 @@ AS_TYPED = (  # the payee's number
 )  # fmt: skip
 _UNDECIDED = (sentences.WANTED_BACK, sentences.SOON_BACK, sentences.YOU_DISPUTE, sentences.DISPUTED)
 _REFUSED = frozenset({
-    sentences.FAILED, sentences.OVER_DAY, sentences.OVER_WEEK, sentences.OVER_MONTH, sentences.OVER_BALANCE,
+    sentences.FAILED, sentences.INSUFFICIENT, sentences.OVER_DAY, sentences.OVER_WEEK, sentences.OVER_MONTH,
+    sentences.OVER_BALANCE,
 })  # fmt: skip
 _TO_A_PERSON = (
     payments_pb2.PAYMENT_KIND_SEND_MONEY, payments_pb2.PAYMENT_KIND_CASH_IN, payments_pb2.PAYMENT_KIND_MERCHANT_PAYOUT,

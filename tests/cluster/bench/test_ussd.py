@@ -107,7 +107,7 @@ async def test_another_screen_is_no_screen_that_was_done(answer: bytes, told: st
 
 
 async def test_a_held_payment_is_done_and_told() -> None:
-    held = http("END Your payment is being checked; the money is reserved.")
+    held = http("END Your payment is being checked. The money is on hold.")
     tally, _ = await load_of(lambda text: held if text.endswith("2468") else good(text))
     assert set(tally.others) == {"held_for_review (done)"}
     assert tally.done > tally.others["held_for_review (done)"]
@@ -123,7 +123,7 @@ async def test_the_same_payment_again_is_agreed_to() -> None:
 async def test_a_journey_that_was_cut_short_before_is_started_again() -> None:
     def answer(text: str) -> bytes:
         if not text:
-            return http("CON Not paid yet: KES 150.00 to X.\n99 Go on\nKibubu\n1 Send money")
+            return http("CON Not paid yet: KES 150.00 to X.\n99 Continue\nKibubu\n1 Send money")
         assert text.startswith("1")
         return good(text)
 

@@ -72,7 +72,7 @@ def test_limits_and_states_outlive_the_leader(
         return dial(cluster, payer, text, f"limits-{next(sessions)}")
 
     assert "Sent KES 600" in dialled(f"1*{payee}*600*{DEMO_PIN}")
-    assert "The most that you can pay at once is KES 800.00." in dialled(f"1*{payee}*900")
+    assert "Maximum amount is KES 800.00." in dialled(f"1*{payee}*900")
     left = "Your limit is KES 1,000.00 a day. Today you can still pay KES 400.00."
     assert left in dialled(f"1*{payee}*500")
     leader = find_leader(operator, cluster)

@@ -55,15 +55,17 @@ async def ask(api: Api, kind: int, **terms: Any) -> Consent:
 async def test_a_mandate_is_read_allowed_and_cancelled(api: Api, edge: httpx.AsyncClient) -> None:
     await ask(api, MANDATE, amount_max_minor=50_000, frequency={"months": 1}, payments_max=12)
     first, second, third = (wires.AfricasTalking(session=name, msisdn=api.customer.phone) for name in "abc")
-    assert (await first.journey(edge, *ALLOW)).text.startswith("101: Till 15 500.00 (new)\nEnter its number")
+    assert (await first.journey(edge, *ALLOW)).text.startswith(
+        "101: Till 15 500.00 (new)\nEnter a number from the list"
+    )
     assert (await first.type(edge, "101")).text.startswith(
         "Till 15 700015 may take up to KES 500.00 each time without your PIN, plus the fee. "
         "Monthly from 24/11/2026. Payments: at most 12.\nAllow it?\nEnter PIN"
     )
     assert (await first.type(edge, "1111")).text.startswith("Wrong PIN. 2 tries left.")
-    assert (await first.type(edge, PIN)).text == "It is allowed. You can cancel it under My account."
+    assert (await first.type(edge, PIN)).text == "Permission given. You can cancel it under My account."
     assert "Cancel it?\n1 Yes" in (await second.journey(edge, *CANCEL, "101")).text
-    assert (await second.type(edge, "1")).text == "Done. The business does not have this permission."
+    assert (await second.type(edge, "1")).text == "Done. The business has no such permission now."
     assert (await third.journey(edge, *CANCEL)).text == "No business has your permission."
 
 
@@ -95,7 +97,7 @@ async def test_no_second_pin_is_asked_for_a_request_that_had_one_try(api: Api, e
     submission = Submission(credential=api.credential, idempotency_key="1", order=pay(api.customer, api.shop))
     await api.business.operations.submit_all([submission])
     shown = await wires.AfricasTalking(msisdn=api.customer.phone).journey(edge, "9", "3", "1", "1111")
-    assert (shown.text, shown.ends) == ("Wrong PIN. 2 tries left. The request has ended. Nothing was paid.", True)
+    assert (shown.text, shown.ends) == ("Wrong PIN. 2 tries left. The request has expired. Nothing was paid.", True)
 
 
 async def test_a_request_says_what_it_is_and_who_asks(api: Api, edge: httpx.AsyncClient) -> None:
@@ -105,7 +107,7 @@ async def test_a_request_says_what_it_is_and_who_asks(api: Api, edge: httpx.Asyn
         (
             "1",
             pay(api.customer, api.agent, purpose=PURPOSE_WITHDRAWAL),
-            ("Withdraw KES 150.00 from", "Take KES 150.00"),
+            ("Withdraw KES 150.00 from", "Collect KES 150.00"),
         ),
         ("2", pay(api.customer, friend), transfer),
         ("3", pay(api.customer, cousin, purpose=PURPOSE_INTERNATIONAL, payee_currency="UGX"), transfer),

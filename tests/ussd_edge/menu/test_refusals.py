@@ -16,12 +16,12 @@ from ussd_edge.menu.texts import LANGUAGES, NOT_KNOWN
 @pytest.mark.parametrize(
     ("kind", "asked_name", "status", "sentence"),
     [
-        (Kind.REVERSAL, "Otieno", "payer_closed", "This payment cannot be returned."),
-        (Kind.REVERSAL, "Otieno", "payer_frozen", "This payment cannot be returned."),
-        (Kind.REVERSAL, "Otieno", "payee_frozen", "Your account is blocked."),
-        (Kind.REVERSAL, "", "payer_frozen", "Your account is blocked."),
+        (Kind.REVERSAL, "Otieno", "payer_closed", "This payment cannot be reversed."),
+        (Kind.REVERSAL, "Otieno", "payer_frozen", "This payment cannot be reversed."),
+        (Kind.REVERSAL, "Otieno", "payee_frozen", "Your account is frozen."),
+        (Kind.REVERSAL, "", "payer_frozen", "Your account is frozen."),
         (Kind.REVERSAL, "", "payee_closed", "This account cannot receive money."),
-        (Kind.REDEEM_VOUCHER, "", "payee_frozen", "Your account is blocked."),
+        (Kind.REDEEM_VOUCHER, "", "payee_frozen", "Your account is frozen."),
         (Kind.REDEEM_VOUCHER, "", "payer_frozen", "This payment was stopped"),
     ],
 )

@@ -121,19 +121,19 @@ def test_what_waits_is_listed_and_refused_without_a_pin() -> None:
     recorder = Recorder()
     listed = screen(["9", "4"], recorder)
     assert listed.text.startswith(
-        "You are asked to pay\n7: 400.00 Mama Mboga\n5: 1,200.00 Kibubu Power\nEnter its number"
+        "Payment requests\n7: 400.00 Mama Mboga\n5: 1,200.00 Kibubu Power\nEnter a number from the list"
     )
-    assert screen(["9", "4", "7"], recorder).text.startswith("Refuse request 7?\n7: 400.00 Mama Mboga\n1 Yes\n0 Back")
+    assert screen(["9", "4", "7"], recorder).text.startswith("Decline request 7?\n7: 400.00 Mama Mboga\n1 Yes\n0 Back")
     assert screen(["9", "4", "7", "0"], recorder) == listed
     assert screen(["9", "4", "7", "2"], recorder).text.startswith(texts.NOT_A_CHOICE)
     assert not any(isinstance(ask, AskRefuse) for ask in recorder.asks)
     done = screen(["9", "4", "7", "1"], recorder)
-    assert (done.text, done.ends) == ("The request is refused. Nothing was paid.", True)
+    assert (done.text, done.ends) == ("Request declined. Nothing was paid.", True)
     assert [ask for ask in recorder.asks if isinstance(ask, AskRefuse)] == [AskRefuse(7)]
     assert screen(["9", "4", "8", "1"], recorder).text == "There is no such request."
     assert screen(["9", "4", "98"], recorder).text == f"{fields.REQUEST.complaint}\n{listed.text}"
     nothing = screen(["9", "3"], lambda _: Answer("ok"))
-    assert (nothing.text, nothing.ends) == ("Nobody has asked you to pay.", True)
+    assert (nothing.text, nothing.ends) == ("You have no payment requests.", True)
 
 
 @pytest.mark.parametrize("newest", [110, 100, 1_207])
@@ -176,27 +176,27 @@ def test_a_pin_is_changed_in_one_input_that_is_not_kept() -> None:
     assert wrong.text.startswith("Wrong PIN. 2 tries left.\n" + "Enter old PIN")
     assert wrong.path == ("9", "5", WrongPin(2))
     done = screen([*wrong.path, "246813571357"], recorder)
-    assert (done.text, done.ends, done.path[-1]) == ("Your PIN is changed.", True, "")
+    assert (done.text, done.ends, done.path[-1]) == ("Your PIN has been changed.", True, "")
     assert recorder.asks == [AskChangePin("1111", "1357", 2), AskChangePin(PIN, "1357", 3)]
     assert dialled_inputs(["9", "5", "246813571357"], KES) is None
 
 
 def test_an_account_is_blocked_from_any_phone() -> None:
     recorder = Recorder()
-    assert screen(["9", "6", "0712000009"], recorder).text.startswith("Lock 0712000009?")
+    assert screen(["9", "6", "0712000009"], recorder).text.startswith("Block 0712000009?")
     done = screen(["9", "6", "0712000009", PIN], recorder, own_number="254712000002")
-    assert (done.text, done.ends) == ("The account is locked. Nothing can be paid from it. Ask a Kibubu agent.", True)
+    assert (done.text, done.ends) == ("The account is blocked. Nothing can be paid from it. Ask a Kibubu agent.", True)
     assert recorder.asks == [AskBlock("0712000009", PIN, 3)]
 
 
 def test_a_business_asks_for_a_payment() -> None:
     recorder = Recorder()
     assert screen(["11", "3", "0712000002", "400"], recorder).text.startswith(
-        "Ask 0712000002 for KES 400.00?\nEnter PIN"
+        "Request KES 400.00 from 0712000002?\nEnter PIN"
     )
     assert recorder.asks == []
     done = screen(["11", "3", "0712000002", "400", PIN], recorder)
-    assert (done.text, done.ends) == ("The customer was asked to pay.", True)
+    assert (done.text, done.ends) == ("Payment request sent to the customer.", True)
     assert recorder.asks == [AskForPayment(PIN, "0712000002", 40_000, 4)]
     assert dialled_inputs(["11", "3", "0712000002", "400", PIN], KES) is None
 
@@ -204,10 +204,10 @@ def test_a_business_asks_for_a_payment() -> None:
 def test_a_payment_is_returned_by_its_receipt() -> None:
     recorder = Recorder()
     confirm = screen(["9", "2", RECEIPT], recorder)
-    assert confirm.text.startswith("Give KES 500.00 back to Wanjiku? No fee.")
+    assert confirm.text.startswith("Return KES 500.00 to Wanjiku? No fee.")
     done = screen(["9", "2", RECEIPT, PIN], recorder)
     assert (done.ends, done.outcome) == (True, "reversal_is_reserved")
-    assert done.text.startswith("The money is reserved.")
+    assert done.text.startswith("Reversal requested.")
     assert [ask.order for ask in recorder.payments] == [Order(Kind.REVERSAL, "", 0, original=RECEIPT)]
     assert screen(["9", "2", "UK55F7AQHZ"], recorder).outcome == "original_not_found"
     assert screen(["9", "2", "UK55F7AQH"], recorder).text.startswith(fields.RETURN.complaint)
@@ -215,9 +215,9 @@ def test_a_payment_is_returned_by_its_receipt() -> None:
 
 def test_a_payment_is_returned_by_its_number_in_the_list() -> None:
     shown = screen(["9", "2"], Recorder())
-    assert shown.text.startswith("Which payment?\n1 500.00 JANE W. 25/11\n2 Otieno asks 300.00 back\n")
+    assert shown.text.startswith("Choose a payment\n1 500.00 JANE W. 25/11\n2 Otieno requests 300.00 back\n")
     asked = screen(["9", "2", "417"], lambda _: Answer("ok", "Wanjiku", amount_minor=50_000, asked_name="JANE W."))
-    assert asked.text.startswith("Ask JANE W. to give back KES 500.00?\nEnter PIN")
+    assert asked.text.startswith("KES 500.00 can be recovered from JANE W.. Request a reversal?\nEnter PIN")
     plain = screen(["9", "2"], lambda _: Answer("ok"))
     assert plain.text.startswith("Enter receipt number")  # nothing is listed, and an old receipt is as good
 
@@ -248,7 +248,7 @@ def test_a_number_may_be_written_as_people_write_it(number: str) -> None:
 
 def test_only_what_would_be_lost_is_offered_again() -> None:
     depths = [screen(inputs, Recorder()).depth for inputs in (["9"], ["1"], ["1", "0712000002"], ["5"])]
-    assert depths == [0, 0, 2, 1]  # of a balance check the PIN may be on its way
+    assert depths == [0, 0, 2, 0]  # a balance enquiry is simply dialled again
 
 
 @pytest.mark.parametrize(
@@ -330,7 +330,7 @@ def test_the_limits_of_a_session() -> None:
 
 @pytest.mark.parametrize(
     ("status", "words"),
-    [(UNKNOWN, "Do NOT pay again now"), (NOT_APPLIED, "This try paid nothing. Dial again and go on")],
+    [(UNKNOWN, "Do NOT pay again now"), (NOT_APPLIED, "This attempt paid nothing. Dial again and continue")],
 )
 def test_what_is_not_known_is_said(status: str, words: str) -> None:
     def answers(ask: Ask) -> Answer:
@@ -359,8 +359,12 @@ def test_every_refusal_of_the_ledger_ends_with_a_sentence_that_says_no_success(s
 
 def test_a_refusal_says_what_to_do_or_whose_fault_it_is_not() -> None:
     said = {
-        "payee_is_no_customer": "This number belongs to an agent or a business: pay it as one.",
-        "operator_has_not_the_money": "It could not be done now. Nothing was paid. Your balance is not the reason.",
+        "payee_is_no_customer": (
+            "This number belongs to an agent or a business. Use Withdraw cash, Pay till or Pay bill."
+        ),
+        "operator_has_not_the_money": (
+            "The payment failed on our side. Nothing was paid. Your balance is not the reason."
+        ),
         "price_has_changed": "The price has changed. Nothing was paid.",
     }
     order = Order(Kind.SEND_MONEY, "0712000002", 50_000)

@@ -49,7 +49,7 @@ def test_one_stops_it_whether_the_gateway_sends_the_path_or_the_edge_kept_it(*, 
     path = screen(SENT, ledger).path if from_mark else SENT
     stopped = screen((*path, "1"), ledger)
     assert (stopped.ends, stopped.outcome, ledger.balance_minor) == (True, "stopped", 1_000_000)
-    assert stopped.text.startswith("Stopped. KES 500.00 for JANE W. is yours again.")
+    assert stopped.text.startswith("Stopped. KES 500.00 for JANE W. is back in your account.")
     order = Order(Kind.SEND_MONEY, STOPPABLE_ONE, 50_000)
     assert ledger.asked[-1] == AskStop(order, 3)
     assert screen((*path, "1"), ledger).text == stopped.text
@@ -73,7 +73,7 @@ def test_too_late_is_said_and_a_stopped_payment_stays_so() -> None:
     ledger = SmallLedger()
     path = screen(SENT, ledger).path
     ledger.left_s = 0
-    assert screen((*path, "1"), ledger).text.startswith("It is too late: the money was sent.")
+    assert screen((*path, "1"), ledger).text.startswith("Too late: the money was sent.")
     ledger.left_s = 5
     screen((*path, "1"), ledger)
     assert screen(SENT, ledger).text == "You stopped this payment. Nothing was paid."

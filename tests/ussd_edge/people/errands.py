@@ -28,12 +28,12 @@ class Errand:
 
 
 _SENT, _PAID = ("Sent {amount} to {name}.", "{amount} goes to {name} in {seconds} s."), ("Paid {amount} to {name}.",)
-_WENT_BACK, _CHANGED = ("{amount} went back to {name}.",), ("Your PIN is changed.",)
+_WENT_BACK, _CHANGED = ("{amount} was returned to {name}.",), ("Your PIN has been changed.",)
 # Who missed the welcome and finds a customer's menu tries the PIN on the balance.
-_OPENED = ("Your account is open. Tell nobody your PIN. Put in cash at any agent.", "Your balance is {balance}.")
+_OPENED = ("Your account is open. Keep your PIN secret. Deposit cash at any agent.", "Your balance is {balance}.")
 _ID = {
-    "Enter names as on the ID": "Zawadi Mwangi", "Enter ID number": "{id}", "Enter your ID number": "{id}",
-    "Enter date of birth, like 31121990": "01021985",
+    "Enter full name as on the ID": "Zawadi Mwangi", "Enter ID number": "{id}", "Enter your ID number": "{id}",
+    "Enter date of birth, e.g. 31121990": "01021985",
 }  # fmt: skip
 _SEND = Errand(("Send money",), _SENT, {ASKS_NUMBER: OTIENO}, OTIENO, habit=("1", OTIENO, AMOUNT))
 _BILL = Errand(
@@ -41,12 +41,12 @@ _BILL = Errand(
     {"Enter business number": PAYBILL, "Enter till number": PAYBILL, "Enter account number (without *)": "ACC9"},
     PAYBILL,
 )  # fmt: skip
-_AIRTIME = ("Airtime {amount} for {name}.",)
+_AIRTIME = ("You bought {amount} airtime for {name}.",)
 _VOUCHER = Errand(
     ("Send a voucher",),
     (
-        "Voucher {amount} for {name}. Secret {secret}: tell only the receiver.",
-        "The voucher of {amount} for {name} is made. Its secret is under My account.",
+        "Voucher {amount} for {name}. Withdrawal code {secret}. Tell only the recipient.",
+        "Voucher of {amount} sent to {name}. Its withdrawal code is under My account.",
     ),
     {ASKS_NUMBER: NOBODY}, NOBODY,
 )  # fmt: skip
@@ -65,7 +65,7 @@ ERRANDS = {
     "send with a temporary PIN": replace(_SEND, habit=(), needs="temporary_pin"),
     "send and be asked": replace(_SEND, needs="suspected"),
     "send and be checked": replace(
-        _SEND, done=("Your payment is being checked; the money is reserved. We will tell you.",), needs="held"
+        _SEND, done=("Your payment is being checked. The money is on hold. You will get an SMS.",), needs="held"
     ),
     "send and stop": replace(_SEND, habit=(), stops=True),
     "pay again": Errand(("Pay again",), _SENT, {}, OTIENO, AMOUNT_SHOWN, ("13", "1"), needs="has_sent"),
@@ -76,7 +76,7 @@ ERRANDS = {
     "own airtime": Errand(("Buy airtime", "My number"), _AIRTIME, {}, "{own}", habit=("4", "1", AMOUNT)),
     "airtime": Errand(("Buy airtime", "Other number"), _AIRTIME, {ASKS_NUMBER: OTIENO}, OTIENO),
     "withdraw": Errand(
-        ("Withdraw cash",), ("Take {amount} in cash from {name}.", "You withdrew {amount} from {name}."),
+        ("Withdraw cash",), ("Collect {amount} in cash from {name}.", "You withdrew {amount} from {name}."),
         {"Enter agent number": AGENT}, AGENT, habit=("7", AGENT, AMOUNT), mpesa_inputs=6,
     ),
     "voucher": replace(_VOUCHER, habit=("8", NOBODY, AMOUNT)),
@@ -89,23 +89,23 @@ ERRANDS = {
     "ask back": Errand(
         _MISTAKE,
         (
-            "{name} must agree to give {amount} back, and cannot spend it now. We decide by {day}, by SMS.",
-            "The money is reserved. It comes back when the receiver agrees or we decide.",
+            "Reversal requested. {amount} is on hold in {name}'s account. You will get an SMS by {day}.",
+            "Reversal requested. The money is on hold until the recipient agrees or we decide.",
         ),
         {}, OTIENO, AMOUNT_SHOWN, needs="has_sent",
     ),
-    "give back": Errand((*_MISTAKE, "Give it back"), _WENT_BACK, {}, OTIENO, AMOUNT_SHOWN, needs="is_asked_back"),
+    "give back": Errand((*_MISTAKE, "Return the money"), _WENT_BACK, {}, OTIENO, AMOUNT_SHOWN, needs="is_asked_back"),
     "deposit": Errand(
         ("Agent", "Deposit cash"), ("Deposited {amount} for {name}.",), {ASKS_NUMBER: OTIENO}, OTIENO,
         habit=("10", "1", OTIENO, AMOUNT), needs="agent",
     ),
     "float": Errand(
-        ("Agent", "Float to agent"), ("Float {amount} sent to {name}.",), {"Enter agent number": OTHER_AGENT},
+        ("Agent", "Send float"), ("Float {amount} sent to {name}.",), {"Enter agent number": OTHER_AGENT},
         OTHER_AGENT, needs="agent",
     ),
     "pay out a voucher": Errand(
         ("Agent", "Pay out a voucher"), ("Hand out {amount} in cash.", "Voucher {original} of {amount} was accepted."),
-        {"Enter receipt number": "{receipt}", "Enter the voucher's secret": "{secret}"}, "", needs="is_shown_voucher",
+        {"Enter receipt number": "{receipt}", "Enter withdrawal code": "{secret}"}, "", needs="is_shown_voucher",
     ),
     "pay a customer": Errand(
         ("Business", "Pay a customer"), _PAID, {ASKS_NUMBER: OTIENO}, OTIENO, habit=("11", "1", OTIENO, AMOUNT),
@@ -115,44 +115,50 @@ ERRANDS = {
         ("Business", "Refund a payment"), _WENT_BACK, {"Enter receipt number": "{receipt}"}, OTIENO, needs="has_sold"
     ),
     "balance": Errand(("Check balance",), ("Your balance is {balance}.",), habit=("5",), mpesa_inputs=3),
-    "last payments": Errand(("My account", "Last payments"), ("Balance {balance}.",), habit=("9", "1"), mpesa_inputs=4),
-    "voucher secret": Errand(("My account", "Voucher secret"), ("Tell only the receiver.",), needs="has_voucher"),
+    "last payments": Errand(
+        ("My account", "Mini statement"), ("Balance {balance}.",), habit=("9", "1"), mpesa_inputs=4
+    ),
+    "voucher secret": Errand(
+        ("My account", "Withdrawal code"), ("Share each code only with its recipient.",), needs="has_voucher"
+    ),
     "keep it": Errand(
-        (*_MISTAKE, "No, it is mine"), ("You said it is yours. It stays reserved. We decide by {day}, by SMS.",),
+        (*_MISTAKE, "No, it is mine"),
+        ("You disputed the reversal. The money stays on hold. You will get an SMS by {day}.",),
         listed=AMOUNT_SHOWN, needs="is_asked_back",
     ),
     "refuse a request": Errand(
-        ("My account", "Refuse a request"),
-        ("The request is refused. Nothing was paid.", "Nobody has asked you to pay."),
+        ("My account", "Decline a request"),
+        ("Request declined. Nothing was paid.", "You have no payment requests."),
         listed=AMOUNT_SHOWN, needs="is_asked_to_pay",
     ),
     "remove a bill": Errand(
-        ("My account", "Remove a saved bill"), ("It is removed.", "No bill is saved."), listed="ACC9", needs="has_bill"
+        ("My account", "Remove a saved bill"), ("The saved bill was removed.", "You have no saved bills."),
+        listed="ACC9", needs="has_bill",
     ),
     "ask for payment": Errand(
-        ("Business", "Ask for payment"), ("The customer was asked to pay.",), {ASKS_NUMBER: "{other}"},
+        ("Business", "Request payment"), ("Payment request sent to the customer.",), {ASKS_NUMBER: "{other}"},
         needs="has_debtor",
     ),
     "lock": Errand(
-        ("Phone stolen? Lock",),
+        ("Report lost phone",),
         (
-            "The account is locked. Nothing can be paid from it. {care}",
-            "It is locked already, or cannot be locked from this phone. {care}",
+            "The account is blocked. Nothing can be paid from it. {care}",
+            "The account is already blocked. Nothing can be paid from it. {care}",
         ),
-        {"Enter YOUR lost number, to lock its account": "{other}"}, needs="has_lost_phone",
+        {"Enter the number of YOUR lost phone": "{other}"}, needs="has_lost_phone",
     ),
     "change PIN": Errand(  # who is told that the new PIN is the old one has changed it before
         ("My account", "Change PIN"), (*_CHANGED, "The new PIN must differ from the old one."), sets_pin=True,
         mpesa_inputs=5,
     ),
-    "PIN forgotten": Errand(("My account", "PIN forgotten"), _CHANGED, _ID, needs="has_waited", sets_pin=True),
+    "Forgot PIN": Errand(("My account", "Forgot PIN"), _CHANGED, _ID, needs="has_waited", sets_pin=True),
     "register": Errand(
         ("Agent", "Register a customer", "National ID"),
-        ("Registered. {number} dials now, enters the ID number and chooses a PIN. Deposit after that.",),
+        ("Registered. Ask {number} to dial Kibubu and set a PIN with their ID number before depositing.",),
         {"Enter the customer's phone number": "{other}", **_ID}, needs="agent",
     ),
     "first PIN": Errand(("Check balance",), _OPENED, _ID, needs="registered", sets_pin=True),
     "open an account": Errand(
-        ("Check balance", "Open an account", "National ID"), _OPENED, _ID, needs="stranger", sets_pin=True
+        ("Check balance", "Register", "National ID"), _OPENED, _ID, needs="stranger", sets_pin=True
     ),
 }  # fmt: skip

@@ -18,17 +18,17 @@ from ussd_edge.menu.words import Words
 NEW_PIN, WRONG_PIN = "7391", "2469"
 REQUESTS_MAX = 120  # who needs more goes round in circles
 SLIPS_MAX = 2  # a third wrong PIN would lock it
-_DONE_BEFORE = ("You sent {amount} to {name} at {time}. Send again?", "You did the same at {time}. Again?")
-_PAID_LATELY = ("Done once, at {time}: {amount}, {name}.", "Your last payment was at {time}.")
-_TOO_LATE = "It is too late: the money was sent. Ask it back under My account. {care}"
-_STOPPED = ("Stopped. {amount} for {name} is yours again.", "You stopped this payment. Nothing was paid.")
+_DONE_BEFORE = ("You sent {amount} to {name} at {time}. Send again?", "You made this payment at {time}. Pay again?")
+_PAID_LATELY = ("Already paid at {time}: {amount} to {name}.", "Your last payment was at {time}.")
+_TOO_LATE = "Too late: the money was sent. Request a reversal under My account. {care}"
+_STOPPED = ("Stopped. {amount} for {name} is back in your account.", "You stopped this payment. Nothing was paid.")
 _NOT_PAID = ("Nothing was paid.", "Not paid yet: {amount} to {name}.", "{amount} for {name} was not paid.")
 _TRY_AGAIN = "The service is busy. Nothing was paid. Please try again."  # is obeyed, and tells of no earlier try
 _DO_NOT_PAY = (
     "We do not know yet if it went through. Do NOT pay again now: an SMS will tell you when it has.",
     "We still do not know if {amount} for {name} was paid. Do NOT pay it again.",
 )
-_QUESTION = "Please check: which are the last 3 digits of the number that you pay?"
+_QUESTION = "To confirm, enter the last 3 digits of the number you are paying."
 _AS_WRITTEN = {AMOUNT: ("1,200", "Ksh 1200", "1200/=", "1,200.00"), OTIENO: ("+254712000002", "0712 000 002")}
 _MISTYPED = {AMOUNT: ("120", "12000000", "12oo"), OTIENO: ("0712000003", "0712000020", "071200002")}
 
@@ -102,7 +102,7 @@ class Person:
 
     def _learn(self, screen: Reading) -> None:
         is_done = screen.says(*self._errand.done, *_DONE_BEFORE, *_PAID_LATELY, _TOO_LATE)
-        if self._typed_new_pin and (is_done or screen.says("Your PIN is changed.")):
+        if self._typed_new_pin and (is_done or screen.says("Your PIN has been changed.")):
             self.pin, self._typed_new_pin = NEW_PIN, False
         elif self._typed_new_pin and screen.is_wrong_pin:  # never told how that ended: tries the other one
             self.pin = PIN if self.pin == NEW_PIN else NEW_PIN
@@ -120,13 +120,13 @@ class Person:
 
     def _input(self, screen: Reading) -> str:
         if screen.says(*_DO_NOT_PAY):
-            return ("" if self._does(self._temper.starts_over) else screen.key_of("Look again")) or "0"
+            return ("" if self._does(self._temper.starts_over) else screen.key_of("Check again")) or "0"
         if key := screen.key_of("Stop this payment"):
             self.is_done = None
             return key
         if screen.asks("Kibubu") and self._pays:  # who hurried past the news relies on being asked before the PIN
             require(self.is_done is not None or self._has_hurried, Harm.UNSURE)
-        if (key := screen.key_of("Go on")) and (self.is_done is None or not self._does(self._temper.starts_over)):
+        if (key := screen.key_of("Continue")) and (self.is_done is None or not self._does(self._temper.starts_over)):
             return key
         if key := screen.key_of(*reversed(self._errand.items)) or screen.key_beside(self._errand.listed):
             return self._typed(key, "77")

@@ -29,10 +29,11 @@ class Reading:
         self.has_more = bool(more)
 
     def says(self, *sentences: str) -> bool:
-        return any(self._find(one, r"(?:^|[.?] )...") for one in sentences)
+        return any(self._find(one, r"(?:^|[.?:] )...") for one in sentences)
 
     def asks(self, prompt: str) -> bool:
-        return bool(self._find(prompt, "^...$"))
+        above_a_list = self._words.say("{prompt}, or choose:", prompt=self._words(prompt))
+        return bool(self._find(prompt, "^...$")) or above_a_list in self.text.split("\n")
 
     def key_of(self, *items: str) -> str:
         """That of the first one that is offered; "" = none is."""

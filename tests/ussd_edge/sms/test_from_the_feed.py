@@ -43,16 +43,28 @@ async def test_no_it_is_mine_is_told_once_to_both_and_so_is_its_end(street: Stre
         await street.call("DisputeReversal", msisdn=street.friend.phone, currency="KES", receipt=asked.receipt)
     street.wait(3 * DAY_S + 1)
     sender, receiver = inbox(street, street.me.phone), inbox(street, street.friend.phone)
-    assert_says(sender, "Ksh500.00 sent to", "while we ask", "does not agree to give Ksh500.00", "was not returned")
-    assert_says(receiver, "received Ksh500.00", "was sent by mistake", "You say Ksh500.00", "stays with you")
-    assert all("We decide by 27/11." in text for text in sender[1:3] + receiver[1:3])
+    assert_says(
+        sender,
+        "Ksh500.00 sent to",
+        "Reversal request received",
+        "disputes the reversal of Ksh500.00",
+        "was not reversed",
+    )
+    assert_says(
+        receiver,
+        "received Ksh500.00",
+        "was sent by mistake",
+        "You disputed the reversal of Ksh500.00",
+        "no longer on hold",
+    )
+    assert all("We will decide by 27/11." in text for text in sender[1:3] + receiver[1:3])
 
 
 async def test_money_that_is_given_back_is_told_with_the_fee_that_comes_along(street: Street) -> None:
     street.town.document("reversal_fees", "KES", b'send_money = "always"')
     await street.reverse(street.friend, (await street.reverse(street.me, (await street.pay()).receipt)).receipt)
     sender = inbox(street, street.me.phone)
-    assert_says(sender, "sent to", "while we ask", "Ksh507.00 was returned to you")
+    assert_says(sender, "sent to", "Reversal request received", "Ksh507.00 was returned to you")
     assert_says(inbox(street, street.friend.phone), "received", "by mistake", "Ksh500.00 was returned to")
     assert sender[-1].endswith("balance is Ksh100,000.00.")
 
@@ -62,7 +74,9 @@ async def test_from_the_agent_s_counter_to_a_forgotten_pin(street: Street) -> No
     await counter.join()
     await counter.show_id()
     await counter.call("Cancel")
-    assert_says(inbox(street, PHONE), "An agent registered you", "Welcome", "You asked for a new", "was cancelled")
+    assert_says(
+        inbox(street, PHONE), "An agent registered you", "Welcome", "You requested a Kibubu PIN reset", "was cancelled"
+    )
 
 
 async def test_what_can_still_be_sent_today_falls_with_each_payment(street: Street) -> None:

@@ -17,7 +17,7 @@ def test_a_new_customer_reads_what_to_do_and_until_when() -> None:
 
 def test_a_forgotten_pin_is_told_with_the_end_of_its_wait_and_how_to_stop_a_thief() -> None:
     in_lagos = change("ACCOUNT_CHANGE_PIN_RESET_ASKED", due_time_ns=MADE_NS + DAY_NS, currency="NGN")
-    told = "You asked for a new Kibubu PIN. You can choose it after 7/7 3:03 PM. Not you?"
+    told = "You requested a Kibubu PIN reset. Set your new PIN after 7/7 3:03 PM. Not you?"
     assert both(in_lagos, WITH_NUMBERS) == [f"{told} To cancel, dial *384*100*9*8#. Call us: 234."]
     assert both(in_lagos) == [f"{told} Go to an agent."]
 

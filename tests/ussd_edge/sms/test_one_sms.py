@@ -28,6 +28,7 @@ STYLES = [replace(WITH_NUMBERS, customer_care=number) for number in ("0800720234
 ENDS = [
     *((state, "ok") for state in ("DONE", "HELD", "CHALLENGED", "CANCELLED", "EXPIRED")),
     ("HELD", "held_for_review"), ("CANCELLED", "may_still_be_stopped"), ("REFUSED", "insufficient_funds"),
+    ("REFUSED", "provider_refused"),
     *(("REFUSED", f"{limit}_limit_exceeded") for limit in ("day", "week", "month", "payee_balance")),
 ]  # fmt: skip
 PAYEES = {2: "1234567", 3: "888880", 8: "200001", 9: "200001", 11: "200001"}

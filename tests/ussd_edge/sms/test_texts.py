@@ -72,26 +72,26 @@ def test_apps_of_the_field_find_what_they_look_for() -> None:
 def test_each_end_of_a_held_payment() -> None:
     held = both(event(state="HELD", status="held_for_review"))
     assert held == [
-        "SG632NMUAB Your payment of Ksh500.00 to JOHN DOE is being checked; the money is reserved. We will tell you."
+        "SG632NMUAB Your payment of Ksh500.00 to JOHN DOE is being checked. The money is on hold. We will SMS you."
         " New Kibubu balance is Ksh1,200.00."
     ]
     assert len(both(event(state="RELEASED", status="held_for_review"))) == 2
     (back,) = both(event(state="CANCELLED", status="held_for_review"))
-    assert "was not made. The money is yours again. New Kibubu balance" in back
+    assert "was not completed. The money is back in your account. New Kibubu balance" in back
     (expired,) = both(event(state="EXPIRED", status="held_for_review"))
     assert "balance" not in expired
-    assert "under way" in both(event(4, state="HELD", status="provider_has_not_answered"))[0]
+    assert "in progress" in both(event(4, state="HELD", status="provider_has_not_answered"))[0]
 
 
 def test_money_for_somebody_without_an_account() -> None:
     sender, other = texts_of(
         event(6, state="HELD", status="voucher_waits", payee="254799000001", payee_msisdn=""), Writers(WORDS_OF, STYLE)
     )
-    assert "Ksh500.00 waits for 0799000001. It comes back if not collected." in sender.text
+    assert "Voucher of Ksh500.00 sent to 0799000001. Refunded if not collected." in sender.text
     assert (other.msisdn, other.text) == (
         "254799000001",
-        "SG632NMUAB WANJIKU 0712000001 sent you Ksh500.00. Show this code to an agent, with the secret from the"
-        " sender.",
+        "SG632NMUAB WANJIKU 0712000001 sent you Ksh500.00. To collect it, show this SMS to an agent with the sender's"
+        " withdrawal code.",
     )
     (collected,) = both(event(6, state="RELEASED", status="voucher_waits", payee="254799000001", payee_msisdn=""))
     assert "Ksh500.00 sent to 0799000001 was collected on 6/7/24" in collected
@@ -99,8 +99,10 @@ def test_money_for_somebody_without_an_account() -> None:
 
 def test_a_reversal_that_waits_for_an_answer() -> None:
     receiver, sender = both(event(12, state="HELD", status="reversal_is_reserved"))
-    assert receiver.startswith("SG632NMUAB JOHN DOE says Ksh500.00 was sent by mistake. It is reserved.")
-    assert sender == ("SG632NMUAB Ksh500.00 that you sent to WANJIKU is reserved while we ask. We will tell you.")
+    assert receiver.startswith("SG632NMUAB JOHN DOE says Ksh500.00 was sent by mistake. It is on hold.")
+    assert sender == (
+        "SG632NMUAB Reversal request received. Ksh500.00 sent to WANJIKU is on hold. You will get an SMS."
+    )
 
 
 @pytest.mark.parametrize("status", ["insufficient_funds", "day_limit_exceeded", "payee_balance_limit_exceeded"])
@@ -115,15 +117,17 @@ def test_a_payment_that_fails_on_purpose_reveals_no_persons_name(status: str) ->
 
 def test_who_is_told_of_a_refusal() -> None:
     (failed,) = both(event(state="REFUSED", status="insufficient_funds"))
-    assert failed == "Your payment of Ksh500.00 to 0712345678 was not made. No money was taken."
-    for status, limit in (("day", "a day"), ("week", "a week"), ("month", "a month")):
+    assert failed == "Failed: insufficient balance to pay Ksh500.00 to 0712345678. No money was taken."
+    (failed,) = both(event(state="REFUSED", status="provider_refused"))
+    assert failed == "Your payment of Ksh500.00 to 0712345678 failed. No money was taken."
+    for status, limit in (("day", "daily"), ("week", "weekly"), ("month", "monthly")):
         (over,) = both(event(state="REFUSED", status=f"{status}_limit_exceeded", payer_left_today_minor=12_300))
         assert over == (
-            f"Your payment of Ksh500.00 to 0712345678 was not made: it is over your limit of {limit}. Today you can"
+            f"Your payment of Ksh500.00 to 0712345678 failed: it exceeds your {limit} limit. Today you can still"
             " pay Ksh123.00."
         )
     (full,) = both(event(state="REFUSED", status="payee_balance_limit_exceeded"))
-    assert full.endswith("was not made: the receiver's account cannot hold so much.")  # how much is nobody's business
+    assert full.endswith("failed: it would exceed the recipient's balance limit.")  # how much is nobody's business
     for told_by_the_screen in ("pin_wrong", "payee_not_found", "payer_not_found"):
         assert both(event(state="REFUSED", status=told_by_the_screen)) == []
 
@@ -137,8 +141,8 @@ def test_a_send_that_may_be_stopped_is_told_when_it_ended() -> None:
     assert both(made("HELD")) == []
     assert [text.split(".")[0] for text in both(made("RELEASED"))] == ["SG632NMUAB Confirmed"] * 2
     assert both(made("CANCELLED")) == [
-        "SG632NMUAB You stopped your payment of Ksh500.00 to JOHN DOE. The money is yours again. New Kibubu balance is"
-        " Ksh1,200.00."
+        "SG632NMUAB You stopped your payment of Ksh500.00 to JOHN DOE. The money is back in your account."
+        " New Kibubu balance is Ksh1,200.00."
     ]
 
 
@@ -252,7 +256,7 @@ def test_who_is_asked_for_money_reads_what_to_dial() -> None:
     assert told.text == (
         "Mama Mboga asks you to pay Ksh300.00. Pay only what you have ordered. To pay, dial *384*100*9*3*4#."
     )
-    assert "To agree or refuse, dial *384*100*9*2*417#." in texts_of(back, Writers(WORDS_OF, with_code))[0].text
+    assert "To accept or dispute, dial *384*100*9*2*417#." in texts_of(back, Writers(WORDS_OF, with_code))[0].text
     assert "dial" not in "".join(sms.text for made in (asked, back) for sms in texts_of(made, Writers(WORDS_OF, STYLE)))
     for code in ("9*3*4", "9*2*417"):
         tail = code.split("*")
@@ -277,7 +281,7 @@ def test_an_agent_whose_float_runs_out_hears_of_it_in_time() -> None:
     low, enough = event(7), event(7, payer_available_minor=50_000)
     low.payment.payer_available_minor = 49_999
     assert both(low)[0].endswith("Float is low.")
-    assert "float is too small" in both(event(7, state="REFUSED", status="insufficient_funds"))[0]
+    assert "float is too low" in both(event(7, state="REFUSED", status="insufficient_funds"))[0]
     assert "float" not in both(event(7, state="REFUSED", status="day_limit_exceeded", payer_available_minor=0))[0]
     assert "float" not in "".join((*both(enough), both(low)[1])).lower()
 
@@ -311,18 +315,18 @@ def test_the_longest_text_and_one_letter_more() -> None:
 def test_both_know_by_when_a_reversal_is_decided_and_how_it_ended() -> None:
     asked = event(12, state="HELD", return_number=417, decide_by_time_ns=MADE_NS + 3 * DAY_NS)
     assert both(asked, WITH_NUMBERS) == [
-        "SG632NMUAB JOHN DOE says Ksh500.00 was sent by mistake. It is reserved. We decide by 9/7. To agree or refuse,"
-        " dial *384*100*9*2*417#.",
-        "SG632NMUAB Ksh500.00 that you sent to WANJIKU is reserved while we ask. We decide by 9/7.",
+        "SG632NMUAB JOHN DOE says Ksh500.00 was sent by mistake. It is on hold. We will decide by 9/7."
+        " To accept or dispute, dial *384*100*9*2*417#.",
+        "SG632NMUAB Reversal request received. Ksh500.00 sent to WANJIKU is on hold. We will decide by 9/7.",
     ]
     assert both(disputed(asked)) == [
-        "SG632NMUAB You say Ksh500.00 from JOHN DOE is yours. It stays reserved. We decide by 9/7.",
-        "SG632NMUAB WANJIKU does not agree to give Ksh500.00 back. It stays reserved. We decide by 9/7.",
+        "SG632NMUAB You disputed the reversal of Ksh500.00 from JOHN DOE. It stays on hold. We will decide by 9/7.",
+        "SG632NMUAB WANJIKU disputes the reversal of Ksh500.00. It stays on hold. We will decide by 9/7.",
     ]
     for state in ("CANCELLED", "EXPIRED"):
         kept, lost = both(event(12, state=state), WITH_NUMBERS)
-        assert kept.startswith("SG632NMUAB Ksh500.00 from JOHN DOE stays with you. It is no longer reserved.")
-        assert lost == "SG632NMUAB Ksh500.00 that you sent to WANJIKU was not returned. Call us: 234."
+        assert kept.startswith("SG632NMUAB You keep Ksh500.00 from JOHN DOE. It is no longer on hold.")
+        assert lost == "SG632NMUAB Ksh500.00 that you sent to WANJIKU was not reversed. Call us: 234."
     given, with_the_fee = both(event(12, state="RELEASED", payee_amount_minor=50_700))
     assert "Ksh500.00 was returned to JOHN DOE" in given
     assert "Ksh507.00 was returned to you" in with_the_fee
@@ -332,14 +336,14 @@ def test_a_voucher_s_sender_reads_where_its_secret_is_and_nobody_the_secret() ->
     made = event(6, state="HELD", payee="254799000001")
     made.payment.outcome.voucher_secret = "807439"
     sender, receiver = both(made, WITH_NUMBERS)
-    assert "For its secret, dial *384*100*9*9#." in sender
+    assert "For the withdrawal code, dial *384*100*9*9#." in sender
     assert "807439" not in sender + receiver
 
 
 def test_a_payment_that_waits_for_an_answer_says_what_to_dial() -> None:
     assert both(event(state="CHALLENGED"), WITH_NUMBERS) == [
-        "Ksh500.00 to JOHN DOE is not paid yet. To go on, dial *384*100# and answer. Did a stranger tell you to pay?"
-        " Then don't."
+        "Ksh500.00 to JOHN DOE is not paid yet. To continue, dial *384*100# and answer. If a stranger told you to pay,"
+        " do not."
     ]
 
 
@@ -347,7 +351,7 @@ def test_the_number_stands_for_a_name_that_says_nothing() -> None:
     assert "Ksh500.00 from 0712000001 on " in both(event(payer_name="王小明"))[1]
     airtime = event(4, state="CANCELLED", payee="254712000003")
     airtime.payment.outcome.payee_name = "KES/airtime"
-    assert "Ksh500.00 to 0712000003 was not made" in both(airtime)[0]
+    assert "Ksh500.00 to 0712000003 was not completed" in both(airtime)[0]
 
 
 def test_each_reads_the_time_of_the_own_country() -> None:
