@@ -18,4 +18,4 @@ def not_found() -> RefusedError:
 
 
 def refused_by_ledger(status_name: str) -> RefusedError:
-    return RefusedError(N_("The ledger has refused it: {rule}."), rule=status_name.replace("_", " "))
+    return RefusedError(N_("The ledger rejected the request: {rule}."), rule=status_name.replace("_", " "))

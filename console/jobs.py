@@ -68,7 +68,10 @@ class Jobs:
     def _with_room(self, key: str, connect: Callable[[], Caller]) -> Caller:
         ended = [other for other, job in self._jobs.items() if not job.is_running]
         if len(self._jobs) - len(ended) >= JOBS_RUNNING_MAX:
-            raise RefusedError(N_("The console is busy with other long work. Try again in a minute."), status=503)
+            raise RefusedError(
+                N_("The console is busy with other tasks, so this one was not started. Try again in a minute."),
+                status=503,
+            )
         caller = connect()  # first, so that nothing is forgotten where it fails
         if self._jobs.pop(key, None) is None and len(self._jobs) >= JOBS_MAX:
             del self._jobs[ended[0]]
@@ -85,6 +88,11 @@ def _run(job: Job, caller: Caller, work: Work) -> None:
         job.problem = str(error) or type(error).__name__  # without a problem it would count as done
     except Exception:
         _log.exception("a job has failed")
-        job.problem = Sentence(N_("Something went wrong in the console. Its log says what."))
+        job.problem = Sentence(
+            N_(
+                "The task failed with an internal error and may be partly done. Check the result before you try again. "
+                "The console's log has the details."
+            )
+        )
     finally:
         job.ended.set()

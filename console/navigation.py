@@ -21,7 +21,7 @@ MENUS = {
     ),
     OPERATIONS: (
         ("/nodes", N_("Nodes and gateways")), _BULK, ("/keys", N_("API keys")), ("/outlets", N_("New outlet")),
-        _APPROVALS, ("/trail", N_("Who did what")), _SEARCH,
+        _APPROVALS, ("/trail", N_("Audit log")), _SEARCH,
     ),
     BUSINESS: (
         ("/business/today", N_("Today")), ("/business/pay", N_("Pay-outs")), ("/business/keys", N_("API keys")),

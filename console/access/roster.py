@@ -72,9 +72,7 @@ class Roster:
 
     def caller_of(self, member: Member, key: bytes) -> Caller:
         if not key:
-            raise RefusedError(
-                N_("You have no certificate that fits your login. Ask for a new invitation."), status=403
-            )
+            raise RefusedError(N_("No certificate matches your login. Ask for a new invitation."), status=403)
         tls = console_users.own_tls(member.file, self._config.tls.ca, member.name)
         return Caller(self._config.file.nodes, tls, deadline_s=LEDGER_DEADLINE_S, is_far=True, key=key)
 

@@ -25,15 +25,15 @@ from kibubu_admin.calls import CallError
 pages = Pages()
 _ROLES = (CARE, FINANCE, OPERATIONS)
 STATES = {
-    config_pb2.PROPOSAL_STATE_WAITS: (N_("Waits"), "wait"),
+    config_pb2.PROPOSAL_STATE_WAITS: (N_("Pending approval"), "wait"),
     config_pb2.PROPOSAL_STATE_APPROVED: (N_("Approved"), "good"),
-    config_pb2.PROPOSAL_STATE_REFUSED: (N_("Refused"), "bad"),
+    config_pb2.PROPOSAL_STATE_REFUSED: (N_("Rejected"), "bad"),
     config_pb2.PROPOSAL_STATE_LAPSED: (N_("Expired"), ""),
 }
 _DOCUMENTS = {
     "tariff": N_("Tariff {key}"), "tiers": N_("Tiers"), "rates": N_("Exchange rate {key}"),
     "interest": N_("Interest {key}"),
-    "allowances": N_("What one person may move alone, {key}"), "api_key": N_("API key {key}"),
+    "allowances": N_("Daily allowance without approval, {key}"), "api_key": N_("API key {key}"),
 }  # fmt: skip
 _AS_IT_IS = "{what}"
 
@@ -121,9 +121,9 @@ def _decide(ctx: RequestContext) -> Response:
     )
     decided = ctx.ask(ConfigServiceStub, "DecideProposal", request).proposal
     if decided.checker != ctx.login.name or (decided.state == config_pb2.PROPOSAL_STATE_APPROVED) != approve:
-        raise RefusedError(N_("It was decided before. Nothing was changed."))
+        raise RefusedError(N_("This has already been decided. Nothing was changed."))
     here = f"/proposals/{proposal.proposal_id}"
     ctx.record("approved" if approve else "refused", here, proposal.what)
     if approve and decided.outcome != "ok":
-        raise RefusedError(N_("The ledger has refused it: {rule}."), rule=decided.outcome.replace("_", " "))
-    return ctx.done(here, N_("It is done.") if approve else N_("It is refused."))
+        raise RefusedError(N_("The ledger rejected the request: {rule}."), rule=decided.outcome.replace("_", " "))
+    return ctx.done(here, N_("The change has been applied.") if approve else N_("The request was rejected."))

@@ -28,7 +28,7 @@ def _reversal(ctx: RequestContext) -> Response:
     waiting = ctx.ask(ReviewServiceStub, "ListReversals", request).reversals
     if not waiting:
         if ctx.problem:
-            raise RefusedError(N_("It was decided before. Nothing was changed."))
+            raise RefusedError(N_("This has already been decided. Nothing was changed."))
         return ctx.done(f"/stories/{payment_id.hex()}")
     reversal, here = waiting[0], f"/reversals/{payment_id.hex()}"
     wanted = payments_pb2.LookupPaymentRequest(payment_id=reversal.original_payment_id)
@@ -55,9 +55,9 @@ def _decide(ctx: RequestContext) -> Response:
     request = review_pb2.DecideReversalRequest(payment_id=payment_id, verdict=verdict)
     status, here = ctx.ask(ReviewServiceStub, "DecideReversal", request).status, f"/reversals/{payment_id.hex()}"
     if status not in (Status.OK, Status.WAITS_FOR_ANOTHER_PERSON):
-        raise RefusedError(N_("It was decided before. Nothing was changed."))
+        raise RefusedError(N_("This has already been decided. Nothing was changed."))
     ctx.record("approved" if approve else "refused", here)
     if status == Status.WAITS_FOR_ANOTHER_PERSON:  # the payer has asked, and is not one of the two
-        return ctx.done(here, N_("It waits for a second person."))
-    done = N_("The money has gone back.") if approve else N_("The money stays with the receiver.")
+        return ctx.done(here, N_("The request is pending approval."))
+    done = N_("The money was returned to the payer.") if approve else N_("The money stays with the recipient.")
     return ctx.done(f"/stories/{payment_id.hex()}", done)

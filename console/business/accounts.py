@@ -27,7 +27,7 @@ def own_key(ctx: RequestContext) -> Key:
     request = keys_pb2.CheckCredentialRequest(credential=credential_of(ctx))
     key: Key = ctx.ask(CredentialsServiceStub, "CheckCredential", request).key
     if not key.accounts or keys_pb2.RIGHT_READ not in key.rights:
-        raise RefusedError(N_("Your access waits for approval, or was withdrawn. Ask the operator."), status=403)
+        raise RefusedError(N_("Your access is pending approval or has been revoked. Contact the operator."), status=403)
     return key
 
 
@@ -35,14 +35,14 @@ def account_in_form(ctx: RequestContext, key: Key) -> KeyAccount:
     """The first one, where none is named."""
     found = [one for one in key.accounts if ctx.text("account") in ("", str(one.account_number))]
     if not found:
-        raise RefusedError(N_("Choose one of the list."), field="account", status=404)
+        raise RefusedError(N_("Choose an option from the list."), field="account", status=404)
     return found[0]
 
 
 def accepted(answer: Any) -> Any:
     """Of a response that may hold a refusal."""
     if answer.HasField("refusal"):
-        raise RefusedError(N_("The ledger has refused it: {rule}."), rule=rule_of(answer.refusal))
+        raise RefusedError(N_("The ledger rejected the request: {rule}."), rule=rule_of(answer.refusal))
     return answer
 
 

@@ -46,7 +46,7 @@ def _register(ctx: RequestContext) -> Response:
     """Which hosts may be called is each API edge's setting; a refusal of theirs shows among the deliveries."""
     number, url = account_in_form(ctx, own_key(ctx)).account_number, ctx.short("url", _URL_BYTES_MAX)
     if url and not _is_address(url):
-        raise RefusedError(N_("Write an address that begins with https://."), field="url")
+        raise RefusedError(N_("Enter a URL that begins with https://."), field="url")
     registration = _registration(ctx, number)
     registration.confirmation_url, registration.dialect = url, registration.dialect or _DIALECT
     request = pb.RegisterAddressesRequest(
@@ -54,7 +54,7 @@ def _register(ctx: RequestContext) -> Response:
     )
     accepted(ctx.ask(CallbacksServiceStub, "RegisterAddresses", request))
     ctx.record("changed", f"/accounts/{number}", "callbacks")
-    return ctx.done(f"/business/callbacks?account={number}", N_("It is done."))
+    return ctx.done(f"/business/callbacks?account={number}", N_("The change has been applied."))
 
 
 def _is_address(url: str) -> bool:
@@ -70,4 +70,4 @@ def _is_address(url: str) -> bool:
 def _resend(ctx: RequestContext) -> Response:
     request = pb.ResendDeliveriesRequest(credential=credential_of(ctx), number=ctx.number("delivery"))
     accepted(ctx.ask(CallbacksServiceStub, "ResendDeliveries", request))
-    return ctx.done("/business/callbacks", N_("It is on its way. The list says what becomes of it."))
+    return ctx.done("/business/callbacks", N_("The request was submitted. Its result appears in the list."))

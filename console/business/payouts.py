@@ -22,7 +22,7 @@ from kibubu_admin.money import currency_named, money
 pages = Pages()
 _ROLES, _DIALECT, _REFERENCE_BYTES_MAX = (BUSINESS,), "console", 140
 STATES = {
-    pb.STATE_PENDING: (N_("Waits"), "wait"),
+    pb.STATE_PENDING: (N_("Pending"), "wait"),
     pb.STATE_COMPLETED: (N_("Paid"), "good"),
     pb.STATE_FAILED: (N_("Failed"), "bad"),
 }
@@ -76,10 +76,10 @@ def _pay_out(ctx: RequestContext) -> Response:
         raise RefusedError(N_("There is no such account in {currency}."), field="phone", currency=letters)
     facts = [
         (N_("Amount"), money(letters, amount_minor)),
-        (N_("Goes to"), f"{name} {payee.number}"),
+        (N_("Pay to"), f"{name} {payee.number}"),
         (N_("Reference"), reference or "–"),
     ]
-    ctx.confirm(N_("Pay this out?"), facts, here, remark=N_("The fee of the tariff comes on top."))
+    ctx.confirm(N_("Confirm this pay-out?"), facts, here, remark=N_("The tariff's fee is charged in addition."))
     pay = pb.Pay(
         purpose=pb.PURPOSE_PAY_OUT, payer=Party(kind=account.kind, number=account.number), payee=payee,
         amount_minor=amount_minor, currency=letters, reference=reference,
@@ -130,7 +130,9 @@ def _submit(ctx: RequestContext, order: pb.Order, here: str) -> Response:
     waits = operation.wait == pb.WAIT_APPROVAL
     return ctx.done(
         here,
-        N_("It waits for a second person.") if waits else N_("It is on its way. The list says what becomes of it."),
+        N_("The request is pending approval.")
+        if waits
+        else N_("The request was submitted. Its result appears in the list."),
     )
 
 
@@ -146,5 +148,7 @@ def _decide(ctx: RequestContext) -> Response:
     )
     return ctx.done(
         "/business/pay",
-        N_("It is on its way. The list says what becomes of it.") if is_approved else N_("It is refused."),
+        N_("The request was submitted. Its result appears in the list.")
+        if is_approved
+        else N_("The request was rejected."),
     )

@@ -87,9 +87,9 @@ def _change(ctx: RequestContext, action: str, done: str, *, secret: str = "", **
     if result.status == COMMAND_WAITS:
         ctx.record("proposed", f"/proposals/{result.proposal_id}", reason)
         waits = (
-            N_("It waits for a second person. This PIN counts from then on:")
+            N_("The request is pending approval. After approval, the temporary PIN is:")
             if secret
-            else N_("It waits for a second person.")
+            else N_("The request is pending approval.")
         )
         return ctx.done(f"/proposals/{result.proposal_id}", waits, secret=secret)
     if result.status not in COMMAND_DONE:
@@ -101,26 +101,26 @@ def _change(ctx: RequestContext, action: str, done: str, *, secret: str = "", **
 @pages.post("/accounts/{number}/freeze", (CARE, ANALYST), back=_account)
 def _freeze(ctx: RequestContext) -> Response:
     flags = ledger_pb2.FlagChange(add=AccountFlag.FROZEN)
-    return _change(ctx, "froze", N_("The account is frozen: nothing goes in or out."), change_flags=flags)
+    return _change(ctx, "froze", N_("The account is frozen. It cannot send or receive money."), change_flags=flags)
 
 
 @pages.post("/accounts/{number}/thaw", (CARE, ANALYST), back=_account)
 def _thaw(ctx: RequestContext) -> Response:
     flags = ledger_pb2.FlagChange(remove=AccountFlag.FROZEN)
-    return _change(ctx, "thawed", N_("The account is thawed."), change_flags=flags)
+    return _change(ctx, "thawed", N_("The account is unfrozen."), change_flags=flags)
 
 
 @pages.post("/accounts/{number}/unblock", (CARE,), back=_account)
 def _unblock(ctx: RequestContext) -> Response:
     flags = ledger_pb2.FlagChange(remove=AccountFlag.PIN_LOCKED)
-    return _change(ctx, "unblocked", N_("The PIN works again."), change_flags=flags)
+    return _change(ctx, "unblocked", N_("The PIN is unblocked."), change_flags=flags)
 
 
 @pages.post("/accounts/{number}/pin", (CARE,), back=_account)
 def _reset_pin(ctx: RequestContext) -> Response:
     """Nobody chooses the PIN, and a form that is sent again brings the same one."""
     pin = TEMPORARY_PINS[int(secret_of(ctx.login.key, ctx.request_id), 16) % len(TEMPORARY_PINS)]
-    done = N_("Tell the customer this PIN. It is good only for choosing another:")
+    done = N_("Give the customer this temporary PIN. It can only be used to set a new PIN:")
     return _change(ctx, "reset_pin", done, secret=pin, reset_pin=pin)
 
 
@@ -128,5 +128,5 @@ def _reset_pin(ctx: RequestContext) -> Response:
 def _propose_tier(ctx: RequestContext) -> Response:
     tier = ctx.number("tier", high=TIER_MAX)
     if tier not in _tiers(ctx, currency_of(_in_path(ctx).ledger).letters):
-        raise RefusedError(N_("Choose one of the list."), field="tier")
-    return _change(ctx, "changed", N_("It is done."), set_tier=tier)
+        raise RefusedError(N_("Choose an option from the list."), field="tier")
+    return _change(ctx, "changed", N_("The change has been applied."), set_tier=tier)

@@ -142,14 +142,14 @@ def _deliveries(ctx: RequestContext, facts: Facts, accounts: set[int]) -> Iterat
 def _text_again(ctx: RequestContext) -> Response:
     places, here = _places(_facts(ctx).events), f"/stories/{ctx.id_in_path().hex()}"
     if not places:
-        raise RefusedError(N_("The index does not have this payment yet. Try again in a moment."))
+        raise RefusedError(N_("This payment is not in the search index yet. Try again in a moment."))
     position, offset = position_and_offset(places[-1])
     request = staff_pb2.TextAgainRequest(
         request_id=ctx.request_id, position=position, offset=offset, party=ctx.text("party")
     )
     ctx.ask(StaffServiceStub, "TextAgain", request)
     ctx.record("texted_again", here, ctx.text("party"))
-    return ctx.done(here, N_("A copy of the text is on its way."))
+    return ctx.done(here, N_("A copy of the SMS is being sent."))
 
 
 @pages.post("/stories/{id}/reverse", (CARE,), back=_story)
@@ -159,18 +159,18 @@ def _propose_reversal(ctx: RequestContext) -> Response:
     letters = payment.payee_currency or payment.currency  # a remittance is reversed in the receiver's currency
     amount_minor = ctx.amount_minor("amount", currency_named(letters), may_be_zero=True)
     received = money(letters, facts.found.outcome.payee_amount_minor or payment.amount_minor)
-    whole = ctx.say(N_("All that is left of {amount}"), amount=received)
+    whole = ctx.say(N_("The remainder of {amount}"), amount=received)
     ctx.confirm(
-        N_("Propose this reversal?"),
+        N_("Request this reversal?"),
         [
             (N_("Amount"), money(letters, amount_minor) if amount_minor else whole),
-            (N_("Taken from"), f"{facts.payee} {payment.payee}"),
-            (N_("Goes back to"), f"{facts.payer} {payment.payer or payment.payer_msisdn}"),
-            (N_("The fee goes back too"), ctx.say(N_("Yes") if ctx.text("fee") else N_("No"))),
+            (N_("Debited from"), f"{facts.payee} {payment.payee}"),
+            (N_("Returned to"), f"{facts.payer} {payment.payer or payment.payer_msisdn}"),
+            (N_("Also refund the fee"), ctx.say(N_("Yes") if ctx.text("fee") else N_("No"))),
             (N_("Reason"), reason),
         ],
         here,
-        remark=N_("The money is reserved now, and moves when a second person approves."),
+        remark=N_("The money is put on hold now, and moves when another user approves."),
     )
     request = review_pb2.ProposeReversalRequest(
         payment_id=ctx.request_id, original_payment_id=payment.payment_id, amount_minor=amount_minor,
@@ -179,8 +179,8 @@ def _propose_reversal(ctx: RequestContext) -> Response:
     outcome = ctx.ask(ReviewServiceStub, "ProposeReversal", request).outcome
     if outcome.status != PaymentStatus.REVERSAL_IS_RESERVED:
         raise RefusedError(
-            N_("The ledger has refused it: {rule}."), rule=told(ctx, outcome, payment.currency).rstrip(".")
+            N_("The ledger rejected the request: {rule}."), rule=told(ctx, outcome, payment.currency).rstrip(".")
         )
     there = f"/reversals/{request.payment_id.hex()}"
     ctx.record("proposed", there, reason)
-    return ctx.done(there, N_("It waits for a second person."))
+    return ctx.done(there, N_("The request is pending approval."))

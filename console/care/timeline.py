@@ -19,48 +19,49 @@ from node.ledger.statuses import FraudDecision, PaymentStatus
 
 _SCORED: dict[int, tuple[str, str]] = {
     FraudDecision.ALLOW: (N_("The fraud check found nothing unusual."), ""),
-    FraudDecision.ALLOW_UNSCORED: (N_("The fraud check did not answer. The amount was small enough to pass."), ""),
-    FraudDecision.ALLOW_ANSWERED: (N_("The payer answered the question of the fraud check rightly."), ""),
-    FraudDecision.HOLD: (N_("The fraud check wants an analyst to look at it."), "wait"),
-    FraudDecision.HOLD_UNSCORED: (N_("The fraud check did not answer, so an analyst must look at it."), "wait"),
-    FraudDecision.HOLD_ANSWERED: (N_("After the payer's answer, an analyst must look at it."), "wait"),
-    FraudDecision.REFUSE: (N_("The fraud check stopped it."), "bad"),
-    FraudDecision.REFUSE_ANSWERED: (N_("The fraud check stopped it."), "bad"),
+    FraudDecision.ALLOW_UNSCORED: (
+        N_("The fraud check did not respond. The amount was small enough to be allowed."),
+        "",
+    ),
+    FraudDecision.ALLOW_ANSWERED: (N_("The payer passed the step-up challenge."), ""),
+    FraudDecision.HOLD: (N_("The fraud check held the payment for review."), "wait"),
+    FraudDecision.HOLD_UNSCORED: (N_("The fraud check did not respond, so the payment was held for review."), "wait"),
+    FraudDecision.HOLD_ANSWERED: (N_("The payer's answer sent the payment to an analyst for review."), "wait"),
+    FraudDecision.REFUSE: (N_("The fraud check declined the payment."), "bad"),
+    FraudDecision.REFUSE_ANSWERED: (N_("The fraud check declined the payment."), "bad"),
 }
 _RESERVED: dict[int, str] = {
-    PaymentStatus.HELD_FOR_REVIEW: N_("{amount} was reserved until an analyst decides."),
-    PaymentStatus.REVERSAL_IS_RESERVED: N_(
-        "{amount} was reserved until the receiver agrees or a second person decides."
-    ),
-    PaymentStatus.VOUCHER_WAITS: N_("{amount} was reserved until the voucher is redeemed."),
-    PaymentStatus.PROVIDER_HAS_NOT_ANSWERED: N_("{amount} was reserved until the provider answers."),
-    PaymentStatus.MAY_STILL_BE_STOPPED: N_("{amount} was reserved for the moment in which the payer may stop it."),
+    PaymentStatus.HELD_FOR_REVIEW: N_("{amount} was put on hold for review by an analyst."),
+    PaymentStatus.REVERSAL_IS_RESERVED: N_("{amount} was put on hold until the recipient agrees or staff decide."),
+    PaymentStatus.VOUCHER_WAITS: N_("{amount} was put on hold until the voucher is redeemed."),
+    PaymentStatus.PROVIDER_HAS_NOT_ANSWERED: N_("{amount} was put on hold until the provider responds."),
+    PaymentStatus.MAY_STILL_BE_STOPPED: N_("{amount} was put on hold while the payer could still stop the payment."),
 }
 _PAID = N_("{payee} received {amount}.")
 _ENDED = {
     pb.PAYMENT_END_POSTED: (_PAID, "good", feed_pb2.PAYMENT_STATE_RELEASED),
     pb.PAYMENT_END_VOIDED: (
-        N_("It was cancelled. The money is with {payer} again."),
+        N_("The payment was cancelled. The money was returned to {payer}."),
         "",
         feed_pb2.PAYMENT_STATE_CANCELLED,
     ),
     pb.PAYMENT_END_EXPIRED: (
-        N_("Nobody decided in time. The money is with {payer} again."),
+        N_("The payment expired without a decision. The money was returned to {payer}."),
         "",
         feed_pb2.PAYMENT_STATE_EXPIRED,
     ),
 }
 _TEXTED = {
-    "sent": (N_("A text to {name} was handed to the SMS gateway."), "good"),
-    "refused": (N_("The SMS gateway refused a text to {name} for good."), "bad"),
-    "too_old": (N_("A text to {name} waited too long, and was not sent."), "bad"),
+    "sent": (N_("An SMS to {name} was accepted by the SMS gateway."), "good"),
+    "refused": (N_("The SMS gateway permanently rejected an SMS to {name}."), "bad"),
+    "too_old": (N_("An SMS to {name} expired before it could be sent."), "bad"),
 }
-_NOT_TEXTED_YET = (N_("The SMS gateway did not take a text to {name}. It is tried again."), "wait")
+_NOT_TEXTED_YET = (N_("The SMS gateway did not accept an SMS to {name}. It will be retried."), "wait")
 _CALLED = {
-    callbacks_pb2.DELIVERY_STATE_DELIVERED: (N_("The business's system was called back at {host}."), "good"),
-    callbacks_pb2.DELIVERY_STATE_PENDING: (N_("A callback to {host} waits. Attempts so far: {count}."), "wait"),
-    callbacks_pb2.DELIVERY_STATE_FAILED: (N_("The callback to {host} has failed. Attempts: {count}."), "bad"),
-    callbacks_pb2.DELIVERY_STATE_SWITCHED_OFF: (N_("{host} has switched its callbacks off."), "bad"),
+    callbacks_pb2.DELIVERY_STATE_DELIVERED: (N_("A callback was delivered to {host}."), "good"),
+    callbacks_pb2.DELIVERY_STATE_PENDING: (N_("A callback to {host} is pending. Attempts so far: {count}."), "wait"),
+    callbacks_pb2.DELIVERY_STATE_FAILED: (N_("The callback to {host} failed. Attempts: {count}."), "bad"),
+    callbacks_pb2.DELIVERY_STATE_SWITCHED_OFF: (N_("Callbacks to {host} are disabled."), "bad"),
 }
 
 
@@ -119,18 +120,24 @@ def _of_the_ledger(facts: Facts, told: str) -> Iterator[TimelineEvent]:
     is_open = outcome.status == PaymentStatus.PAYMENT_CHALLENGED
     time_ns = outcome.timestamp_ns
     asked_ns = min([time_ns, *questions])
-    yield TimelineEvent(asked_ns, N_("Asked"), Sentence(N_("{amount} was to go from {payer} to {payee}."), fields))
+    yield TimelineEvent(asked_ns, N_("Initiated"), Sentence(N_("Payment of {amount} from {payer} to {payee}."), fields))
     if questions or is_open:
-        yield TimelineEvent(asked_ns, N_("Scored"), Sentence(N_("The fraud check asked the payer a question.")), "wait")
+        yield TimelineEvent(
+            asked_ns, N_("Fraud check"), Sentence(N_("The fraud check sent the payer a step-up challenge.")), "wait"
+        )
     if outcome.decision in _SCORED:
-        yield TimelineEvent(time_ns, N_("Scored"), Sentence(_SCORED[outcome.decision][0]), _SCORED[outcome.decision][1])
+        yield TimelineEvent(
+            time_ns, N_("Fraud check"), Sentence(_SCORED[outcome.decision][0]), _SCORED[outcome.decision][1]
+        )
     if is_open:
-        yield TimelineEvent(time_ns, N_("Not paid"), Sentence(N_("No answer has come, so nothing was paid.")), "wait")
+        yield TimelineEvent(
+            time_ns, N_("Not paid"), Sentence(N_("The payer has not answered, so nothing was paid.")), "wait"
+        )
     elif outcome.status in _RESERVED:
-        yield TimelineEvent(time_ns, N_("Reserved"), Sentence(_RESERVED[outcome.status], fields), "wait")
+        yield TimelineEvent(time_ns, N_("On hold"), Sentence(_RESERVED[outcome.status], fields), "wait")
     elif outcome.status:
-        sentence = Sentence(N_("Nothing was paid. The payer was told: “{told}”"), {"told": told})
-        yield TimelineEvent(time_ns, N_("Refused"), sentence, "bad")
+        sentence = Sentence(N_("Nothing was paid. The payer saw: “{told}”"), {"told": told})
+        yield TimelineEvent(time_ns, N_("Failed"), sentence, "bad")
     else:
         yield TimelineEvent(time_ns, N_("Paid"), Sentence(_PAID, paid), "good")
     if facts.found.end in _ENDED:
@@ -142,13 +149,13 @@ def _of_the_ledger(facts: Facts, told: str) -> Iterator[TimelineEvent]:
 def _of_later_payments(facts: Facts) -> Iterator[TimelineEvent]:
     for row in facts.later:
         fields = {"receipt": row["receipt"], "amount": money(facts.found.payment.currency, row["amount_minor"])}
-        template = N_("{receipt} is about this payment: {amount}.")
+        template = N_("{receipt} refers to this payment: {amount}.")
         if row["state"] in PAID and row["kind"] in RETURNS:
-            template = N_("{receipt} has brought {amount} back to the payer.")
+            template = N_("{receipt} returned {amount} to the payer.")
         elif row["state"] == feed_pb2.PAYMENT_STATE_HELD:
-            template = N_("{receipt} has reserved {amount}, and waits for a decision.")
+            template = N_("{receipt} put {amount} on hold, pending a decision.")
         elif row["state"] in (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED):
-            template = N_("{receipt} asked for {amount} back, in vain.")
+            template = N_("{receipt} tried to return {amount}, but did not succeed.")
         tone, link = labels.STATES[row["state"]][1], f"/stories/{row['id'].hex()}"
         yield TimelineEvent(
             row["end_ns"] or row["time_ns"], labels.kind(row["kind"]), Sentence(template, fields), tone, link
@@ -160,15 +167,15 @@ def _of_messages(facts: Facts) -> Iterator[TimelineEvent]:
     for row in facts.copies:
         fields = {"person": row["author"], "name": names[row["party"]]}
         yield TimelineEvent(
-            row["time_ns"], N_("Text again"), Sentence(N_("{person} asked for a copy for {name}."), fields)
+            row["time_ns"], N_("SMS copy requested"), Sentence(N_("{person} requested a copy for {name}."), fields)
         )
     for text in facts.texts:
         template, tone = _TEXTED.get(text.outcome, _NOT_TEXTED_YET)
-        title = N_("Texted") if text.outcome == "sent" else N_("Not texted")
+        title = N_("SMS sent") if text.outcome == "sent" else N_("SMS not sent")
         yield TimelineEvent(text.time_ns, title, Sentence(template, {"name": names.get(text.party, text.party)}), tone)
     for delivery in (one for one in facts.deliveries if one.state in _CALLED):
         template, tone = _CALLED[delivery.state]
         host = delivery.event.url.partition("://")[2].partition("/")[0].partition("?")[0]  # its path may be a secret
-        title = N_("Called back") if tone == "good" else N_("Not called back")
+        title = N_("Callback delivered") if tone == "good" else N_("Callback not delivered")
         time_ns = delivery.last_attempt.send_time_ns or delivery.queue_time_ns
         yield TimelineEvent(time_ns, title, Sentence(template, {"host": host, "count": delivery.attempts}), tone)

@@ -85,7 +85,7 @@ def _revenue(ctx: RequestContext) -> Response:
     is_behind = as_of_ns < min(currency.clock.end_ns(last), ctx.parts.time_ns() - INDEX_FRESH_S * 1e9)
     if is_behind and ctx.text("as"):  # a file could not say that it is incomplete
         raise RefusedError(
-            N_("The index has come as far as {time}. Wait until it has these days."),
+            N_("The search index has only reached {time}. Try again when it covers this period."),
             time=time_text(as_of_ns, currency.letters),
         )
     sheet = Sheet(f"revenue-{currency.letters}-{first}-{last}", heading, [*map(ctx.say, _REVENUE_TITLES)], rows)

@@ -34,7 +34,7 @@ def outlet_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
     """`kind`: of OUTLETS, whose number is in the field `number`; or the name of one of the operator's own accounts."""
     letters, is_own = ctx.currency.letters, kind in _OWN
     if not is_own and kind not in OUTLETS:
-        raise RefusedError(N_("Choose one of the list."), field="kind")
+        raise RefusedError(N_("Choose an option from the list."), field="kind")
     key, value = ("system", f"{letters}/{kind}") if is_own else (kind, ctx.needed("number", 32).replace(" ", ""))
     request = ledger_pb2.LookupAccountsRequest(
         handles=[ledger_pb2.Handle(key=key, value=value, ledger=ctx.currency.number)]
@@ -67,11 +67,11 @@ def _move(ctx: RequestContext) -> Response:
     with ctx.parts.index.reading() as db:
         is_repeat = queries.has_issue(db, currency.number, -amount_minor if is_out else amount_minor, reference)
     ctx.confirm(
-        N_("Take this e-money back?") if is_out else N_("Issue this e-money?"),
-        [(N_("Amount"), amount), (N_("Taken from") if is_out else N_("Goes to"), who), (N_("Reference"), reference)],
+        N_("Redeem this e-money?") if is_out else N_("Issue this e-money?"),
+        [(N_("Amount"), amount), (N_("Debited from") if is_out else N_("Pay to"), who), (N_("Reference"), reference)],
         here,
-        remark=N_("Careful: the same amount was moved with this reference before.") if is_repeat
-        else N_("Beyond what you may do alone today, it waits for a second person."),
+        remark=N_("Warning: the same amount has already been moved with this reference.") if is_repeat
+        else N_("If this exceeds your daily allowance, it needs approval by another user."),
     )  # fmt: skip
     request = staff_pb2.MoveFloatRequest(
         transfer_id=ctx.request_id, account_number=account.account_number,
@@ -80,8 +80,8 @@ def _move(ctx: RequestContext) -> Response:
     answer = ctx.ask(StaffServiceStub, "MoveFloat", request)
     if answer.status_name == "waits_for_another_person":
         ctx.record("proposed", f"/proposals/{answer.proposal_id}", reference)
-        return ctx.done(f"/proposals/{answer.proposal_id}", N_("It waits for a second person."))
+        return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))
     if answer.status_name != "ok":
         raise refused_by_ledger(answer.status_name)
     ctx.record("paid", f"/accounts/{account.account_number}", f"{amount} {reference}")
-    return ctx.done(here, N_("It is done."))
+    return ctx.done(here, N_("The change has been applied."))

@@ -77,7 +77,7 @@ def shares_of(db: sqlite3.Connection, terms: Terms) -> Shares:
     found = db.execute(_BALANCE_DAYS, days | {"ledger": terms.currency.number})
     rows = np.fromiter((value for row in found for value in row), "<i8").reshape(-1, 2)
     if not len(rows):
-        raise RefusedError(N_("Nobody had a balance in these days."))
+        raise RefusedError(N_("No account had a balance in this period."))
     rows[:, 1] = shared(terms.holders_minor, rows[:, 1].tolist())
     rows = rows[rows[:, 1] > 0]
     if len(rows) > INTEREST_PAGE_ROWS * INTEREST_PAGES_MAX:

@@ -53,7 +53,9 @@ class Check:
 def _reckoned(index: IndexFile, terms: Terms) -> Shares:
     if index.as_of_ns < terms.currency.clock.end_ns(terms.last_day):
         as_of = time_text(index.as_of_ns, terms.currency.letters)
-        raise RefusedError(N_("The index has come as far as {time}. Wait until it has these days."), time=as_of)
+        raise RefusedError(
+            N_("The search index has only reached {time}. Try again when it covers this period."), time=as_of
+        )
     with index.reading(_RECKON_S_MAX) as db:
         return shares_of(db, terms)
 
@@ -86,7 +88,9 @@ def check_of(ctx: RequestContext, key: str, body: str) -> Check:
 
 def require_checked(ctx: RequestContext, key: str, body: str) -> None:
     if not check_of(ctx, key, body).fits:
-        raise RefusedError(N_("These are not the shares that the rule gives, or they are still being reckoned."))
+        raise RefusedError(
+            N_("These shares differ from the console's own calculation, or that calculation has not finished.")
+        )
 
 
 def _agreed(ctx: RequestContext, key: str) -> config_pb2.Document:
@@ -112,7 +116,7 @@ def _typed_terms(ctx: RequestContext) -> Terms:
     if not 0 <= (last - first).days < REPORT_DAYS_MAX:
         raise RefusedError(N_("Choose 1 to {count} days."), field="from", count=REPORT_DAYS_MAX)
     if last >= ctx.today:
-        raise RefusedError(N_("The last day must be over."), field="to")
+        raise RefusedError(N_("The last day must be in the past."), field="to")
     return Terms(
         ctx.currency,
         first,
@@ -131,7 +135,9 @@ def _shares(ctx: RequestContext) -> Response:
 def _propose(ctx: RequestContext) -> Response:
     check = _check(ctx, _typed_terms(ctx))
     if check.job.result is None:
-        raise RefusedError(N_("These are not the shares that the rule gives, or they are still being reckoned."))
+        raise RefusedError(
+            N_("These shares differ from the console's own calculation, or that calculation has not finished.")
+        )
     return propose_document(ctx, KIND, check.terms.key, check.job.result.document().encode(), 0)
 
 

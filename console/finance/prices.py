@@ -81,9 +81,9 @@ def propose_document(
     )
     answer = ctx.ask(ConfigServiceStub, "PutDocument", request)
     if answer.status_name == "document_version_differs":
-        raise RefusedError(N_("It was decided before. Nothing was changed."))
+        raise RefusedError(N_("This has already been decided. Nothing was changed."))
     if not answer.proposal_id:
         raise refused_by_ledger(answer.status_name)
     ctx.record("proposed", f"/proposals/{answer.proposal_id}")
-    waits = N_("It waits for a second person.") if answer.status == COMMAND_WAITS else ""
+    waits = N_("The request is pending approval.") if answer.status == COMMAND_WAITS else ""
     return ctx.done(f"/proposals/{answer.proposal_id}", waits)

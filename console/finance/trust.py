@@ -46,7 +46,12 @@ def _trust(ctx: RequestContext) -> Response:
         titles = [ctx.say(one) for one in (N_("Side"), N_("Day"), N_("Reference"), N_("Details"), N_("Amount"))]
         ctx.record("downloaded", "/trust", currency.letters)
         return download(
-            Sheet(f"unmatched-{currency.letters}", f"{ctx.say(N_('Not matched'))}, {currency.letters}", titles, rows),
+            Sheet(
+                f"unmatched-{currency.letters}",
+                f"{ctx.say(N_('Reconciliation: unmatched items'))}, {currency.letters}",
+                titles,
+                rows,
+            ),
             ending,
         )
     day = min((one.last_day for one in accounts), default=ctx.today)
@@ -71,7 +76,7 @@ def _take_in(ctx: RequestContext) -> Response:
     new = reconciliation.take_in(own, ctx.login.name)
     ctx.record("uploaded", "/trust", ctx.file().name[:200])
     return ctx.done(
-        _here(ctx), N_("New lines: {new}. Matched now: {matched}."), new=new, matched=reconciliation.match()
+        _here(ctx), N_("New lines: {new}. Auto-matched: {matched}."), new=new, matched=reconciliation.match()
     )
 
 
@@ -81,7 +86,7 @@ def _statements(ctx: RequestContext) -> list[Statement]:
         return read_camt(upload.content)
     account = account_form(ctx.needed("bank_account", 64))
     if not account:
-        raise RefusedError(N_("This must be filled in."), field="bank_account")
+        raise RefusedError(N_("This field is required."), field="bank_account")
     order = ctx.text("order") if ctx.text("order") in ("day", "month") else ""
     with as_file(upload) as path:
         return [read_bank_table(path, account, ctx.currency.letters, saved_as(ctx), order)]
@@ -89,7 +94,7 @@ def _statements(ctx: RequestContext) -> list[Statement]:
 
 @pages.post("/trust/match", _ROLES, back=_trust)
 def _match(ctx: RequestContext) -> Response:
-    return ctx.done(_here(ctx), N_("Matched now: {matched}."), matched=_reconciliation(ctx).match())
+    return ctx.done(_here(ctx), N_("Auto-matched: {matched}."), matched=_reconciliation(ctx).match())
 
 
 @pages.post("/trust/settle", _ROLES, back=_trust)
@@ -99,21 +104,21 @@ def _settle(ctx: RequestContext) -> Response:
     )
     _reconciliation(ctx).settle(lines, issues, ctx.login.name, ctx.short("note"))
     ctx.record("settled", "/trust", ctx.text("note"))
-    return ctx.done(_here(ctx), N_("It is settled."))
+    return ctx.done(_here(ctx), N_("The items were matched."))
 
 
 @pages.post("/trust/remove", _ROLES, back=_trust)
 def _remove(ctx: RequestContext) -> Response:
     name = ctx.needed("name")
-    remark = N_("What was settled with their lines is on the list again.")
+    remark = N_("Ledger entries that were matched with its lines become unmatched again.")
     ctx.confirm(N_("Remove all statements of this account?"), [(N_("Account"), name)], _here(ctx), remark=remark)
     _reconciliation(ctx).remove(name)
     ctx.record("withdrew", "/trust", name)
-    return ctx.done(_here(ctx), N_("It is done."))
+    return ctx.done(_here(ctx), N_("The change has been applied."))
 
 
 @pages.post("/trust/reopen", _ROLES, back=_trust)
 def _reopen(ctx: RequestContext) -> Response:
     _reconciliation(ctx).reopen(number := ctx.number("settlement"))
     ctx.record("reopened", "/trust", str(number))
-    return ctx.done(_here(ctx), N_("It is on the list again."))
+    return ctx.done(_here(ctx), N_("The items are unmatched again."))

@@ -21,9 +21,9 @@ pages = Pages()
 ROLES = (ANALYST, BY_TOKEN)
 VERDICTS = {"release": review_pb2.VERDICT_RELEASE, "refuse": review_pb2.VERDICT_REFUSE}
 STATES = {
-    review_pb2.REVIEW_STATE_WAITING: (N_("Waits"), "wait"),
+    review_pb2.REVIEW_STATE_WAITING: (N_("Pending review"), "wait"),
     review_pb2.REVIEW_STATE_RELEASED: (N_("Released"), "good"),
-    review_pb2.REVIEW_STATE_REFUSED: (N_("Refused"), "bad"),
+    review_pb2.REVIEW_STATE_REFUSED: (N_("Rejected"), "bad"),
     review_pb2.REVIEW_STATE_EXPIRED: (N_("Expired"), ""),
 }
 
@@ -43,7 +43,7 @@ def _payment(ctx: RequestContext) -> Response:
     request = review_pb2.GetHeldPaymentRequest(payment_id=ctx.id_in_path())
     details = ctx.ask(ReviewServiceStub, "GetHeldPayment", request)
     if not details.found:
-        raise RefusedError(N_("No held payment has this id."), status=404)
+        raise RefusedError(N_("No held payment has this ID."), status=404)
     held = details.payment
     ctx.record("looked", f"/payments/{held.payment_id.hex()}", f"{held.payer.name} → {held.payee.name}")
     return ctx.page(
@@ -58,17 +58,17 @@ def _decide(ctx: RequestContext) -> Response:
     """The node knows the analyst by their own certificate. As in release 0.1.0, the answer is the page itself."""
     name = ctx.text("verdict")
     if name not in VERDICTS:
-        raise RefusedError(N_("The verdict must be release or refuse."))
+        raise RefusedError(N_("Choose Release or Reject."))
     request = review_pb2.DecideHeldPaymentRequest(
         payment_id=ctx.id_in_path(), verdict=VERDICTS[name], comment=ctx.short("comment")
     )
     response = ctx.ask(ReviewServiceStub, "DecideHeldPayment", request)
     if response.status:
-        raise RefusedError(N_("It was decided before. Nothing was changed."), status=200)
+        raise RefusedError(N_("This has already been decided. Nothing was changed."), status=200)
     ctx.parts.verdicts.labels(name).inc()
     ctx.record("approved" if name == "release" else "refused", f"/payments/{request.payment_id.hex()}", request.comment)
-    done = N_("It is released.") if name == "release" else N_("It is refused.")
-    waits = N_("Your opinion is recorded. Another analyst must agree.")
+    done = N_("The payment was released.") if name == "release" else N_("The payment was rejected.")
+    waits = N_("Your review was recorded. Another analyst must agree.")
     ctx.login.notice = ctx.say(waits if response.analysts_missing else done), ""
     ctx.form = {}
     try:

@@ -130,7 +130,9 @@ class IndexFile:
     ) -> Iterator[sqlite3.Connection]:
         """Of one moment. Raises RefusedError where it takes longer. `beside`: a file to have as `records`."""
         if self.path is None:
-            raise RefusedError(N_("This console has no index: its configuration names no data_dir."), status=501)
+            raise RefusedError(
+                N_("Search is not available, because data_dir is not set in the console's configuration."), status=501
+            )
         end_s = time.monotonic() + seconds_max
         try:
             with ExitStack() as opened:
@@ -144,7 +146,7 @@ class IndexFile:
                 yield db
         except sqlite3.DatabaseError as error:
             if _code_of(error) == sqlite3.SQLITE_INTERRUPT:
-                raise RefusedError(N_("That takes too long. Add a day, or more of the name.")) from error
+                raise RefusedError(N_("The search timed out. Add a date, or more of the name.")) from error
             # The writer may never come to the damaged page. With `beside`, the damage may be the other file's.
             self.is_to_begin_anew |= is_damage(error) and beside is None
             raise

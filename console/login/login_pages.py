@@ -26,7 +26,7 @@ _YEAR_S = 365 * 86_400
 _DIFFERENT_LETTERS_MIN = 5
 PASSWORDS_AT_ONCE_MAX = 16  # each waits for Argon2 in one of the 40 threads that all pages share
 _PLACES = threading.BoundedSemaphore(PASSWORDS_AT_ONCE_MAX)
-_WRONG = N_("The name or the password is wrong, or there were too many tries.")
+_WRONG = N_("Wrong name or password, or too many attempts.")
 pages = Pages()
 
 
@@ -79,7 +79,7 @@ def _by_token(ctx: RequestContext, token: str) -> Response:
     if member is not None and member.is_by_token:
         return finish(ctx, member, Secrets(token))
     if member is None or ctx.parts.factors.has_begun(member):
-        raise RefusedError(N_("Nobody has this token."), field="token", status=401)
+        raise RefusedError(N_("Invalid invitation or token."), field="token", status=401)
     _begin(ctx, member, Secrets(token, pyotp.random_base32())).is_invited = True
     return ctx.done("/welcome")
 
@@ -112,7 +112,7 @@ def with_device_mark(ctx: RequestContext, response: Response) -> Response:
 def _unfinished(ctx: RequestContext, *, is_invited: bool) -> Secrets:
     login = ctx.found
     if login is None or login.unfinished is None or login.is_invited != is_invited:
-        raise RefusedError(N_("This took too long. Log in again."), status=403)
+        raise RefusedError(N_("The login timed out. Log in again."), status=403)
     if ctx.request.method == "POST":
         check_own_form(ctx)
     return login.unfinished
@@ -128,12 +128,12 @@ def _second_form(ctx: RequestContext) -> Response:
 def _second(ctx: RequestContext) -> Response:
     held, member, factors = _unfinished(ctx, is_invited=False), ctx.login.member, ctx.parts.factors
     if not ctx.parts.tries.take(member.name, "second factor"):
-        raise RefusedError(N_("There were too many tries. Wait a quarter of an hour."), status=429)
+        raise RefusedError(N_("Too many attempts. Try again in 15 minutes."), status=429)
     if ctx.form.get("passkey"):
         is_right, refusal = passkeys.is_shown(ctx), RefusedError(N_("This passkey was not accepted."), status=401)
     else:
         is_right = factors.use_step(member, factors.step_of(held.code_secret, ctx.text("code")))
-        refusal = RefusedError(N_("This code is wrong, or was used before."), field="code", status=401)
+        refusal = RefusedError(N_("This code is wrong or has already been used."), field="code", status=401)
     if not is_right:
         ctx.record("wrong_second_factor")
         raise refusal
@@ -158,11 +158,11 @@ def _welcome(ctx: RequestContext) -> Response:
     if ctx.form.get("passkey"):
         passkey, held = passkeys.made(ctx), Secrets(held.invitation)
     elif not (step := factors.step_of(held.code_secret, ctx.text("code"))):
-        raise RefusedError(N_("This code is wrong, or was used before."), field="code")
+        raise RefusedError(N_("This code is wrong or has already been used."), field="code")
     sealed = factors.sealed(member, held, password)
     with ctx.parts.records.open():
         if not factors.begin(member, sealed):
-            raise RefusedError(N_("Nobody has this token."), status=403)
+            raise RefusedError(N_("Invalid invitation or token."), status=403)
         factors.use_step(member, step)
         if passkey is not None:
             passkeys.keep(ctx, passkey)
@@ -173,12 +173,14 @@ def new_password(ctx: RequestContext) -> str:
     password = ctx.form.get("new_password", "")
     if not PASSWORD_CHARACTERS_MIN <= len(password) <= PASSWORD_CHARACTERS_MAX:
         low, high = PASSWORD_CHARACTERS_MIN, PASSWORD_CHARACTERS_MAX
-        raise RefusedError(N_("A password has {low} to {high} characters."), field="new_password", low=low, high=high)
+        raise RefusedError(
+            N_("A password must have {low} to {high} characters."), field="new_password", low=low, high=high
+        )
     rest = password.lower().replace("kibubu", "").replace("password", "").replace(ctx.login.name, "")
     if len(set(rest)) < _DIFFERENT_LETTERS_MIN or rest in "01234567890123456789 qwertyuiopasdfghjkl abcdefghijklmnop":
         raise RefusedError(N_("This password is too easy to guess."), field="new_password")
     if password != ctx.form.get("again"):
-        raise RefusedError(N_("The two passwords differ."), field="again")
+        raise RefusedError(N_("The passwords do not match."), field="again")
     return password
 
 

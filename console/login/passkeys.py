@@ -67,7 +67,7 @@ def made(ctx: RequestContext) -> VerifiedRegistration:
 def keep(ctx: RequestContext, passkey: VerifiedRegistration) -> None:
     with ctx.parts.records.open() as db:
         if len(own(ctx)) >= PASSKEYS_MAX:
-            raise RefusedError(N_("You have {count} passkeys already."), count=PASSKEYS_MAX)
+            raise RefusedError(N_("You already have {count} passkeys, which is the maximum."), count=PASSKEYS_MAX)
         row = (passkey.credential_id, ctx.login.name, passkey.credential_public_key, passkey.sign_count)
         if not db.execute("INSERT OR IGNORE INTO passkeys VALUES (?, ?, ?, ?)", row).rowcount:  # its id is taken
             raise RefusedError(N_("This passkey was not accepted."))

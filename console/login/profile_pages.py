@@ -31,7 +31,7 @@ def _change_password(ctx: RequestContext) -> Response:
     ctx.parts.factors.change_password(ctx.login.member, _proved(ctx, "password"), password)
     ctx.parts.logins.end_others(ctx.login)
     ctx.record("changed_password")
-    return with_device_mark(ctx, ctx.done("/me", N_("Your password is changed.")))
+    return with_device_mark(ctx, ctx.done("/me", N_("Your password was changed.")))
 
 
 @pages.post("/me/passkey", EVERYBODY, back=_me)
@@ -39,7 +39,7 @@ def _add_passkey(ctx: RequestContext) -> Response:
     _proved(ctx, "proof")
     passkeys.keep(ctx, passkeys.made(ctx))
     ctx.record("added_passkey")
-    return ctx.done("/me", N_("The passkey is added."))
+    return ctx.done("/me", N_("The passkey was added."))
 
 
 def _proved(ctx: RequestContext, field: str) -> Secrets:
@@ -50,7 +50,7 @@ def _proved(ctx: RequestContext, field: str) -> Secrets:
     if held is None:
         if may_try:
             ctx.record("wrong_password")
-        raise RefusedError(N_("The password is wrong, or there were too many tries."), field=field)
+        raise RefusedError(N_("Wrong password, or too many attempts."), field=field)
     tries.was_right(member.name, "at the desk")
     return held
 

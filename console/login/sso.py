@@ -102,7 +102,7 @@ def routes(parts: AppState) -> list[Route]:
             ctx.problem, status = ctx.say(error.sentence), error.status
         except Exception as error:  # whatever the provider, the network or the address has done wrong
             _log.warning("single sign-on has failed: %s", _describe(error))
-            ctx.problem, status = ctx.say(N_("Single sign-on did not succeed. Try again.")), 401
+            ctx.problem, status = ctx.say(N_("Single sign-on failed. Try again.")), 401
         response = login_form(ctx)
         response.status_code = status
         return response
@@ -126,7 +126,9 @@ def _signed_on(ctx: RequestContext, subject: str) -> Response:
             factors.forget(name)  # of somebody who was removed
         member, held = invited.member, Secrets(invited.unfinished.invitation)
         if not factors.begin(member, factors.sealed(member, held, None), subject):
-            raise RefusedError(N_("This sign-on belongs to another login."), status=403)
+            raise RefusedError(N_("This single sign-on identity is linked to another login."), status=403)
     if member is None or held is None:
-        raise RefusedError(N_("This sign-on has no login yet. Begin with your invitation."), status=403)
+        raise RefusedError(
+            N_("This single sign-on identity is not linked to a login. Use your invitation first."), status=403
+        )
     return finish(ctx, member, held)

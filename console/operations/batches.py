@@ -28,13 +28,13 @@ pages = Pages()
 _ROLES = (FINANCE, OPERATIONS)
 _REVIEW_KEPT_S = 120.0
 STATES = {
-    bulk_pb2.BATCH_STATE_SUBMITTED: (N_("Waits"), "wait"),
+    bulk_pb2.BATCH_STATE_SUBMITTED: (N_("Pending approval"), "wait"),
     bulk_pb2.BATCH_STATE_APPROVED: (N_("Approved"), "good"),
-    bulk_pb2.BATCH_STATE_REJECTED: (N_("Refused"), "bad"),
+    bulk_pb2.BATCH_STATE_REJECTED: (N_("Rejected"), "bad"),
 }
 CHANGES = {
-    "new": N_("New"), "no longer paid": N_("No longer paid"), "another owner": N_("Another owner"),
-    "another amount": N_("Another amount"),
+    "new": N_("New"), "no longer paid": N_("Removed from batch"), "another owner": N_("Owner changed"),
+    "another amount": N_("Amount changed"),
 }  # fmt: skip
 
 
@@ -126,12 +126,13 @@ def _decide(ctx: RequestContext) -> Response:
     status = ctx.ask(BulkServiceStub, "DecideBatch", request).status
     if status == bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH:
         raise RefusedError(
-            N_("People would be paid twice. Refuse this batch, or tick that it is meant."), field="again"
+            N_("Some recipients would be paid twice. Reject this batch, or tick the box to pay them again."),
+            field="again",
         )
     if status != bulk_pb2.BULK_STATUS_OK:
         raise refused_by_ledger(batches.SENTENCES.get(status, str(status)))
     ctx.record("approved" if approve else "refused", f"/bulk/{batch.batch_id}")
-    return _go_on(ctx) if approve else ctx.done(f"/bulk/{batch.batch_id}", N_("It is refused."))
+    return _go_on(ctx) if approve else ctx.done(f"/bulk/{batch.batch_id}", N_("The request was rejected."))
 
 
 @pages.post("/bulk/{batch}/pay", _ROLES, back=_review)

@@ -68,7 +68,7 @@ def _create(ctx: RequestContext) -> Response:
         account = KeyAccount(kind=kind, number=ctx.text("number").replace(" ", ""), currency=ctx.currency.letters)
     rights = [right for right in keys_pb2.Right.values() if right in labels.RIGHTS and ctx.text(f"right-{right}")]
     if not rights:
-        raise RefusedError(N_("Tick at least one right."))
+        raise RefusedError(N_("Select at least one permission."))
     key = Key(
         key_id=str(uuid.UUID(bytes=ctx.request_id, version=4)),
         business=business,
@@ -91,16 +91,22 @@ def _change(ctx: RequestContext) -> Response:
         raise not_found()
     facts = [(N_("Key"), key.key_id), (N_("Business"), key.business), (N_("Holder"), key.holder)]
     if ctx.text("change") == "secret" and not key.key_id.startswith(CONSOLE_KEY_PREFIX):
-        remark = N_("The old one works for a day after the new one is approved. If it has leaked, withdraw the key.")
-        ctx.confirm(N_("A new secret for this key?"), facts, _here(ctx), remark=remark, asks_reason=True)
+        remark = N_(
+            "The old secret works for one day after the new one is approved. If it has leaked, revoke the key instead."
+        )
+        ctx.confirm(N_("Rotate this key's secret?"), facts, _here(ctx), remark=remark, asks_reason=True)
         return _put_with_secret(ctx, key, _OVERLAP_S)
     ctx.confirm(
-        N_("Withdraw this key?"), facts, _here(ctx), remark=N_("It ends at once, and for ever."), asks_reason=True
+        N_("Revoke this key?"),
+        facts,
+        _here(ctx),
+        remark=N_("The key stops working immediately. This cannot be undone."),
+        asks_reason=True,
     )
     key.withdrawn = True
     _put(ctx, keys_pb2.PutKeyRequest(key=key))
     ctx.record("withdrew", "/keys", key.key_id)
-    return ctx.done(_here(ctx), N_("The key is withdrawn."))
+    return ctx.done(_here(ctx), N_("The key was revoked."))
 
 
 def _put_with_secret(ctx: RequestContext, key: Key, overlap_s: int) -> Response:
@@ -108,7 +114,7 @@ def _put_with_secret(ctx: RequestContext, key: Key, overlap_s: int) -> Response:
     secret = secret_of(ctx.login.key, ctx.request_id)
     answer = _put(ctx, keys_pb2.PutKeyRequest(key=key, secret=secret, former_secret_lifetime_s=overlap_s))
     ctx.record("proposed", f"/proposals/{answer.proposal_id}", f"{key.business} {key.holder}")
-    notice = N_("The secret of the key {key} is shown only now. It works once a second person has approved:")
+    notice = N_("The secret of key {key} is shown only once. It works after another user approves the key:")
     return ctx.done(_here(ctx), notice, secret=secret, key=key.key_id)
 
 

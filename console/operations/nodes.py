@@ -31,8 +31,9 @@ _ROLES = (OPERATIONS,)
 _JOB = "nodes"  # one key, so that two persons cannot take two nodes away at once
 _WELL_S = 10.0
 QUEUES = {
-    "payments": N_("Payments"), "transfers": N_("Transfers"), "commands": N_("Changes"), "scoring": N_("To be scored"),
-    "callbacks": N_("Callbacks"), "texts": N_("Texts"), "held": N_("Held payments"),
+    "payments": N_("Payments"), "transfers": N_("Transfers"), "commands": N_("Changes"),
+    "scoring": N_("Awaiting fraud check"), "callbacks": N_("Callbacks"), "texts": N_("SMS"),
+    "held": N_("Held payments"),
 }  # fmt: skip
 Statuses = dict[str, admin_pb2.GetStatusResponse | None]
 
@@ -54,14 +55,14 @@ def _layout(ctx: RequestContext, found: Statuses) -> Layout:
 
 def state_of(status: admin_pb2.GetStatusResponse | None, others: int) -> tuple[str, str]:
     if status is None:
-        return N_("Does not answer"), "bad"
+        return N_("Not responding"), "bad"
     for is_so, words, tone in (
-        (status.role == "stuck", N_("Its disk hangs"), "bad"),
-        (status.storage in ("low", "full"), N_("No room on its disk"), "bad"),
+        (status.role == "stuck", N_("Disk stalled"), "bad"),
+        (status.storage in ("low", "full"), N_("Disk full"), "bad"),
         (not status.voter, N_("Catching up"), "wait"),
         (status.role == "leader", N_("Leader"), "good"),
-        (not status.leader_id, N_("Knows no leader"), "bad"),
-        (status.peers_connected < others, N_("Misses a node"), "wait"),
+        (not status.leader_id, N_("No known leader"), "bad"),
+        (status.peers_connected < others, N_("Peer unreachable"), "wait"),
     ):
         if is_so:
             return words, tone
@@ -85,7 +86,7 @@ def _nodes(ctx: RequestContext) -> Response:
 def _begin(ctx: RequestContext, work: Work, action: str, detail: str) -> Response:
     running = ctx.parts.jobs.find(_JOB)
     if running is not None and running.is_running:
-        raise RefusedError(N_("Another restart or hand-over is under way."))
+        raise RefusedError(N_("Another restart or leadership transfer is in progress. Try again when it has finished."))
     ctx.record(action, "/nodes", detail)
     ctx.start_job(_JOB, work)
     return ctx.done("/nodes")
@@ -99,9 +100,9 @@ def _restart(ctx: RequestContext) -> Response:
         ctx.parts.config.file.restart.command,
     )
     if node and node not in layout.node_ids:
-        raise RefusedError(N_("Choose one of the list."), field="node")
+        raise RefusedError(N_("Choose an option from the list."), field="node")
     nodes = [node] if node else list(layout.node_ids)
-    remark = N_("One at a time, and only while all nodes are well. Payments go on.")
+    remark = N_("Nodes restart one at a time, and only while all nodes are healthy. Payments continue.")
     ctx.confirm(N_("Restart?"), [(N_("Nodes"), ", ".join(nodes))], "/nodes", remark=remark)
     return _begin(
         ctx,
@@ -115,7 +116,7 @@ def _restart(ctx: RequestContext) -> Response:
 def _hand_over(ctx: RequestContext) -> Response:
     layout, node = _layout(ctx, _statuses(ctx)), ctx.text("node")
     if node not in layout.node_ids:
-        raise RefusedError(N_("Choose one of the list."), field="node")
+        raise RefusedError(N_("Choose an option from the list."), field="node")
     return _begin(ctx, partial(_lead_to, layout, node), "handed_over", node)
 
 
@@ -132,8 +133,8 @@ def _lead_to(layout: Layout, node: str, caller: Caller, job: Job) -> None:
 
 @pages.post("/nodes/index", _ROLES, back=_nodes)
 def _make_index_anew(ctx: RequestContext) -> Response:
-    remark = N_("Until it has caught up, names and amounts are not found. Receipts and numbers are.")
-    ctx.confirm(N_("Make the index anew?"), [], "/nodes", remark=remark)
+    remark = N_("Until the rebuild finishes, you can search by receipt or number, but not by name or amount.")
+    ctx.confirm(N_("Rebuild the search index?"), [], "/nodes", remark=remark)
     ctx.parts.index.is_to_begin_anew = True
     ctx.record("restarted", "/nodes", "index")
-    return ctx.done("/nodes", N_("The index is being made anew."))
+    return ctx.done("/nodes", N_("The search index is being rebuilt."))

@@ -28,9 +28,9 @@ def _form(ctx: RequestContext) -> Response:
 def _propose(ctx: RequestContext) -> Response:
     currency, kind, number = ctx.currency, ctx.text("kind"), ctx.needed("number").replace(" ", "")
     if kind not in OUTLETS:
-        raise RefusedError(N_("Choose one of the list."), field="kind")
+        raise RefusedError(N_("Choose an option from the list."), field="kind")
     if not (number.isascii() and number.isdecimal() and len(number) <= _DIGITS_MAX):
-        raise RefusedError(N_("Write at most {count} digits."), field="number", count=_DIGITS_MAX)
+        raise RefusedError(N_("Enter at most {count} digits."), field="number", count=_DIGITS_MAX)
     name, handles = (
         ctx.needed("name", _NAME_BYTES_MAX),
         {"number": ledger_pb2.Handle(key=kind, value=number, ledger=currency.number)},
@@ -40,7 +40,7 @@ def _propose(ctx: RequestContext) -> Response:
     taken = ctx.ask(LedgerServiceStub, "LookupAccounts", ledger_pb2.LookupAccountsRequest(handles=handles.values()))
     for field, account in zip(handles, taken.accounts, strict=True):
         if account.account_number:
-            raise RefusedError(N_("{name} has this number."), field=field, name=account.name)
+            raise RefusedError(N_("This number already belongs to {name}."), field=field, name=account.name)
     new = ledger_pb2.NewAccount(
         request_id=ctx.request_id, ledger=currency.number, kind=AccountKind[kind.upper()],
         flags=DEBITS_MUST_NOT_EXCEED_CREDITS, name=name, handles=handles.values(),
@@ -49,4 +49,4 @@ def _propose(ctx: RequestContext) -> Response:
     if not result.proposal_id:
         raise refused_by_ledger(result.status_name)
     ctx.record("proposed", f"/proposals/{result.proposal_id}")
-    return ctx.done(f"/proposals/{result.proposal_id}", N_("It waits for a second person."))
+    return ctx.done(f"/proposals/{result.proposal_id}", N_("The request is pending approval."))

@@ -111,7 +111,7 @@ def _accounts(caller: Caller, rows: Sequence[bulk_pb2.Row], letters: str, job: J
 def _job(ctx: RequestContext) -> Job:
     job = ctx.parts.jobs.find(_key(ctx, ctx.in_path("batch")))
     if job is None:
-        raise RefusedError(N_("This upload is gone. Bring the file again."), status=404)
+        raise RefusedError(N_("This upload has expired. Upload the file again."), status=404)
     return job
 
 
@@ -126,7 +126,7 @@ def _draft(ctx: RequestContext) -> Response:
         return attachment(text.getvalue().encode("utf-8-sig"), "text/csv", f"errors-{batch_id}.csv")
     signing = ctx.parts.jobs.find(f"submit {batch_id}")
     if signing is not None and signing.result is not None:
-        return ctx.done(f"/bulk/{batch_id}", N_("It waits for a second person."))
+        return ctx.done(f"/bulk/{batch_id}", N_("The request is pending approval."))
     return ctx.page("operations/upload.html", job=job, draft=job.result, signing=signing)
 
 
@@ -136,7 +136,7 @@ def _sign(ctx: RequestContext) -> Response:
     if draft is None or not draft.rows:
         raise RefusedError(N_("There is nothing to pay in this file."))
     if draft.submission.salaries.table.problems and not ctx.text("leave_out"):
-        raise RefusedError(N_("Mend the file, or tick that these lines are left out."), field="leave_out")
+        raise RefusedError(N_("Fix the file, or tick the box to skip the lines with errors."), field="leave_out")
     ctx.record("proposed", f"/bulk/{batch_id}", draft.file_name[:200])
     ctx.start_job(f"submit {batch_id}", lambda caller, job: replace(draft.submission, caller=caller).submit())
     return ctx.done(f"/bulk/uploads/{batch_id}")

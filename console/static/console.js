@@ -1,4 +1,4 @@
-// Every page works without this, but for passkeys. It keeps parts of pages up to date, and sends no form twice.
+// Refreshes parts of pages, prevents double submission and handles passkeys. Only passkeys require this script.
 "use strict";
 
 async function refresh(id, seconds) {

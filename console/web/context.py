@@ -89,12 +89,12 @@ class RequestContext:
 
     def needed(self, name: str, bytes_max: int = NOTE_BYTES_MAX) -> str:
         if not self.text(name):
-            raise RefusedError(N_("This must be filled in."), field=name)
+            raise RefusedError(N_("This field is required."), field=name)
         return self.short(name, bytes_max)
 
     def short(self, name: str, bytes_max: int = NOTE_BYTES_MAX) -> str:
         if len(self.text(name).encode()) > bytes_max:
-            raise RefusedError(N_("This is too long: at most {count} bytes."), field=name, count=bytes_max)
+            raise RefusedError(N_("This text is too long. The limit is {count} bytes."), field=name, count=bytes_max)
         return self.text(name)
 
     @property
@@ -123,7 +123,7 @@ class RequestContext:
         if amount_minor < (not may_be_zero):
             example = "49.50" if currency.exponent else "500"
             raise RefusedError(
-                N_("Write an amount in {currency}, such as {example}."),
+                N_("Enter an amount in {currency}, such as {example}."),
                 field=name,
                 currency=currency.letters,
                 example=example,
@@ -132,7 +132,7 @@ class RequestContext:
 
     def phone(self, letters: str) -> str:
         if not (phone := normalised(self.needed("phone"), letters)):
-            raise RefusedError(N_("This is no mobile number."), field="phone")
+            raise RefusedError(N_("Enter a valid mobile number."), field="phone")
         return phone
 
     def day(self, name: str, default: date | None = None) -> date:
@@ -143,7 +143,7 @@ class RequestContext:
         except ValueError:
             day = date.min
         if not _YEAR_MIN <= day.year <= _YEAR_MAX:
-            raise RefusedError(N_("Write a day, such as 2027-01-31."), field=name)
+            raise RefusedError(N_("Enter a date, such as 2027-01-31."), field=name)
         return day
 
     def number(self, name: str, *, low: int = 0, high: int = (1 << 32) - 1) -> int:
@@ -151,7 +151,7 @@ class RequestContext:
             return values.whole(self.text(name), low, high)
         except ValueError:
             raise RefusedError(
-                N_("Write a whole number from {low} to {high}."), field=name, low=low, high=high
+                N_("Enter a whole number from {low} to {high}."), field=name, low=low, high=high
             ) from None
 
     def file(self) -> Upload:
@@ -174,7 +174,7 @@ class RequestContext:
         time."""
         raw = _from_hex(self.form.get("id", ""))
         if len(raw) != 16:
-            raise RefusedError(N_("This is no form."))
+            raise RefusedError(N_("Invalid request. Reload the page and try again."))
         own = f"{self.login.name} {self.request.url.path}".encode()
         return raw[:6] + hashlib.blake2b(raw + own, digest_size=10).digest()
 

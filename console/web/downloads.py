@@ -44,7 +44,9 @@ class Sheet:
 def download(sheet: Sheet, ending: str) -> Response:
     rows_max = PDF_ROWS_MAX if ending == "pdf" else SHEET_ROWS_MAX
     if len(sheet.rows) > rows_max:
-        raise RefusedError(N_("Such a file has at most {count} rows. Choose fewer days."), count=f"{rows_max:,}")
+        raise RefusedError(
+            N_("A download in this format is limited to {count} rows. Choose a shorter period."), count=f"{rows_max:,}"
+        )
     body, kind = (_pdf(sheet), "application/pdf") if ending == "pdf" else (_csv(sheet), "text/csv")
     return attachment(body, kind, f"{sheet.name}.{'pdf' if ending == 'pdf' else 'csv'}")
 

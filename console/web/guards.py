@@ -37,14 +37,14 @@ class Upload:
 
 def admit(request: Request, host_names: Collection[str]) -> None:
     if request.headers.get("host", "") not in host_names:  # against DNS rebinding
-        raise RefusedError(N_("This server is not called so."), status=421)
+        raise RefusedError(N_("The console is not configured for this host name."), status=421)
     if request.method not in METHODS:
-        raise RefusedError("GET or POST.", status=405)
+        raise RefusedError("The method must be GET or POST.", status=405)
     # Where a browser says which page a form was on, it must be one of ours.
     origin, site = request.headers.get("origin"), request.headers.get("sec-fetch-site")
     is_foreign = origin is not None and origin.partition("://")[2] != request.headers.get("host")
     if request.method == "POST" and (is_foreign or site not in (None, "same-origin", "none")):
-        raise RefusedError(N_("This form is of another site."), status=403)
+        raise RefusedError(N_("This form was sent from another site. Nothing was changed."), status=403)
 
 
 async def read_form(request: Request, *, takes_file: bool) -> tuple[dict[str, str], Upload | None]:
@@ -59,7 +59,7 @@ async def read_form(request: Request, *, takes_file: bool) -> tuple[dict[str, st
             upload = Upload(file.filename or "", await file.read()) if isinstance(file, UploadFile) else None
             return {name: value for name, value in form.items() if isinstance(value, str)}, upload
     except (ValueError, ClientDisconnect, HTTPException, MultiPartException, FormParserError) as error:
-        raise RefusedError(N_("This is no form.")) from error
+        raise RefusedError(N_("Invalid request. Reload the page and try again.")) from error
 
 
 def _limited(request: Request, bytes_max: int) -> Request:
@@ -70,7 +70,9 @@ def _limited(request: Request, bytes_max: int) -> Request:
         message = await request.receive()
         received += len(message.get("body", b""))
         if received > bytes_max:
-            raise RefusedError(N_("This is too large: at most {count} KB."), status=413, count=f"{bytes_max >> 10:,}")
+            raise RefusedError(
+                N_("The request is too large. The limit is {count} KB."), status=413, count=f"{bytes_max >> 10:,}"
+            )
         return message
 
     return Request(request.scope, receive)

@@ -27,7 +27,7 @@ Page = Callable[[RequestContext], Response]
 ANYBODY = None
 _ALL_METHODS = ["GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
 _EXPECTED = (RefusedError, CallError, TableError, ConsoleUserError, sqlite3.Error)
-_UNKNOWN = N_("The ledger did not answer in time. It may or may not have been done.")
+_UNKNOWN = N_("The ledger did not respond in time, so the outcome is unknown. The request may have been applied.")
 _MAY_BE_DONE = "may_be_done"  # a field of a form that was sent before, with an unknown outcome
 _log = logging.getLogger("kibubu.console")
 
@@ -58,7 +58,7 @@ class PageRoute:
 
     async def _check(self, ctx: RequestContext) -> None:
         if self.roles is not None and not ctx.login.may_enter(self.roles):
-            raise RefusedError(N_("Your role does not include this page."), status=403)
+            raise RefusedError(N_("Your role does not have access to this page."), status=403)
         if ctx.request.method == "POST":
             ctx.form, ctx.upload = await guards.read_form(ctx.request, takes_file=self.takes_file)
             if self.roles is not ANYBODY:
@@ -76,7 +76,9 @@ class PageRoute:
             is_ledger_away = is_unknown or isinstance(error, NotAppliedError)
         except Exception:
             _log.exception("a page has failed: %s %s", self.method, self.path)
-            ctx.problem = ctx.say(N_("The console has a fault here. Check before you try again."))
+            ctx.problem = ctx.say(
+                N_("The console had an internal error. Check whether your change was applied before you try again.")
+            )
             return _error_page(ctx, 500)
         if is_ledger_away and ctx.form:  # the same form with the same id, which the ledger takes only once
             if is_unknown or _MAY_BE_DONE in ctx.form:
@@ -112,7 +114,9 @@ class Pages:
 
 def check_own_form(ctx: RequestContext) -> None:
     if not hmac.compare_digest(ctx.login.form_token.encode(), ctx.form.get("form_token", "").encode()):
-        raise RefusedError(N_("This form is not of this login. Load the page again."), status=403)
+        raise RefusedError(
+            N_("This form belongs to another session. Nothing was changed. Reload the page."), status=403
+        )
 
 
 def _recognise(ctx: RequestContext) -> None:
@@ -135,15 +139,20 @@ def _note(ctx: RequestContext, error: Exception) -> int:
         return 400
     if isinstance(error, CallError) and not isinstance(error, NotAppliedError | UnknownOutcomeError):
         rule = str(error).removeprefix("invalid argument: ")
-        ctx.problem = ctx.say(N_("The ledger has refused it: {rule}."), rule=rule)
+        ctx.problem = ctx.say(N_("The ledger rejected the request: {rule}."), rule=rule)
         return 400
     _log.warning("a page has failed: %s: %s", type(error).__name__, error)
     if isinstance(error, UnknownOutcomeError):
         ctx.problem = ctx.say(_UNKNOWN)
     elif isinstance(error, NotAppliedError):
-        ctx.problem = ctx.say(N_("The ledger does not answer. Nothing was changed."))
+        ctx.problem = ctx.say(N_("The ledger is not available. Nothing was changed. Try again in a moment."))
     else:
-        ctx.problem = ctx.say(N_("The console cannot use one of its files. Its log says which."))
+        ctx.problem = ctx.say(
+            N_(
+                "The console could not read or write one of its files. Check whether your change was applied before "
+                "you try again. The console's log has the details."
+            )
+        )
         return 500
     return 503
 

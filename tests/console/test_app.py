@@ -95,7 +95,7 @@ def test_a_token_opens_the_held_payments_and_nothing_else(inside):
         page_route for page_route in ROUTES if page_route.roles is not None and page_route.path not in own
     ):
         answer = inside.http.request(page_route.method, page_route.path, data={"form_token": inside.form_token})
-        assert (answer.status_code, "Your role does not include" in answer.text) == (403, True), page_route.path
+        assert (answer.status_code, "Your role does not have access to" in answer.text) == (403, True), page_route.path
 
 
 def test_only_own_forms_count(inside):
@@ -103,10 +103,10 @@ def test_only_own_forms_count(inside):
     for headers in ({"origin": "http://evil.example"}, {"sec-fetch-site": "cross-site"}, {"origin": "null"}):
         for path in (PAYMENT, "/login"):
             answer = inside.http.post(path, data=form | {"form_token": inside.form_token}, headers=headers)
-            assert (answer.status_code, "of another site" in answer.text) == (403, True)
+            assert (answer.status_code, "from another site" in answer.text) == (403, True)
     for wrong in ({}, {"form_token": "guessed"}, {"form_token": "é"}):
         answer = inside.http.post(PAYMENT, data=form | wrong, headers=SELF)
-        assert (answer.status_code, "not of this login" in answer.text) == (403, True)
+        assert (answer.status_code, "belongs to another session" in answer.text) == (403, True)
     assert inside.http.post("/logout", headers=SELF).status_code == 403
 
 
@@ -151,18 +151,18 @@ def test_behind_tls_the_cookie_is_secure(serve, analysts):
 
 
 def test_what_fails_behind_the_page_is_shown_and_counted(served, inside, analysts):
-    assert "The ledger does not answer. Nothing was changed." in inside.get("/")
+    assert "The ledger is not available. Nothing was changed. Try again in a moment." in inside.get("/")
     analysts.write_text("[", encoding="utf-8")
-    assert "cannot use one of its files" in inside.get("/")
+    assert "could not read or write one of its files" in inside.get("/")
     for status in ("303", "503", "500"):
         assert served.registry.get_sample_value("kibubu_review_answers_total", {"status": status}) == 1
 
 
 def test_inside_bad_ids_and_verdicts_name_the_rule(inside):
     assert "There is no such page" in inside.get("/payments/rubbish")
-    assert "must be release or refuse" in inside.post(PAYMENT, verdict="maybe")
+    assert "Choose Release or Reject" in inside.post(PAYMENT, verdict="maybe")
     assert inside.last.status_code == 400
-    assert "at most 500 bytes" in inside.post(PAYMENT, verdict="release", comment="x" * (NOTE_BYTES_MAX + 1))
+    assert "The limit is 500 bytes" in inside.post(PAYMENT, verdict="release", comment="x" * (NOTE_BYTES_MAX + 1))
     assert inside.last.status_code == 400
     assert inside.http.post("/logout", data={"form_token": inside.form_token}).headers["location"] == "/login"
     inside.http.cookies.set("kibubu_review_7171", "old")
@@ -181,18 +181,18 @@ def test_a_verdict_in_the_form_of_that_release_is_given_and_counted(served, insi
 
     monkeypatch.setattr(RequestContext, "ask", ask)
     form = {"form_token": inside.form_token, "verdict": "release", "comment": comment}
-    for said in ("It is released", "It was decided before"):
+    for said in ("The payment was released", "already been decided"):
         answer = inside.http.post(PAYMENT, data=form)
         assert (answer.status_code, said in answer.text) == (200, True)
     assert decided[0] == (review_pb2.VERDICT_RELEASE, comment)
     assert served.registry.get_sample_value("kibubu_review_verdicts_total", {"verdict": "release"}) == 1
-    assert "No held payment has this id" in inside.get("/payments/" + "02" * 16)
+    assert "No held payment has this ID" in inside.get("/payments/" + "02" * 16)
 
 
 def test_a_verdict_needs_the_analysts_own_certificate(inside, analysts):
     log_in(inside, new_token(analysts, "amina"))  # the certificate is of the former token
     inside.get("/nowhere")
-    assert "no certificate that fits your login" in inside.post(PAYMENT, verdict="release")
+    assert "No certificate matches your login" in inside.post(PAYMENT, verdict="release")
     assert inside.last.status_code == 403
     remove_analyst(analysts, "amina")
     assert not list(folder_of(analysts).iterdir())

@@ -57,7 +57,12 @@ def test_a_result_is_used_while_it_is_fresh(jobs):
     ("error", "told"),
     [
         (RefusedError("At most {count}.", count=3), "At most 3."), (CallError("no leader"), "no leader"),
-        (CallError(), "CallError"), (KeyError("secret"), "Something went wrong in the console. Its log says what."),
+        (CallError(), "CallError"),
+        (
+            KeyError("secret"),
+            "The task failed with an internal error and may be partly done. Check the result before you try again. "
+            "The console's log has the details.",
+        ),
     ],
 )  # fmt: skip
 def test_a_failure_is_told_and_never_fresh(jobs, error, told):

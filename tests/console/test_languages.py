@@ -44,10 +44,10 @@ def test_each_kind_of_fault_is_found(sentences):
     before = faults(catalogue, sentences)
     del catalogue["Log out"]
     catalogue.add("Gone.", "Imeenda.")
-    catalogue["The two passwords differ."].string = ""
+    catalogue["The passwords do not match."].string = ""
     catalogue["Welcome, {name}"].string = "Karibu, {jina}"
     assert {fault: which - before.get(fault, set()) for fault, which in faults(catalogue, sentences).items()} == {
-        "missing": {"Log out"}, "left over": {"Gone."}, "untranslated": {"The two passwords differ."},
+        "missing": {"Log out"}, "left over": {"Gone."}, "untranslated": {"The passwords do not match."},
         "other fields": {"Welcome, {name}"},
     }  # fmt: skip
     assert compiled(catalogue) != po_file("sw", DOMAIN).with_suffix(".mo").read_bytes()

@@ -173,12 +173,16 @@ class Reconciliation:
             lines = [one for one in self.open_lines() if one.id in line_ids]
             issues = [one for one in self.open_issues() if one.id in issue_ids]
             if not line_ids and not issue_ids:
-                raise RefusedError(N_("Tick what belongs together."))
+                raise RefusedError(N_("Select the items to match."))
             if len(lines) + len(issues) != len(line_ids) + len(issue_ids):
-                raise RefusedError(N_("Some of this is settled already. Nothing was changed."))
+                raise RefusedError(N_("Some of these items are already matched. Nothing was changed."))
             if _difference_minor(lines, issues) and not note:
                 difference = money(self._currency, _difference_minor(lines, issues))
-                raise RefusedError(N_("The two sides differ by {amount}. Say why."), field="note", amount=difference)
+                raise RefusedError(
+                    N_("The selected items differ by {amount}. Enter a note that explains the difference."),
+                    field="note",
+                    amount=difference,
+                )
             self._write(lines, issues, person, note)
 
     def _write(self, lines: Sequence[Item], issues: Sequence[Item], person: str, note: str) -> None:

@@ -7,7 +7,7 @@ import pyotp
 from kibubu_admin.access import console_users
 
 PASSWORD = "maji ya chai moto"
-WRONG_PASSWORD = "The name or the password is wrong"
+WRONG_PASSWORD = "Wrong name or password"
 
 
 def is_inside(client):

@@ -82,7 +82,7 @@ def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator):
     desk.shows("Today's takings KES 450.00")  # by itself
     seen = desk.see("business-today")
     assert f"Wanjiru <i> 07*****{customer[-3:]} {receipt}" in seen
-    desk.follow("Give back")
+    desk.follow("Refund")
     desk.see("business-refund")
     before_minor = town.account(customer).balance_minor
     desk.send("#refund", amount="100")
@@ -91,14 +91,14 @@ def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator):
     desk.follow("Callbacks")
     desk.shows("Delivered", reloads=True)
     desk.see("business-callbacks")
-    assert f"The business's system was called back at {shop_system}." in at_desk("care").get("/search", q=receipt)
+    assert f"A callback was delivered to {shop_system}." in at_desk("care").get("/search", q=receipt)
 
     town.kibubu("api", "account", f"till:{till}", "--approval-above", "1000")
     desk.follow("Pay-outs")
     desk.send("#pay", phone=f"0{supplier[3:]}", amount="5,000", reference="Nyanya")
-    assert "Goes to Kimani" in desk.text()
+    assert "Pay to Kimani" in desk.text()
     desk.press("#confirm button")
-    assert "Waiting for a second person" in desk.text()
+    assert "Pending approval" in desk.text()
     assert desk.all('[value="approve"]') == []
     desk.follow("API keys")
     desk.send("#key", holder="Till program", **{"right-3": True})

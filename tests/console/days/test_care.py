@@ -28,10 +28,10 @@ def test_the_money_has_not_arrived(desk, town):
     desk.see("care-search")
 
     desk.search(f"{receipt.lower()} Confirmed. You have received")
-    desk.shows("A text to Kipchoge Mutai was handed", reloads=True)
-    desk.shows(f"A text to {LONG} was handed", reloads=True)
+    desk.shows("An SMS to Kipchoge Mutai was accepted", reloads=True)
+    desk.shows(f"An SMS to {LONG} was accepted", reloads=True)
     story = desk.path
-    assert [one.text for one in desk.all(".story b")] == ["Asked", "Scored", "Paid", "Texted", "Texted"]
+    assert [one.text for one in desk.all(".story b")] == ["Initiated", "Fraud check", "Paid", "SMS sent", "SMS sent"]
     assert f"{LONG} received KES 1,234.00." in desk.text()
     desk.search("1,234 today")
     assert desk.path == story
@@ -49,20 +49,20 @@ def test_the_money_has_not_arrived(desk, town):
 
     desk.go(account)
     desk.press(".card:nth-of-type(2) td a")
-    assert "The payer was told: “You do not have enough money" in desk.see("care-story-refused")
+    assert "The payer saw: “Insufficient balance" in desk.see("care-story-refused")
 
     desk.go(story)
     desk.press('#text [value="payee"]')
     wait_for(lambda: len(texts_to(town, payee)) == 2)
     first, copy = texts_to(town, payee)
     assert copy == f"Copy: {first}"
-    desk.shows("care asked for a copy", reloads=True)
+    desk.shows("care requested a copy", reloads=True)
 
     desk.send("#reverse", reason="Wrong number", amount="abc")
     assert desk.one('[aria-invalid="true"]').get_attribute("name") == "amount"
-    assert "Write an amount in KES" in desk.see("care-story-error")
+    assert "Enter an amount in KES" in desk.see("care-story-error")
     desk.send("#reverse", amount="1,000")
-    assert f"Taken from {LONG}" in desk.see("confirm")
+    assert f"Debited from {LONG}" in desk.see("confirm")
     desk.press("#confirm button")
     reversal = desk.path
     assert "another person must approve" in desk.text()
@@ -74,13 +74,13 @@ def test_the_money_has_not_arrived(desk, town):
     desk.see("approvals")
     desk.go(reversal)
     seen = desk.see("approvals-reversal")
-    assert re.search(r"1,234.00 -1,000.00 234.00.*Asked by care Reason Wrong number", seen)
+    assert re.search(r"1,234.00 -1,000.00 234.00.*Requested by care Reason Wrong number", seen)
     desk.press('[value="approve"]')
     assert town.account(payee).balance_minor == 23_400
 
     desk.log_in("care")
     desk.go(story)
-    desk.shows("has brought KES 1,000.00 back to the payer", reloads=True)
+    desk.shows("returned KES 1,000.00 to the payer", reloads=True)
     desk.see("care-story")
 
 
@@ -93,7 +93,7 @@ def test_freeze_thaw_unblock_and_a_new_pin(desk, town, at_desk):
     assert town.pay(phone, other, 5_000).status_name == "payer_frozen"
     desk.send("#thaw", thawed_reason="Found again")
     assert [town.pay(phone, other, 5_000, pin="1357").status_name for _ in range(3)][-1] == "pin_wrong_and_now_locked"
-    desk.shows("Tried, and not paid", reloads=True)
+    desk.shows("Unsuccessful payments", reloads=True)
     desk.browser.refresh()
     seen = desk.see("care-account")
     assert "PIN locked" in seen
@@ -113,10 +113,10 @@ def test_freeze_thaw_unblock_and_a_new_pin(desk, town, at_desk):
     desk.send("#tier", tier=2, changed_reason="No ID seen")
     assert "tier 2, Kenya, basic a payment: KES 5,000.00" in desk.see("approvals-own-proposal")
     assert town.account(phone).usage.tier == 1
-    assert "It is done." in at_desk("operations").approve(desk.path)
+    assert "The change has been applied." in at_desk("operations").approve(desk.path)
     assert town.account(phone).usage.tier == 2
     assert re.search(
-        rf"care Customer care looked {account} Akinyi Odhiambo", at_desk("operations").get("/trail", person="care")
+        rf"care Customer care viewed {account} Akinyi Odhiambo", at_desk("operations").get("/trail", person="care")
     )
 
 
@@ -125,7 +125,7 @@ def test_by_keyboard_alone_and_in_each_language(desk, town):
     desk.log_in("care")
     desk.until_next_page(ActionChains(desk.browser).send_keys(phone, Keys.ENTER).perform)
     ActionChains(desk.browser).send_keys(Keys.TAB).perform()
-    assert desk.browser.switch_to.active_element.text == "Skip to the page"
+    assert desk.browser.switch_to.active_element.text == "Skip to content"
     keys = (Keys.ENTER, *[Keys.TAB] * 3, Keys.ENTER, Keys.TAB, "Asked for it", Keys.ENTER)
     desk.until_next_page(ActionChains(desk.browser).send_keys(*keys).perform)
     assert "The account is frozen" in desk.text()
@@ -169,12 +169,16 @@ def test_an_analyst_reads_and_releases(desk, town, hold):
     desk.one('[name="comment"]').send_keys(Keys.ENTER)
     assert town.account(payee).balance_minor == before_minor
     desk.press('[value="release"]')
-    assert (desk.text(".message"), desk.text("#state"), desk.all("#verdict")) == ("It is released.", "Released", [])
+    assert (desk.text(".message"), desk.text("#state"), desk.all("#verdict")) == (
+        "The payment was released.",
+        "Released",
+        [],
+    )
     assert town.account(payee).balance_minor == before_minor + 2_000_000
     assert "analyst says release: called him: his sister" in town.kibubu("fraud", "show", desk.path.rpartition("/")[2])
     desk.search(receipt)
     desk.shows("Chebet Rono received KES 20,000.00.")
-    assert [one.text for one in desk.all(".story b")][:3] == ["Asked", "Scored", "Reserved"]
+    assert [one.text for one in desk.all(".story b")][:3] == ["Initiated", "Fraud check", "On hold"]
     desk.press("header button")
     desk.go("/payments")
     assert desk.path == "/login"
@@ -185,8 +189,8 @@ def test_above_the_amount_another_analyst_must_agree(desk, town, hold):
     payer, _, _ = hold(6_000_000)
     balance_minor = town.account(payer).balance_minor
     for name, said in (
-        ("amina", "Your opinion is recorded. Another analyst must agree."),
-        ("baraka", "It is refused."),
+        ("amina", "Your review was recorded. Another analyst must agree."),
+        ("baraka", "The payment was rejected."),
     ):
         desk.forget()
         desk.go("/")
@@ -195,7 +199,7 @@ def test_above_the_amount_another_analyst_must_agree(desk, town, hold):
         for _ in range(1 + (name == "amina")):  # twice the same person is one opinion
             desk.send("#verdict", '[value="refuse"]', comment="a mule")
             assert desk.text(".message") == said
-    assert desk.text("#opinions") == "amina Refuse a mule baraka Refuse a mule"
+    assert desk.text("#opinions") == "amina Reject a mule baraka Reject a mule"
     assert town.account(payer).available_minor == balance_minor
     desk.go("/search")
-    assert "Your role does not include this page" in desk.see("not-allowed")
+    assert "Your role does not have access to this page" in desk.see("not-allowed")

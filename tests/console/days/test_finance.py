@@ -42,7 +42,7 @@ def test_revenue_is_what_the_books_have_gained(desk, town, at_desk):
     desk.follow("Revenue")
     assert "Send money" in desk.see("finance-revenue")
     desk.go("/revenue?currency=UGX&to=2020-01-01")
-    assert "No payments in these days" in desk.see("finance-revenue-empty")
+    assert "No payments in this period" in desk.see("finance-revenue-empty")
 
 
 def test_float_and_the_banks_statement(desk, town, at_desk, tmp_path):
@@ -80,14 +80,14 @@ def test_float_and_the_banks_statement(desk, town, at_desk, tmp_path):
     assert desk.one('[aria-invalid="true"]').get_attribute("name") == "bank_account"
     desk.send("#statement", file=statement, bank_account="01-234567")
     seen = desk.see("finance-trust")
-    assert "New lines: 2. Matched now: 1." in seen
+    assert "New lines: 2. Auto-matched: 1." in seen
     assert "Not covered: short by KES 35.00" in seen
     assert ["Bank", str(today), "", "'=Ledger fee <i>", "-35.00"] in rows_of(at_desk("finance"), "/trust")
     desk.send("#statement", file=statement)
     assert "New lines: 0." in desk.text()
     desk.one('[name^="line:"]').click()
     desk.press("#settle .primary")
-    assert "The two sides differ by KES -35.00" in desk.text()
+    assert "The selected items differ by KES -35.00" in desk.text()
     desk.send("#settle", ".primary", note="The bank's charge")
     assert "Explained by notes: -35.00" in desk.text()
     assert desk.all('[name^="line:"]') == []
@@ -95,7 +95,7 @@ def test_float_and_the_banks_statement(desk, town, at_desk, tmp_path):
     desk.press("#confirm button")
     assert "No statement yet" in desk.text()
     desk.send("#statement", file=statement, bank_account="01-234567")
-    assert "New lines: 2. Matched now: 1." in desk.text()
+    assert "New lines: 2. Auto-matched: 1." in desk.text()
 
 
 def test_prices_and_what_one_may_do_alone(desk, town, at_desk, tmp_path):
@@ -110,9 +110,9 @@ def test_prices_and_what_one_may_do_alone(desk, town, at_desk, tmp_path):
     dearer = sample.replace("[101, 500, 7]", "[101, 500, 8]", 1).replace("= 2023-07-29", f"= {next_year}")
     tariff.write_text(dearer, encoding="utf-8")
     desk.send("#file", file=tariff)
-    assert f"From {next_year} on. send_money 101-500: 7.00 -> 8.00" in desk.see("approvals-tariff")
+    assert f"Effective from {next_year}. send_money 101-500: 7.00 -> 8.00" in desk.see("approvals-tariff")
     desk.press('[value="refuse"]')
-    assert "Refused" in desk.text("h1")
+    assert "Rejected" in desk.text("h1")
 
     agent, finance, operations = town.outlet("agent", "Kioski"), at_desk("finance"), at_desk("operations")
     try:
@@ -121,9 +121,9 @@ def test_prices_and_what_one_may_do_alone(desk, town, at_desk, tmp_path):
         assert "must be approved by another person" in finance.approve(desk.path)
         operations.approve(desk.path)
         for amount, said in (
-            ("600", "It is done."),
-            ("400.01", "It waits for a second person."),
-            ("400", "It is done."),
+            ("600", "The change has been applied."),
+            ("400.01", "The request is pending approval."),
+            ("400", "The change has been applied."),
         ):
             finance.post("/float", kind="agent", number=agent, amount=amount, reference=f"R-{amount}")
             again = finance.hidden()
@@ -167,16 +167,16 @@ def test_interest_is_paid_by_rule(desk, town, at_desk, tomorrow):
     tomorrow()
     desk.log_in("finance")
     desk.go("/revenue")
-    desk.shows("The index is up to date", reloads=True)
+    desk.until(lambda: desk.browser.refresh() or not desk.all(".message.age"))  # the search index has caught up
     desk.go("/interest?currency=UGX")
     desk.see("finance-interest")
     desk.send("#interest", **{"from": today - timedelta(days=30), "to": today}, earned="1,001")
     desk.shows("Okello B.")
-    assert "Holders get UGX 901" in desk.see("finance-interest-shares")
+    assert "Holders' share UGX 901" in desk.see("finance-interest-shares")
     desk.press("#propose button")
     operations = at_desk("operations")
     assert "Auma C." in operations.get(desk.path)
-    assert "It is done." in operations.approve(desk.path)
+    assert "The change has been applied." in operations.approve(desk.path)
     desk.go("/interest?currency=UGX")
     desk.follow(str(today))
     desk.press("#pay button")

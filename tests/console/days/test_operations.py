@@ -26,7 +26,7 @@ def test_nodes_live_restart_and_hand_over(desk, town):
 
     processes.kill(layout.pid_file(other))
     try:
-        desk.shows("Does not answer", "#now")  # by itself
+        desk.shows("Not responding", "#now")  # by itself
         desk.send("#restart", node=leader)
         desk.press("#confirm button")
         desk.shows("nothing was restarted")
@@ -62,13 +62,13 @@ def test_salaries_are_seen_before_anybody_signs(desk, town, at_desk, tmp_path):
     desk.follow("Bulk payments")
     desk.see("operations-bulk")
     desk.send("#upload", file=file, number=paybill)
-    desk.shows("Will be paid KES 20,500.50")
+    desk.shows("To be paid KES 20,500.50")
     seen = desk.see("operations-bulk-upload")
     assert "5 phone 254733999999 has no account in KES" in seen
     assert "6 phone must be a phone number" in seen
     assert "Mwalimu Juma" in seen
     desk.press("#sign button")
-    assert "Mend the file, or tick" in desk.text()
+    assert "Fix the file, or tick" in desk.text()
     desk.send("#sign", leave_out=True)
     desk.shows("another person must approve")
     batch = desk.path
@@ -78,7 +78,7 @@ def test_salaries_are_seen_before_anybody_signs(desk, town, at_desk, tmp_path):
 
     desk.log_in("finance")
     desk.go(batch)
-    desk.shows("Cannot be paid as things are")
+    desk.shows("Cannot be paid at present")
     assert "payee frozen" in desk.see("approvals-batch")
     desk.press('[value="approve"]')
     desk.shows("Paid KES 20,000.50 Rows: 2 / 3")
@@ -99,7 +99,7 @@ def test_a_new_till_and_its_key_need_two(desk, town, at_desk):
     desk.log_in("operations")
     desk.follow("New outlet")
     desk.send("#outlet", kind="till", number="123456", name="Duka Jipya")
-    assert "Mama Mboga has this number" in desk.see("operations-outlet")
+    assert "This number already belongs to Mama Mboga" in desk.see("operations-outlet")
     desk.send("#outlet", number="654321")
     assert "there is no account" in town.kibubu("account", "show", "till:654321", fails=True)
     assert "till:654321" in finance.get(desk.path)
@@ -121,4 +121,4 @@ def test_a_new_till_and_its_key_need_two(desk, town, at_desk):
     desk.press("#confirm button")
     assert town.kibubu("api", "key", "list", "duka-jipya").strip() == "no keys"
     desk.go("/trail?person=operations")
-    assert "withdrew" in desk.see("operations-trail")
+    assert "revoked" in desk.see("operations-trail")

@@ -71,7 +71,7 @@ def test_equal_remainders_go_to_the_older_accounts():
 
 
 def test_days_in_which_nobody_had_money_are_refused():
-    with pytest.raises(RefusedError, match="Nobody had a balance"):
+    with pytest.raises(RefusedError, match="No account had a balance"):
         reckoned(terms_of(2, 3, 100), {(1, 0): 5, (1, 2): 0, (3, 4): 5, (2, 2): 5})
 
 

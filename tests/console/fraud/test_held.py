@@ -77,7 +77,7 @@ def test_payments_are_listed_in_the_time_of_their_texts(page, answer):
     html = page()
     newest, *others = re.findall(r"<tr>\s*<td.*?</tr>", html, re.DOTALL)
     assert len(others) == 2
-    assert text_of(newest) == "1970-01-01 03:00:03 <x> -0.03 Reserved 12,345.00"
+    assert text_of(newest) == "1970-01-01 03:00:03 <x> -0.03 On hold 12,345.00"
     assert "Highest balance: 12,345.00" in html
 
 
@@ -103,6 +103,6 @@ def test_each_account_has_the_time_of_its_own_country(page, answer):
     payment.held_time_ns = answer.payer_history[0].timestamp_ns = midnight_in_lagos_ns - 1
     payment.expire_time_ns = payment.payee.create_time_ns = midnight_in_lagos_ns
     said = text_of(page())
-    assert "Time 1970-01-01 23:59:59 Ends by itself 1970-01-02 00:00:00" in said
+    assert "Time 1970-01-01 23:59:59 Expires 1970-01-02 00:00:00" in said
     assert "Opened 1970-01-02 02:00:00" in said
     assert "1970-01-01 23:59:59 <x>" in said

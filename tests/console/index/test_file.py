@@ -73,14 +73,18 @@ def test_a_question_that_takes_too_long_is_refused(path):
     endless = "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n) SELECT count(*) FROM n"
     with (
         closing(IndexFile(path.parent)) as index,
-        pytest.raises(RefusedError, match="too long"),
+        pytest.raises(RefusedError, match="timed out"),
         index.reading(0) as db,
     ):
         db.execute(endless)
 
 
 def test_without_a_folder_there_is_no_index():
-    with closing(IndexFile(None)) as index, pytest.raises(RefusedError, match="no index"), index.reading():
+    with (
+        closing(IndexFile(None)) as index,
+        pytest.raises(RefusedError, match="Search is not available"),
+        index.reading(),
+    ):
         pass
 
 

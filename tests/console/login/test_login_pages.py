@@ -55,10 +55,10 @@ def test_a_password_that_breaks_a_rule_is_refused_and_the_invitation_stays(serve
     amina = invite(served)
     amina.open_invitation()
     for length in (0, PASSWORD_CHARACTERS_MIN - 1, PASSWORD_CHARACTERS_MAX + 1):
-        assert "A password has 12 to 200 characters" in amina.choose(LETTERS[:length])
+        assert "A password must have 12 to 200 characters" in amina.choose(LETTERS[:length])
     for easy in ("wxyz" * 3, "123456789012", "Password1234", "amina-kibubu-1", "qwertyuiopasdf"):
         assert "too easy to guess" in amina.choose(easy), easy
-    assert "The two passwords differ" in amina.choose(again=PASSWORD + " ")
+    assert "The passwords do not match" in amina.choose(again=PASSWORD + " ")
     assert PASSWORD not in amina.client.last.text
     assert not is_inside(amina.client)
     amina.choose("vwxyz" * 3)
@@ -79,10 +79,10 @@ def test_a_code_is_good_once_and_ends_the_earlier_ones(served, invite):
     amina.choose()
     client = amina.give_password()
     for code in (amina.code(), amina.code(-1), "", "\N{SNOWMAN}"):
-        assert "This code is wrong, or was used before" in client.post("/login/second", code=code)
+        assert "This code is wrong or has already been used" in client.post("/login/second", code=code)
     client.post("/login/second", code=amina.code(1))
     assert is_inside(client)
-    assert "was used before" in amina.give_password().post("/login/second", code=amina.code(1))
+    assert "has already been used" in amina.give_password().post("/login/second", code=amina.code(1))
     assert actions(served).count("wrong_second_factor") == 5
 
 
@@ -113,7 +113,7 @@ def test_the_second_step_needs_its_own_form_and_gives_another_cookie(served, inv
     amina = invite(served).begin()
     client, onlooker = amina.give_password(), amina.browser()
     onlooker.http.cookies.update(client.http.cookies)
-    assert "not of this login" in client.post("/login/second", code=amina.code(), form_token="guessed")
+    assert "belongs to another session" in client.post("/login/second", code=amina.code(), form_token="guessed")
     client.get("/login/second")
     client.post("/login/second", code=amina.code())
     assert (is_inside(client), is_inside(onlooker)) == (True, False)
@@ -159,7 +159,7 @@ def test_wrong_codes_are_counted_for_the_person_whatever_the_browser(served, inv
             assert "This code is wrong" in amina.give_password().post("/login/second", code=amina.wrong_code())
         client = amina.log_in()
         assert is_inside(client) == is_open
-    assert (client.last.status_code, "too many tries" in client.last.text) == (429, True)
+    assert (client.last.status_code, "Too many attempts" in client.last.text) == (429, True)
 
 
 def test_a_name_that_nobody_has_gets_the_answer_of_a_wrong_password(served, invite):
@@ -184,9 +184,9 @@ def test_an_invitation_is_used_once_even_from_two_browsers_at_a_time(served, inv
     late_code = amina.code()
     amina.open_invitation()
     amina.choose()
-    assert "Nobody has this token" in amina.choose(LETTERS[:20], late, code=late_code)
+    assert "Invalid invitation or token" in amina.choose(LETTERS[:20], late, code=late_code)
     assert not is_inside(late)
-    assert "Nobody has this token" in amina.open_invitation(amina.browser())
+    assert "Invalid invitation or token" in amina.open_invitation(amina.browser())
     assert is_inside(amina.log_in())
 
 
@@ -196,7 +196,7 @@ def test_a_new_invitation_ends_the_logins_the_password_and_the_former_invitation
     halfway.post("/login/second", code=former.code())
     assert [is_inside(one) for one in (former.client, halfway, baraka.client)] == [False, False, True]
     assert not is_asked_for_more(former.give_password())
-    assert "Nobody has this token" in former.open_invitation()
+    assert "Invalid invitation or token" in former.open_invitation()
     assert is_inside(anew.begin().log_in())
 
 
@@ -208,7 +208,7 @@ def test_who_is_removed_is_out_at_once(served, invite):
     assert not is_inside(amina.client)
     assert not is_asked_for_more(amina.give_password())
     assert "Log in again" in baraka.choose()
-    assert "Nobody has this token" in baraka.open_invitation()
+    assert "Invalid invitation or token" in baraka.open_invitation()
 
 
 @pytest.mark.parametrize(
@@ -218,7 +218,7 @@ def test_the_demos_people_get_in_only_where_there_is_no_proxy(serve, invite, set
     url = f"{'https' if 'tls' in setting else 'http'}://127.0.0.1:7171"
     demo = invite(serve(setting), is_demo=True, url=url)
     assert demo.give_password("wrong").last.status_code == 401
-    assert "Nobody has this token" in demo.open_invitation()
+    assert "Invalid invitation or token" in demo.open_invitation()
     assert is_inside(demo.give_password(demo.token)) == gets_in
 
 

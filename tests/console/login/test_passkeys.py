@@ -98,10 +98,10 @@ def test_more_passkeys_need_the_password_and_have_a_limit(amina):
         return amina.client.post("/me/passkey", proof=proof, passkey=Authenticator().make(amina.client))
 
     amina.client.get("/me")
-    assert "The password is wrong" in add("wrong")
+    assert "Wrong password" in add("wrong")
     for count in range(2, PASSKEYS_MAX + 1):
         assert f"Passkeys: {count}" in add()
-    assert f"You have {PASSKEYS_MAX} passkeys already" in add()
+    assert f"You already have {PASSKEYS_MAX} passkeys" in add()
 
 
 def test_an_address_is_offered_no_passkey(served, invite):

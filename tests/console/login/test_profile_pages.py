@@ -15,7 +15,7 @@ def test_a_new_password_ends_the_former_and_the_persons_other_logins(served, inv
     amina, baraka = invite(served).begin(), invite(served, "baraka").begin()
     elsewhere, halfway = amina.log_in(), amina.give_password()
     assert "too easy" in change(amina.client, new="a" * 12)
-    assert "Your password is changed" in change(amina.client)
+    assert "Your password was changed" in change(amina.client)
     halfway.post("/login/second", code=amina.code(1))
     assert [is_inside(one) for one in (amina.client, baraka.client, elsewhere, halfway)] == [True, True, False, False]
     assert "changed_password" in actions(served)
@@ -35,15 +35,15 @@ def test_a_browser_of_the_former_password_cannot_lock_the_owner_out(served, invi
 def test_guessing_at_a_desk_left_alone_is_stopped_and_recorded(served, invite):
     amina = invite(served).begin()
     for _ in range(WRONG_TRIES_MAX):
-        assert "The password is wrong" in change(amina.client, "wrong")
-    assert "too many tries" in change(amina.client)
+        assert "Wrong password" in change(amina.client, "wrong")
+    assert "too many attempts" in change(amina.client)
     assert actions(served) == ["logged_in", *["wrong_password"] * WRONG_TRIES_MAX]
     assert is_inside(amina.log_in())
 
 
 def test_operations_alone_reads_the_trail(served, invite):
     amina, otieno = invite(served).begin(), invite(served, "otieno", console_users.OPERATIONS).begin()
-    assert "Your role does not include this page" in amina.client.get("/trail")
+    assert "Your role does not have access to this page" in amina.client.get("/trail")
     assert "amina" in otieno.client.get("/trail")
     assert "amina" not in otieno.client.get("/trail", person="otieno")
     assert "amina" not in otieno.client.get("/trail", before="1")

@@ -10,7 +10,7 @@ from kibubu_admin.access import console_users
 from tests.console.access.invited import is_inside
 from tests.console.login.provider import Provider, new_key
 
-FAILED, NO_LOGIN = "Single sign-on did not succeed", "This sign-on has no login yet"
+FAILED, NO_LOGIN = "Single sign-on failed", "is not linked to a login"
 NOT_CONFIRMED = "did not confirm a new login"
 
 
@@ -52,11 +52,11 @@ def amina(served, invite, sign_on):
 
 
 def test_the_invitation_ties_a_subject_which_then_signs_on_alone(served, amina, sign_on):
-    assert "has no password of its own" in sign_on(served.client(), "subject-1").get("/me")
+    assert "has no password to change" in sign_on(served.client(), "subject-1").get("/me")
     assert {login.key for login in served.parts.logins._open.values()} == {
         console_users.own_key(amina.file, "amina", amina.token)
     }
-    assert "Nobody has this token" in amina.open_invitation(served.client())
+    assert "Invalid invitation or token" in amina.open_invitation(served.client())
     assert amina.give_password("").last.status_code == 401
 
 
@@ -68,7 +68,7 @@ def test_an_unknown_subject_gets_no_login_by_its_name_nor_after_a_password(serve
 def test_the_subject_of_another_login_is_free_only_when_that_is_removed(served, invite, amina, sign_on):
     baraka = invite(served, "baraka")
     baraka.open_invitation()
-    assert "belongs to another login" in sign_on(baraka.client, "subject-1").last.text
+    assert "linked to another login" in sign_on(baraka.client, "subject-1").last.text
     assert not is_inside(baraka.client)
     console_users.remove(amina.file, "amina")
     assert NO_LOGIN in sign_on(served.client(), "subject-1").last.text

@@ -47,5 +47,5 @@ def test_a_pdf_shows_what_was_typed_however_long_it_is():
 def test_the_most_rows_and_one_more(ending, most, monkeypatch):
     monkeypatch.setattr(downloads, f"_{ending}", lambda sheet: b"%d" % len(sheet.rows))
     assert download(Sheet("a", "", ["a"], [[1]] * most), ending).body == b"%d" % most
-    with pytest.raises(RefusedError, match="at most"):
+    with pytest.raises(RefusedError, match="is limited to"):
         download(Sheet("a", "", ["a"], [[1]] * (most + 1)), ending)

@@ -16,7 +16,7 @@ OUTLET = {"id": "07" * 16, "kind": "till", "number": "123456", "name": 'Duka "la
 
 @pytest.mark.parametrize(
     ("error", "said"),
-    [(UnknownOutcomeError, "may or may not have been done"), (NotAppliedError, "Nothing was changed")],
+    [(UnknownOutcomeError, "the outcome is unknown"), (NotAppliedError, "Nothing was changed")],
 )
 def test_the_same_form_is_sent_again_with_the_same_id(served, invite, monkeypatch, error, said):
     sent = []
@@ -32,7 +32,7 @@ def test_the_same_form_is_sent_again_with_the_same_id(served, invite, monkeypatc
     monkeypatch.setattr(RequestContext, "ask", ask)
     assert said in amina.post("/outlets", **OUTLET)
     assert amina.last.status_code == 503
-    assert "Send it again" in amina.confirm()
+    assert "Resend" in amina.confirm()
     amina.post("/outlets", **OUTLET | {"id": "08" * 16})
     baraka.post("/outlets", **OUTLET)
     first, again, of_another_form, of_another_person = sent
@@ -47,7 +47,9 @@ def test_a_node_that_takes_no_connection_is_given_up(serve, config_file, authori
     demo = Invited(serve(), authority_folder, "amina", console_users.OPERATIONS, is_demo=True)
     demo.client.http.post("/login", data={"name": "amina", "password": demo.token})
     demo.client.get("/me")
-    assert "The ledger does not answer. Nothing was changed." in demo.client.post("/outlets", **OUTLET)
+    assert "The ledger is not available. Nothing was changed. Try again in a moment." in demo.client.post(
+        "/outlets", **OUTLET
+    )
     assert OUTLET.items() <= demo.client.hidden().items()
 
 
@@ -59,13 +61,13 @@ def test_what_may_have_been_done_stays_so_when_the_next_try_surely_fails(served,
 
     amina = invite(served, "amina", console_users.OPERATIONS).begin().client
     monkeypatch.setattr(RequestContext, "ask", ask)
-    assert "may or may not" in amina.post("/outlets", **OUTLET)
-    assert "may or may not" in amina.confirm()
+    assert "outcome is unknown" in amina.post("/outlets", **OUTLET)
+    assert "outcome is unknown" in amina.confirm()
     assert errors == []
 
 
 def test_a_fault_is_a_page_and_a_line_in_the_log(served, invite, monkeypatch, caplog):
     amina = invite(served, "amina", console_users.OPERATIONS).begin().client
     monkeypatch.setattr(RequestContext, "ask", lambda *_: 1 / 0)
-    assert "Check before you try again" in amina.post("/outlets", **OUTLET)
+    assert "Check whether your change was applied" in amina.post("/outlets", **OUTLET)
     assert (amina.last.status_code, "a page has failed: POST /outlets" in caplog.text) == (500, True)

@@ -212,13 +212,13 @@ def test_a_difference_needs_a_note_and_nothing_is_settled_twice(desk):
     desk.take(statement(0, (10, 300), (10, 193)))
     desk.issue("i", 10, 500, "FT1")
     lines, before = ids(desk.open_lines()), desk.everything()
-    for ticked, cause in (((set(), set()), "Tick"), ((lines, {"i"}), "differ"), ((lines, {"x"}), "settled already")):
+    for ticked, cause in (((set(), set()), "Select"), ((lines, {"i"}), "differ"), ((lines, {"x"}), "already matched")):
         with pytest.raises(RefusedError, match=cause):
             desk.settle(*ticked, "amina", "")
     assert desk.everything() == before
     desk.settle(lines, {"i"}, "amina", "The bank's fee")
     assert (desk.open_lines(), desk.open_issues(), desk.settlements(5)[1]) == ([], [], -7)
-    with pytest.raises(RefusedError, match="settled already"):
+    with pytest.raises(RefusedError, match="already matched"):
         desk.settle(lines, set(), "baraka", "Again")
 
 
